@@ -23,6 +23,7 @@ mod list;
 mod loops;
 mod meta;
 mod module_call;
+mod omitted;
 mod pipelining;
 mod prepare;
 pub mod profile;

@@ -2,6 +2,7 @@
 
 use super::host_task::HostTask;
 use super::keywords::{RenderedKeywords, as_text, boolean, names, render};
+use super::omitted::without_omitted;
 use super::task_result::{TaskProblem, TaskResult};
 use super::task_variables::fault;
 use super::transport::{BlobContent, BlobsByName, HostTarget};
@@ -663,49 +664,4 @@ fn setting(templar: &Templar, name: &str) -> Result<Option<Value>, Diagnostic> {
     };
     let absent = Templar::is_omit(&value) || matches!(&value, Value::None | Value::Undefined(_));
     Ok((!absent).then_some(value))
-}
-
-/// Containers without what was omitted.
-fn without_omitted(value: Value) -> Value {
-    match &value {
-        Value::Dict(entries) => {
-            let entries = entries
-                .read()
-                .map(|entries| entries.clone())
-                .unwrap_or_default();
-            if !entries.values().any(holds_omitted) {
-                return value;
-            }
-            let kept = entries
-                .into_iter()
-                .filter(|(_, value)| !Templar::is_omit(value))
-                .map(|(name, value)| (name, without_omitted(value)));
-            Value::dict(kept.collect())
-        }
-        Value::List(items) => {
-            let items = items.read().map(|items| items.clone()).unwrap_or_default();
-            if !items.iter().any(holds_omitted) {
-                return value;
-            }
-            let kept = items
-                .into_iter()
-                .filter(|value| !Templar::is_omit(value))
-                .map(without_omitted);
-            Value::list(kept.collect())
-        }
-        _ => value,
-    }
-}
-
-fn holds_omitted(value: &Value) -> bool {
-    Templar::is_omit(value)
-        || match value {
-            Value::Dict(entries) => entries
-                .read()
-                .is_ok_and(|entries| entries.values().any(holds_omitted)),
-            Value::List(items) => items
-                .read()
-                .is_ok_and(|items| items.iter().any(holds_omitted)),
-            _ => false,
-        }
 }

@@ -10,7 +10,6 @@ use crate::engine::poll::poll_until;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::copy_binary;
-use crate::node::drain;
 use crate::node::kubespray;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
@@ -31,14 +30,6 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 pub(super) const STEP_FILE: &str = "add-node.yml";
-/// The part of `remove-node.yml` that stops a kubelet.
-const LEAVE: &str = "remove-node.yml";
-/// What runs on a control plane beside its kubelet and etcd.
-const PLANE: &[&str] = &[
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 /// How long kubeadm's token is good. A join takes a minute.
 const INVITED: SignedDuration = SignedDuration::from_mins(15);
 /// How long a kubelet may take at most to name itself to the cluster.
@@ -204,12 +195,12 @@ impl JoinContext {
                 json!(self.peer.runtime.as_deref().unwrap_or_default()),
             ),
         ];
-        self.build_steps(newcomer, "prepare", vars).await?;
+        self.run_part(newcomer, "prepare", vars).await?;
         let adoption = self.adoption(newcomer);
         credentials::place(&shares, &newcomer.hand, &self.peer.hand, &adoption).await
     }
 
-    async fn build_steps<const N: usize>(
+    async fn run_part<const N: usize>(
         &self,
         newcomer: &NewNode,
         part: &str,
@@ -320,7 +311,7 @@ impl JoinContext {
     }
 
     /// A run that makes nodes keeps pods off it, since it appeared: it has never been in service.
-    fn is_being_made(&self, node: &Node) -> bool {
+    pub(super) fn is_being_made(&self, node: &Node) -> bool {
         let run = maintenance_cordon::holder(node)
             .and_then(|run| kopsrun_journal::summary(&self.site.runs, &run));
         run.is_some_and(|run| {
@@ -428,18 +419,12 @@ impl JoinContext {
                 self.join_by_kubeadm(newcomer).await?;
                 // kubeadm starts the kubelet alone.
                 let others = self.peer.services.iter().filter(|name| *name != "kubelet");
-                let others: Vec<&String> = others.collect();
-                if !others.is_empty() {
-                    let services = json!(others);
-                    self.build_steps(newcomer, "start", [("node_services", services)])
-                        .await?;
-                }
+                self.start_services(newcomer, others.collect()).await?;
             }
             // A step file of the operator's finds everything as ours does.
             NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
                 self.certify(newcomer).await?;
-                let services = json!(self.peer.services);
-                self.build_steps(newcomer, "start", [("node_services", services)])
+                self.start_services(newcomer, self.peer.services.iter().collect())
                     .await?;
             }
             NodeProvisioner::Kubespray(kubespray) => {
@@ -457,6 +442,18 @@ impl JoinContext {
             }
         }
         Ok(())
+    }
+
+    async fn start_services(
+        &self,
+        newcomer: &NewNode,
+        services: Vec<&String>,
+    ) -> Result<(), StepFailure> {
+        if services.is_empty() {
+            return Ok(());
+        }
+        let services = [("node_services", json!(services))];
+        self.run_part(newcomer, "start", services).await
     }
 
     async fn appears(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
@@ -599,7 +596,7 @@ impl JoinContext {
         hand.write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
             .await?;
         hand.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
-        self.build_steps(newcomer, "join", [("kubeadm_config", json!(JOIN))])
+        self.run_part(newcomer, "join", [("kubeadm_config", json!(JOIN))])
             .await
     }
 
@@ -615,80 +612,6 @@ impl JoinContext {
                 StepFailure::new("the address of no control plane is known")
                     .hint("set `ip` of its hosts in the inventory")
             })
-    }
-
-    /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
-    pub(super) async fn undo_join(&self, newcomers: &[NewNode]) -> Result<String, StepFailure> {
-        let mut told = Vec::new();
-        for newcomer in newcomers {
-            let host = &newcomer.host;
-            let is_member = replace::is_member(&self.site, host);
-            // A voter that is taken away half-way would cost more than it does as it is.
-            told.push(match is_member && self.peer.etcd_pod {
-                true => format!(
-                    "the kubelet of {host} goes on, which runs its member of etcd (kopsrun remove-node {host} removes both)"
-                ),
-                false => self.leave(newcomer, is_member).await?,
-            });
-        }
-        Ok(told.join("; "))
-    }
-
-    /// Its member of etcd is gone, or never was.
-    pub(super) async fn undo_enlist(&self) -> Result<String, StepFailure> {
-        let leave = self
-            .newcomers
-            .iter()
-            .map(|newcomer| self.leave(newcomer, false));
-        let told = futures::future::try_join_all(leave).await?;
-        Ok(told.join("; "))
-    }
-
-    async fn leave(&self, newcomer: &NewNode, is_member: bool) -> Result<String, StepFailure> {
-        let (host, name) = (&newcomer.host, &newcomer.who.name);
-        let node = self.kube.node(name).await?;
-        let node = node.filter(|node| is_on(node, &newcomer.id));
-        if let Some(node) = &node {
-            if !self.is_being_made(node) {
-                return Ok(format!("{name} was in service before, and stays"));
-            }
-            if drain::count_remaining_pods(&self.kube, name, &drain::DrainSettings::default())
-                .await?
-                > 0
-            {
-                return Ok(format!(
-                    "{name} has pods already, and stays (kopsrun remove-node {host} moves them)"
-                ));
-            }
-        }
-        let leave = StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: LEAVE,
-        };
-        let pods = if self.plane { PLANE } else { &[] };
-        let services: Vec<&str> = ["kubelet"].iter().chain(pods).copied().collect();
-        for part in ["stop", "end"] {
-            let services = vars([
-                ("node_leaves", json!(services)),
-                ("node_leaves_pods", json!(pods)),
-            ]);
-            leave.run(host, part, services).await?;
-        }
-        if node.is_some() {
-            self.kube.delete_node(name).await?;
-        }
-        let member = match is_member {
-            true => {
-                format!(
-                    "; its member of etcd goes on (kopsrun remove-node {host} removes that too)"
-                )
-            }
-            false => String::new(),
-        };
-        Ok(format!(
-            "{name} left again; its settings stay on the machine{member}"
-        ))
     }
 }
 

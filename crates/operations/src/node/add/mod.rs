@@ -10,6 +10,7 @@ mod labels_taints;
 pub(crate) mod node_files;
 mod steps;
 mod template_node;
+mod undo;
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};

@@ -1,0 +1,93 @@
+//! Takes back what was done to make a node.
+
+use super::join_context::{JoinContext, NewNode};
+use crate::engine::StepFailure;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::node::{drain, replace};
+use kopsrun_cluster::kube::is_on;
+use serde_json::json;
+
+/// The part of `remove-node.yml` that stops a kubelet.
+const LEAVE: &str = "remove-node.yml";
+/// What runs on a control plane beside its kubelet and etcd.
+const PLANE: &[&str] = &[
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-scheduler",
+];
+
+impl JoinContext {
+    /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
+    pub(super) async fn undo_join(&self, newcomers: &[NewNode]) -> Result<String, StepFailure> {
+        let mut told = Vec::new();
+        for newcomer in newcomers {
+            let host = &newcomer.host;
+            let is_member = replace::is_member(&self.site, host);
+            // A voter that is taken away half-way would cost more than it does as it is.
+            told.push(match is_member && self.peer.etcd_pod {
+                true => format!(
+                    "the kubelet of {host} goes on, which runs its member of etcd (kopsrun remove-node {host} removes both)"
+                ),
+                false => self.leave(newcomer, is_member).await?,
+            });
+        }
+        Ok(told.join("; "))
+    }
+
+    /// Its member of etcd is gone, or never was.
+    pub(super) async fn undo_enlist(&self) -> Result<String, StepFailure> {
+        let leave = self
+            .newcomers
+            .iter()
+            .map(|newcomer| self.leave(newcomer, false));
+        let told = futures::future::try_join_all(leave).await?;
+        Ok(told.join("; "))
+    }
+
+    async fn leave(&self, newcomer: &NewNode, is_member: bool) -> Result<String, StepFailure> {
+        let (host, name) = (&newcomer.host, &newcomer.who.name);
+        let node = self.kube.node(name).await?;
+        let node = node.filter(|node| is_on(node, &newcomer.id));
+        if let Some(node) = &node {
+            if !self.is_being_made(node) {
+                return Ok(format!("{name} was in service before, and stays"));
+            }
+            if drain::count_remaining_pods(&self.kube, name, &drain::DrainSettings::default())
+                .await?
+                > 0
+            {
+                return Ok(format!(
+                    "{name} has pods already, and stays (kopsrun remove-node {host} moves them)"
+                ));
+            }
+        }
+        let leave = StepFileRun {
+            site: &self.site,
+            run: &self.run,
+            file: LEAVE,
+        };
+        let pods = if self.plane { PLANE } else { &[] };
+        let services: Vec<&str> = ["kubelet"].iter().chain(pods).copied().collect();
+        for part in ["stop", "end"] {
+            let services = vars([
+                ("node_leaves", json!(services)),
+                ("node_leaves_pods", json!(pods)),
+            ]);
+            leave.run(host, part, services).await?;
+        }
+        if node.is_some() {
+            self.kube.delete_node(name).await?;
+        }
+        let member = match is_member {
+            true => {
+                format!(
+                    "; its member of etcd goes on (kopsrun remove-node {host} removes that too)"
+                )
+            }
+            false => String::new(),
+        };
+        Ok(format!(
+            "{name} left again; its settings stay on the machine{member}"
+        ))
+    }
+}
