@@ -230,7 +230,7 @@ impl RunDetails {
                     message: message.clone(),
                     hints: hints.clone(),
                 };
-                self.task().apply_event(told);
+                self.task().count(told);
             }
             RunEvent::Stats { hosts, .. } => {
                 for (host, counts) in hosts {
@@ -299,7 +299,7 @@ impl RunDetails {
 }
 
 impl TaskDetails {
-    fn apply_event(&mut self, told: HostOutcome) {
+    fn count(&mut self, told: HostOutcome) {
         match told.status {
             TaskStatus::Ok => self.ok += 1,
             TaskStatus::Changed => self.changed += 1,

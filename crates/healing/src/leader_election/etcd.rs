@@ -40,7 +40,7 @@ impl EtcdCandidate {
                 };
                 // Not the end yet: a member that restarts or an election of etcd's own would cancel the very repair that has
                 // caused it. Until the deadline nobody else can have the key.
-                self.chair.last_error(why);
+                self.chair.report_error(why);
                 if self.chair.now().saturating_sub(heard) > self.timing.duration * 3 {
                     // While a daemon lives, all members that it once knew may be replaced.
                     hold = EtcdCandidacy::default();

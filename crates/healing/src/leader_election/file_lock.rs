@@ -31,7 +31,7 @@ impl FileLockCandidate {
                 Err(LockError::Held { holder }) => {
                     self.chair.follow(holder.map(|holder| holder.to_string()));
                 }
-                Err(error @ LockError::Io { .. }) => self.chair.last_error(error.to_string()),
+                Err(error @ LockError::Io { .. }) => self.chair.report_error(error.to_string()),
             }
             tokio::select! {
                 () = cancel.cancelled() => {}

@@ -83,7 +83,7 @@ impl LeaseCandidate {
         match self.renew_or_acquire().await {
             Ok(pause) => pause,
             Err(why) => {
-                self.chair.last_error(why);
+                self.chair.report_error(why);
                 // A leader has little time to find an API server that lives.
                 match self.tenure.leads(self.chair.now()) {
                     Some(_) => self.timing.retry / 5,

@@ -82,7 +82,7 @@ impl LeaderStatusSender {
     }
 
     /// The others can't be asked. What was known stays true for as long as it was promised.
-    pub fn last_error(&self, why: String) {
+    pub fn report_error(&self, why: String) {
         self.standing.send_modify(|now| now.trouble = Some(why));
     }
 }

@@ -5,7 +5,7 @@ use crate::notify::FiringAlerts;
 use crate::policy::CheckResult;
 use jiff::Timestamp;
 
-pub(super) fn probe_all(
+pub(super) fn evaluate_alert(
     alerts: &FiringAlerts,
     watched: &WatchedNode,
     alert: &str,

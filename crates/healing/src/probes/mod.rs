@@ -236,8 +236,10 @@ impl NodeProber {
                     ProbeKind::Prometheus { url, query } => {
                         (queries.about(watched, url, query), None)
                     }
-                    ProbeKind::Alert { alert } => alert::probe_all(&self.alerts, watched, alert),
-                    _ => (facts.probe_all(&ssh, check), None),
+                    ProbeKind::Alert { alert } => {
+                        alert::evaluate_alert(&self.alerts, watched, alert)
+                    }
+                    _ => (facts.evaluate_check(&ssh, check), None),
                 }),
             });
         }

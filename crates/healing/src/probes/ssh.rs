@@ -111,7 +111,7 @@ impl HostReadings {
     }
 
     /// What a check finds in them.
-    pub(super) fn probe_all(&self, ssh: &SshStatus, check: &HealthCheck) -> CheckResult {
+    pub(super) fn evaluate_check(&self, ssh: &SshStatus, check: &HealthCheck) -> CheckResult {
         if !matches!(ssh, SshStatus::Open { .. }) {
             return CheckResult::Broken("the host can't be entered".to_owned());
         }
@@ -221,7 +221,7 @@ mod tests {
         };
         let look = |text: &str| {
             let check: HealthCheck = serde_json::from_str(text).expect("a check");
-            facts.probe_all(&open, &check)
+            facts.evaluate_check(&open, &check)
         };
         let bad = |text: &str| matches!(look(text), CheckResult::Bad(_));
         assert!(bad(r#"{"kind": "unit", "unit": "a=b.service"}"#));

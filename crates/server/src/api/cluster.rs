@@ -1,14 +1,11 @@
 //! The cluster as it was seen last.
 
-use super::{answer, raw};
+use super::{ApiResult, answer, raw};
 use crate::cluster_cache::ClusterSnapshot;
 use crate::service::{ApiError, ClusterService};
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::Response;
 use std::sync::Arc;
-
-type ApiResult = Result<Response, ApiError>;
 
 fn latest_snapshot(desk: &ClusterService) -> Result<Arc<ClusterSnapshot>, ApiError> {
     let why = "the cluster is being looked at for the first time: ask again in some seconds";

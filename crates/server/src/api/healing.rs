@@ -1,8 +1,8 @@
 //! Healing: incidents, and pauses.
 
-use super::{answer, sent, with};
+use super::{ApiResult, answer, sent, with};
 use crate::http::users::AuthenticatedUser;
-use crate::service::{ApiError, ClusterService};
+use crate::service::ClusterService;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -12,8 +12,6 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::policy::{HealingPause, PauseScope};
 use serde::Deserialize;
 use std::sync::Arc;
-
-type ApiResult = Result<Response, ApiError>;
 
 pub async fn show(State(desk): State<Arc<ClusterService>>) -> Response {
     let seen = desk.sight.latest();

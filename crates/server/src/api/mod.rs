@@ -34,6 +34,8 @@ static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
 
 const JSON: &str = "application/json";
 
+type ApiResult = Result<Response, ApiError>;
+
 /// What is below `/api/v1`.
 pub fn router() -> Router<Arc<ClusterService>> {
     Router::new()

@@ -1,9 +1,9 @@
 //! Runs: what was done, what goes on, and what may be started.
 
-use super::{answer, refused, sent, with};
+use super::{ApiResult, answer, refused, sent, with};
 use crate::event_stream;
 use crate::http::users::{AuthenticatedUser, UserRole};
-use crate::service::{ApiError, ClusterService};
+use crate::service::ClusterService;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::rejection::QueryRejection;
@@ -14,8 +14,6 @@ use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-type ApiResult = Result<Response, ApiError>;
 
 #[derive(Deserialize)]
 pub struct PageLimit {

@@ -1,8 +1,8 @@
 //! Schedules: what is done again and again, and how it went.
 
-use super::{answer, sent, with};
+use super::{ApiResult, answer, sent, with};
 use crate::http::users::AuthenticatedUser;
-use crate::service::{ApiError, ClusterService};
+use crate::service::ClusterService;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
@@ -10,8 +10,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 use std::sync::Arc;
-
-type ApiResult = Result<Response, ApiError>;
 
 pub async fn list(State(desk): State<Arc<ClusterService>>) -> ApiResult {
     Ok(answer(&desk.schedules().await?))
