@@ -1,5 +1,6 @@
 //! Names say what a thing is, in the terms of Kubernetes, etcd, Ansible and SSH (ARCHITECTURE.md, "Names"). What can be counted is counted here.
 
+use crate::tidy::sources;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,24 +37,12 @@ const METAPHORS: &[(&str, &str)] = &[
     ("wishes", "options, overrides"),
 ];
 
-fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).expect("readable").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            sources(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
-        }
-    }
-}
-
 fn all_sources() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut found = Vec::new();
-    for dir in ["src", "crates", "tests", "xtask", "examples", "benches"] {
-        sources(&root.join(dir), &mut found);
-    }
-    found
+    let dirs = ["src", "crates", "tests", "xtask", "examples", "benches"];
+    dirs.iter()
+        .flat_map(|dir| sources(&root.join(dir)))
+        .collect()
 }
 
 /// Types that are defined in a text, without the associated types of traits.

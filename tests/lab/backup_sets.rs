@@ -464,8 +464,7 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
     let mut other = told.clone();
     let digest = |bytes: &[u8]| -> String {
         use sha2::Digest;
-        let sum = sha2::Sha256::digest(bytes);
-        sum.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(sha2::Sha256::digest(bytes))
     };
     let stored = other["stored"].as_array_mut().expect("a list");
     let stored = stored

@@ -67,11 +67,7 @@ pub fn python_with(requirements: &str) -> PathBuf {
 
 fn made(requirements: &str) -> PathBuf {
     let hash = Sha256::digest(requirements.as_bytes());
-    let short: String = hash
-        .iter()
-        .take(4)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let short = hex::encode(&hash[..4]);
     let root = kept();
     let home = root.join(format!("ansible-{ANSIBLE}-{short}"));
     let ready = home.join("ready");

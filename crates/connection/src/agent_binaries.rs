@@ -3,7 +3,6 @@
 use super::settings::{AgentBinaries, AgentProgram};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use std::fmt::Write as _;
 use unpack::{BLOCK, BlockHeader, MARK};
 
 /// A SHA-256 in hexadecimal.
@@ -134,9 +133,5 @@ fn packed(bytes: &[u8]) -> Option<(String, usize)> {
 }
 
 fn sum(bytes: &[u8]) -> String {
-    let mut hex = String::new();
-    for byte in Sha256::digest(bytes) {
-        write!(hex, "{byte:02x}").expect("a String takes all");
-    }
-    hex
+    hex::encode(Sha256::digest(bytes))
 }

@@ -103,11 +103,7 @@ impl DifferentialCase {
             add(&path.to_string_lossy());
             add(content);
         }
-        hash.finalize()
-            .iter()
-            .take(12)
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        hex::encode(&hash.finalize()[..12])
     }
 
     /// True when Ansible must be started for the case alone: it reads these while it is imported.

@@ -75,12 +75,7 @@ fn dir(case: &DifferentialCase, below: &Path) -> PathBuf {
 /// Names the case, and who recorded with which Ansible.
 pub fn key(case: &DifferentialCase) -> String {
     let by = Sha256::digest(format!("{DRIVER}{RECORD}{}", oracle::ANSIBLE));
-    let by: String = by
-        .iter()
-        .take(4)
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
-    format!("{}-{by}", case.key())
+    format!("{}-{}", case.key(), hex::encode(&by[..4]))
 }
 
 fn drive(jobs: &[serde_json::Value], below: &Path, width: usize) {

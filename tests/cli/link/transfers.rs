@@ -35,10 +35,7 @@ fn content(length: usize, text: bool) -> Vec<u8> {
 }
 
 fn sha1(bytes: &[u8]) -> String {
-    Sha1::digest(bytes)
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(Sha1::digest(bytes))
 }
 
 /// Writes `blob`, which has this content, to `dest` with `copy` or `template`; and once more.

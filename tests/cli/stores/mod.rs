@@ -107,8 +107,7 @@ impl<'a> BackupController<'a> {
 }
 
 fn hash(bytes: &[u8]) -> String {
-    let sum = Sha256::digest(bytes);
-    sum.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(bytes))
 }
 
 const SET: &str = "certs-20261121-093000";
