@@ -4,10 +4,10 @@
 //! later one is due already. What was missed while nobody could do it is caught up once.
 
 use cronexpr::{Crontab, MakeTimestamp};
+use host::words::WordSyntax;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::settings::MaintenanceWindow;
-use kopsrun_language::inventory::ini_words;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
@@ -86,11 +86,9 @@ enum ScheduleText {
 fn line<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     match ScheduleText::deserialize(deserializer)? {
         ScheduleText::Words(words) => Ok(words),
-        ScheduleText::Text(text) => {
-            let words =
-                ini_words::split(&text).map_err(|(why, _)| serde::de::Error::custom(why))?;
-            Ok(words.into_iter().map(|word| word.text).collect())
-        }
+        ScheduleText::Text(text) => WordSyntax::ShlexWithComments
+            .split_texts(&text)
+            .map_err(serde::de::Error::custom),
     }
 }
 

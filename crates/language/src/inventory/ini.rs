@@ -1,8 +1,9 @@
 //! The INI form of an inventory.
 
 use super::reader::SourceReader;
-use super::{address, ini_words, python_literal};
+use super::{address, python_literal};
 use crate::source_location::{Diagnostic, SourceLocation};
+use host::words::WordSyntax;
 use indexmap::IndexMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -174,7 +175,8 @@ impl IniInventory<'_, '_> {
         line: &str,
         at: &dyn Fn(usize) -> SourceLocation,
     ) -> Result<(), Diagnostic> {
-        let words = ini_words::split(line)
+        let words = WordSyntax::ShlexWithComments
+            .split(line)
             .map_err(|(wrong, column)| Diagnostic::new(wrong).at(&at(column)))?;
         let Some((first, variables)) = words.split_first() else {
             return Ok(());

@@ -6,7 +6,6 @@ mod files;
 mod graph;
 pub mod import;
 mod ini;
-pub mod ini_words;
 pub mod names;
 pub mod output;
 mod pattern;
