@@ -2,7 +2,7 @@
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
-use crate::output::wrap::fill;
+use crate::language::textwrap::fill;
 use clap::Args;
 
 const PAGE: &str = include_str!("../../docs/troubleshooting.md");

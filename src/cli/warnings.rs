@@ -2,7 +2,7 @@
 
 use super::context::CommandContext;
 use crate::language::source_location::Diagnostic;
-use crate::output::wrap;
+use crate::language::textwrap;
 use std::io::{self, IsTerminal};
 use std::sync::PoisonError;
 
@@ -28,7 +28,7 @@ pub(super) fn show_of(text: &str, more: &str, context: &CommandContext) {
     } else {
         COLUMNS
     };
-    let wrapped = wrap::fill(&format!("[WARNING]: {text}{more}"), columns);
+    let wrapped = textwrap::fill(&format!("[WARNING]: {text}{more}"), columns);
     let wrapped = crate::output::result_text::escape_control(&wrapped);
     if context.color && io::stderr().is_terminal() {
         eprintln!("\x1b[1;35m{wrapped}\x1b[0m");

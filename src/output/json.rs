@@ -1,60 +1,33 @@
 //! JSON as Python prints it, so that results look as Ansible's.
 
+use crate::language::template::eval::json::{self, JsonStyle};
+use crate::language::value::Value as Data;
 use serde_json::Value;
-use serde_json::ser::Formatter;
-use std::io::{self, Write};
 
 /// One line with `", "` and `": "` between the parts, as `json.dumps` puts them.
 pub fn one_line(value: &Value) -> String {
-    let mut out = Vec::new();
-    let mut serializer = serde_json::Serializer::with_formatter(&mut out, SpacedFormatter);
-    match serde::Serialize::serialize(value, &mut serializer) {
-        Ok(()) => String::from_utf8_lossy(&out).into_owned(),
-        Err(_) => value.to_string(),
-    }
+    dump(value, None, false, false)
 }
 
 /// Over several lines, four spaces deep.
 pub fn indented(value: &Value) -> String {
-    let mut out = Vec::new();
-    let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
-    let mut serializer = serde_json::Serializer::with_formatter(&mut out, formatter);
-    match serde::Serialize::serialize(value, &mut serializer) {
-        Ok(()) => String::from_utf8_lossy(&out).into_owned(),
-        Err(_) => value.to_string(),
-    }
+    dump(value, Some(4), false, false)
 }
 
-struct SpacedFormatter;
-
-impl Formatter for SpacedFormatter {
-    fn begin_array_value<W: ?Sized + Write>(
-        &mut self,
-        writer: &mut W,
-        first: bool,
-    ) -> io::Result<()> {
-        if first {
-            Ok(())
-        } else {
-            writer.write_all(b", ")
-        }
-    }
-
-    fn begin_object_key<W: ?Sized + Write>(
-        &mut self,
-        writer: &mut W,
-        first: bool,
-    ) -> io::Result<()> {
-        if first {
-            Ok(())
-        } else {
-            writer.write_all(b", ")
-        }
-    }
-
-    fn begin_object_value<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        writer.write_all(b": ")
-    }
+/// Python's `json.dumps`.
+pub(super) fn dump(
+    value: &Value,
+    indent: Option<usize>,
+    sort_keys: bool,
+    ensure_ascii: bool,
+) -> String {
+    let style = JsonStyle {
+        indent,
+        sort_keys,
+        ensure_ascii,
+        separators: None,
+    };
+    json::dump(&Data::from_json(value), &style).unwrap_or_else(|_| value.to_string())
 }
 
 #[cfg(test)]

@@ -15,4 +15,3 @@ pub mod snippet;
 pub mod table;
 pub mod terminal;
 pub mod text;
-pub mod wrap;

@@ -1,6 +1,5 @@
 //! Results as Ansible's callbacks print them: JSON as Python writes it, or YAML.
 
-use crate::language::template::eval::json::{self, JsonStyle};
 use crate::language::template::eval::lines;
 use crate::language::value::Value as Data;
 use crate::language::yaml;
@@ -101,13 +100,7 @@ impl ResultFormat {
 
 /// JSON by Python's `json.dumps` with sorted keys.
 pub fn dumped(value: &Value, indent: Option<usize>, ensure_ascii: bool) -> String {
-    let style = JsonStyle {
-        indent,
-        sort_keys: true,
-        ensure_ascii,
-        separators: None,
-    };
-    json::dump(&Data::from_json(value), &style).unwrap_or_else(|_| value.to_string())
+    super::json::dump(value, indent, true, ensure_ascii)
 }
 
 fn laid_out(value: &Value, indent: Option<usize>, lossy: bool) -> String {

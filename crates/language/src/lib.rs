@@ -1,6 +1,7 @@
 //! What people write: inventories, variables, playbooks, roles and templates, as values that know their place.
 //! Reads files that it was given, never the network, the environment or the terminal.
 
+pub mod configparser;
 pub mod inventory;
 pub mod lint;
 pub mod path;
@@ -9,6 +10,7 @@ pub mod python_modules;
 pub mod settings;
 pub mod source_location;
 pub mod template;
+pub mod textwrap;
 pub mod value;
 pub mod vars;
 pub mod vault;

@@ -2,10 +2,11 @@
 
 use super::text::{like, only_text};
 use super::{FilterEntry, filter};
+use crate::configparser;
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
-use crate::template::formats::{csv, ini};
+use crate::template::formats::csv;
 use crate::value::{Key, Value};
 use indexmap::IndexMap;
 
@@ -94,11 +95,12 @@ fn from_csv(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
 
 fn from_ini(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("from_ini")?;
-    let options = ini::IniOptions {
+    let options = configparser::IniOptions {
+        config_file: false,
         case_sensitive: true,
         no_value: false,
     };
-    let ini = ini::read(only_text("from_ini", value)?, options).map_err(|problem| {
+    let ini = configparser::read(only_text("from_ini", value)?, options).map_err(|problem| {
         TemplateError::new(format!("from_ini failed to parse given string: {problem}"))
     })?;
     let entries = |name: &str| {

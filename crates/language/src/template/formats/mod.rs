@@ -1,4 +1,3 @@
 //! Formats of files that lookups and filters read.
 
 pub mod csv;
-pub mod ini;

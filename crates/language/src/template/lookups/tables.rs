@@ -1,11 +1,12 @@
 //! Lookups in files of entries: `csvfile` and `ini`.
 
 use super::files::read_text_in;
+use crate::configparser;
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::template::filters::{CompiledPattern, PatternFlags};
-use crate::template::formats::{csv, ini};
+use crate::template::formats::csv;
 use crate::value::Value;
 use indexmap::IndexMap;
 
@@ -155,12 +156,13 @@ pub(super) fn entries(
             text = format!("[java_properties]\n{text}");
             "java_properties".clone_into(&mut section);
         }
-        let reading = ini::IniOptions {
+        let reading = configparser::IniOptions {
+            config_file: false,
             case_sensitive: options.flag("case_sensitive", false),
             no_value: options.flag("allow_no_value", false) || options.flag("allow_none", false),
         };
         let wrong = |problem: String| TemplateError::new(format!("ini: {file}: {problem}"));
-        let ini = ini::read(&text, reading).map_err(wrong)?;
+        let ini = configparser::read(&text, reading).map_err(|error| wrong(error.to_string()))?;
         let Some(entries) = ini.entries(&section) else {
             return Err(TemplateError::new(format!(
                 "ini: No section '{section}' in {file}"
@@ -169,7 +171,7 @@ pub(super) fn entries(
         let value = |value: Option<&str>| match value {
             None => Ok(Value::None),
             Some(text) if options.flag("interpolation", true) => {
-                ini::ParsedIni::interpolated(&entries, text, 0)
+                configparser::ParsedIni::interpolated(&entries, text, 0)
                     .map(Value::untrusted)
                     .map_err(wrong)
             }

@@ -9,6 +9,17 @@ pub struct IniOptions {
     pub case_sensitive: bool,
     /// A name may stand alone.
     pub no_value: bool,
+    /// As in ansible.cfg: ` ;` begins a comment, and sections and names may stand twice (the last value holds).
+    pub config_file: bool,
+}
+
+/// A line that can't be read.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {message}")]
+pub struct IniError {
+    /// From 1.
+    pub line: u32,
+    pub message: String,
 }
 
 /// The section whose entries all others have, too.
@@ -28,16 +39,25 @@ pub struct ParsedIni {
 /// # Errors
 /// The line that can't be read, and why: an entry before the first section, a line without a name, a section or a name
 /// that stands twice.
-pub fn read(text: &str, options: IniOptions) -> Result<ParsedIni, String> {
+pub fn read(text: &str, options: IniOptions) -> Result<ParsedIni, IniError> {
     let mut ini = ParsedIni::default();
     let mut section: Option<String> = None;
     let mut open: Option<(String, usize)> = None;
     for (number, line) in (1..).zip(text.lines()) {
-        let trimmed = line.trim();
-        let indent = line.len() - line.trim_start().len();
-        if trimmed.starts_with(['#', ';']) {
+        let wrong = |message| IniError {
+            line: number,
+            message,
+        };
+        if line.trim_start().starts_with(['#', ';']) {
             continue;
         }
+        let line = if options.config_file {
+            without_comment(line)
+        } else {
+            line
+        };
+        let trimmed = line.trim();
+        let indent = line.len() - line.trim_start().len();
         if let (Some((name, above)), Some(current)) = (&open, &section)
             && (trimmed.is_empty() || indent > *above)
         {
@@ -54,21 +74,17 @@ pub fn read(text: &str, options: IniOptions) -> Result<ParsedIni, String> {
             .strip_prefix('[')
             .and_then(|rest| Some(rest.split_at(rest.find(']')?).0))
         {
-            if ini.sections.contains_key(name) {
-                return Err(format!(
-                    "line {number}: Duplicate section in the file: '{name}'"
-                ));
+            if ini.sections.contains_key(name) && !options.config_file {
+                return Err(wrong(format!("Duplicate section in the file: '{name}'")));
             }
-            if name != DEFAULT {
-                ini.sections.insert(name.to_owned(), IniEntries::new());
-            }
+            ini.section_mut(name);
             section = Some(name.to_owned());
             open = None;
             continue;
         }
         let Some(current) = &section else {
-            return Err(format!(
-                "line {number}: an entry stands before the first section"
+            return Err(wrong(
+                "a section such as [defaults] is expected before the first setting".to_owned(),
             ));
         };
         let (name, value) = match trimmed.find(['=', ':']) {
@@ -77,7 +93,7 @@ pub fn read(text: &str, options: IniOptions) -> Result<ParsedIni, String> {
                 Some(trimmed[at + 1..].trim().to_owned()),
             ),
             None if options.no_value => (trimmed, None),
-            None => return Err(format!("line {number}: there is no '=' in `{trimmed}`")),
+            None => return Err(wrong("`name = value` is expected here".to_owned())),
         };
         let name = if options.case_sensitive {
             name.to_owned()
@@ -88,15 +104,22 @@ pub fn read(text: &str, options: IniOptions) -> Result<ParsedIni, String> {
             .section_mut(current)
             .insert(name.clone(), value)
             .is_some()
+            && !options.config_file
         {
-            return Err(format!(
-                "line {number}: Duplicate option in '{current}': '{name}'"
-            ));
+            return Err(wrong(format!("Duplicate option in '{current}': '{name}'")));
         }
         open = Some((name, indent));
     }
     ini.trim();
     Ok(ini)
+}
+
+/// A line up to the first `;` that follows white space.
+fn without_comment(line: &str) -> &str {
+    let mut starts = line.match_indices(';').map(|(at, _)| &line[..at]);
+    starts
+        .find(|before| before.ends_with(char::is_whitespace))
+        .unwrap_or(line)
 }
 
 impl ParsedIni {
@@ -209,7 +232,9 @@ mod tests {
             ("[a]\nalone\n", 2),
             ("[a]\n[a]\n", 2),
         ] {
-            let error = read(text, IniOptions::default()).expect_err(text);
+            let error = read(text, IniOptions::default())
+                .expect_err(text)
+                .to_string();
             assert!(error.starts_with(&format!("line {number}:")), "{error}");
         }
     }
