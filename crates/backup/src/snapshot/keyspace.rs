@@ -5,7 +5,7 @@
 
 use super::bbolt::{BoltError, BoltVisitor};
 use crc::{CRC_32_ISCSI, Crc, Table};
-use kopsrun_cluster::etcd::protobuf;
+use kopsrun_cluster::etcd::protobuf::{Message, StoredKey, StoredValue};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -15,8 +15,6 @@ static CASTAGNOLI: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCS
 pub(super) const KEYS: &[u8] = b"key";
 const META: &[u8] = b"meta";
 const MEMBERS: &[u8] = b"members";
-/// Field 1 of mvccpb.KeyValue.
-const KEY: u64 = 1;
 
 /// A database in figures.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +98,7 @@ impl KeyspaceReader {
         let Some(found) = change(main, deleted, value)? else {
             return Ok(());
         };
-        let (key, deleted) = (found.key, found.deleted);
+        let (key, deleted) = (&found.key, found.deleted);
         let hash = self.hashing.hash_one(key);
         let changed = match deleted {
             true => self.alive.remove(&hash),
@@ -129,9 +127,19 @@ impl KeyspaceReader {
 pub(super) struct KeyChange<'a> {
     pub(super) revision: i64,
     pub(super) deleted: bool,
-    pub(super) key: &'a [u8],
+    pub(super) key: Vec<u8>,
     /// mvccpb.KeyValue.
-    pub(super) fields: protobuf::ProtobufFields<'a>,
+    encoded: &'a [u8],
+}
+
+impl KeyChange<'_> {
+    pub(super) fn value(&self) -> Result<StoredValue, BoltError> {
+        StoredValue::decode(self.encoded).map_err(|_| unreadable(self.revision))
+    }
+}
+
+fn unreadable(revision: i64) -> BoltError {
+    BoltError::new(format!("the value at revision {revision} can't be read"))
 }
 
 /// The main revision, and whether the key was deleted with it.
@@ -158,14 +166,15 @@ fn change(revision: i64, deleted: bool, value: &[u8]) -> Result<Option<KeyChange
     if value.is_empty() && !deleted {
         return Ok(None);
     }
-    let unread = || BoltError::new(format!("the value at revision {revision} can't be read"));
-    let fields = protobuf::fields(value).ok_or_else(unread)?;
-    let key = fields.bytes(KEY).ok_or_else(unread)?;
+    let key = StoredKey::decode(value).unwrap_or_default().key;
+    if key.is_empty() {
+        return Err(unreadable(revision));
+    }
     Ok(Some(KeyChange {
         revision,
         deleted,
         key,
-        fields,
+        encoded: value,
     }))
 }
 

@@ -9,10 +9,6 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
-/// Fields of mvccpb.KeyValue.
-const CREATED: u64 = 2;
-const VERSION: u64 = 4;
-const VALUE: u64 = 5;
 /// So many keys are named where one isn't found.
 const NEAR: usize = 8;
 
@@ -78,18 +74,18 @@ impl BoltVisitor for ObjectFinder<'_> {
         let Some(change) = (if self.keys { read(key, value)? } else { None }) else {
             return Ok(());
         };
-        if let Some(index) = self.wanted.iter().position(|wanted| wanted == change.key) {
-            let number = |tag| change.fields.number(tag).unwrap_or_default().cast_signed();
-            self.found[index] = (!change.deleted).then(|| LatestEntry {
-                key: change.key.to_vec(),
+        if let Some(index) = self.wanted.iter().position(|wanted| *wanted == change.key) {
+            let stored = change.value()?;
+            self.found[index] = (!change.deleted).then_some(LatestEntry {
+                key: change.key,
                 revision: change.revision,
-                created: number(CREATED),
-                version: number(VERSION),
-                value: change.fields.bytes(VALUE).unwrap_or_default().to_vec(),
+                created: stored.create_revision,
+                version: stored.version,
+                value: stored.value,
             });
             return Ok(());
         }
-        let text = String::from_utf8_lossy(change.key);
+        let text = String::from_utf8_lossy(&change.key);
         let part = self.wanted.first().map(|w| String::from_utf8_lossy(w));
         if part.is_some_and(|part| text.contains(part.trim_matches('/'))) {
             match change.deleted {
@@ -162,13 +158,13 @@ impl BoltVisitor for LatestKeys {
             return Ok(());
         };
         if change.deleted {
-            self.values.remove(change.key);
+            self.values.remove(&change.key);
             return Ok(());
         }
-        let hash = Sha256::digest(change.fields.bytes(VALUE).unwrap_or_default());
+        let hash = Sha256::digest(change.value()?.value);
         let mut half = [0; 16];
         half.copy_from_slice(&hash[..16]);
-        self.values.insert(change.key.to_vec(), half);
+        self.values.insert(change.key, half);
         Ok(())
     }
 }

@@ -1,7 +1,9 @@
 //! What Kubernetes keeps in etcd, as far as it is read here: protobuf behind the letters `k8s` and a zero byte
 //! (k8s.io/apimachinery pkg/runtime/serializer/protobuf: runtime.Unknown around the object).
 
-use crate::etcd::protobuf::fields;
+use crate::etcd::protobuf::{
+    MapEntry, Message, ObjectEnvelope, StoredConfigMap, StoredKubeObject, StoredSecret,
+};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -32,48 +34,41 @@ pub struct KubeObject {
 
 /// An object out of Kubernetes' protobuf; None where the value isn't that, or is encrypted.
 pub fn object(value: &[u8]) -> Option<KubeObject> {
-    let unknown = fields(value.strip_prefix(MAGIC)?)?;
-    // runtime.TypeMeta
-    let kind = fields(unknown.bytes(1)?)?;
-    let text =
-        |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned();
-    let mut object = KubeObject {
-        api_version: text(kind.bytes(1)),
-        kind: text(kind.bytes(2)),
-        ..KubeObject::default()
+    let envelope = ObjectEnvelope::decode(value.strip_prefix(MAGIC)?).ok()?;
+    let (kind, raw) = (envelope.type_meta?, envelope.raw.as_slice());
+    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+    let texts = |entries| {
+        pairs(entries)
+            .map(|(name, value)| (name, text(value)))
+            .collect()
     };
     // Kinds are known without what is in them: an object of another form still says what it is.
-    let Some(raw) = unknown.bytes(2).and_then(fields) else {
-        return Some(object);
-    };
-    // metav1.ObjectMeta
-    if let Some(meta) = raw.bytes(1).and_then(fields) {
-        object.name = text(meta.bytes(1));
-        object.namespace = text(meta.bytes(3));
-        object.uid = text(meta.bytes(5));
-        let texts = |tag| {
-            let pairs = meta.all(tag).filter_map(pair);
-            pairs
-                .map(|(name, value)| (name, String::from_utf8_lossy(&value).into_owned()))
-                .collect()
-        };
-        object.labels = texts(11);
-        object.annotations = texts(12);
-    }
-    // corev1.ConfigMap has texts in field 2 and bytes in field 3, corev1.Secret bytes in field 2.
-    object.data = match (object.api_version.as_str(), object.kind.as_str()) {
-        ("v1", "ConfigMap") => raw.all(2).chain(raw.all(3)).filter_map(pair).collect(),
-        ("v1", "Secret") => raw.all(2).filter_map(pair).collect(),
+    let meta = StoredKubeObject::decode(raw).unwrap_or_default().metadata;
+    let meta = meta.unwrap_or_default();
+    let data = match (kind.api_version.as_slice(), kind.kind.as_slice()) {
+        (b"v1", b"ConfigMap") => {
+            let map = StoredConfigMap::decode(raw).unwrap_or_default();
+            pairs(map.data).chain(pairs(map.binary_data)).collect()
+        }
+        (b"v1", b"Secret") => pairs(StoredSecret::decode(raw).unwrap_or_default().data).collect(),
         _ => BTreeMap::new(),
     };
-    Some(object)
+    Some(KubeObject {
+        api_version: text(kind.api_version),
+        kind: text(kind.kind),
+        name: text(meta.name),
+        namespace: text(meta.namespace),
+        uid: text(meta.uid),
+        labels: texts(meta.labels),
+        annotations: texts(meta.annotations),
+        data,
+    })
 }
 
-/// An entry of a map.
-fn pair(bytes: &[u8]) -> Option<(String, Vec<u8>)> {
-    let entry = fields(bytes)?;
-    let name = String::from_utf8(entry.bytes(1).unwrap_or_default().to_vec()).ok()?;
-    Some((name, entry.bytes(2).unwrap_or_default().to_vec()))
+/// The entries whose names are text.
+fn pairs(entries: Vec<MapEntry>) -> impl Iterator<Item = (String, Vec<u8>)> {
+    let entries = entries.into_iter();
+    entries.filter_map(|entry| Some((String::from_utf8(entry.key).ok()?, entry.value)))
 }
 
 /// The id of an object (`metadata.uid`); None where the value isn't Kubernetes' protobuf, or is encrypted.

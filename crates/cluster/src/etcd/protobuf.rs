@@ -1,68 +1,121 @@
-//! Protocol buffers as etcd writes them to disks, read without generated code.
+//! The messages that etcd and Kubernetes write to disks, with only the fields that are read here. Texts are bytes: a damaged name
+//! must not hide the rest of an object.
 
-/// The fields of a message in their order.
-pub struct ProtobufFields<'a>(Vec<(u64, FieldContent<'a>)>);
+pub use prost::Message;
 
-enum FieldContent<'a> {
-    Number(u64),
-    Bytes(&'a [u8]),
+/// mvccpb.KeyValue without its value, which is then not copied.
+#[derive(Message)]
+pub struct StoredKey {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
 }
 
-impl<'a> ProtobufFields<'a> {
-    /// The first number of this tag.
-    pub fn number(&self, tag: u64) -> Option<u64> {
-        self.0.iter().find_map(|(t, c)| match c {
-            FieldContent::Number(n) if *t == tag => Some(*n),
-            _ => None,
-        })
-    }
-
-    /// All byte strings of this tag.
-    pub fn all(&self, tag: u64) -> impl Iterator<Item = &'a [u8]> {
-        self.0.iter().filter_map(move |(t, c)| match c {
-            FieldContent::Bytes(b) if *t == tag => Some(*b),
-            _ => None,
-        })
-    }
-
-    /// The first byte string of this tag.
-    pub fn bytes(&self, tag: u64) -> Option<&'a [u8]> {
-        self.0.iter().find_map(|(t, c)| match c {
-            FieldContent::Bytes(b) if *t == tag => Some(*b),
-            _ => None,
-        })
-    }
+/// mvccpb.KeyValue without its key.
+#[derive(Message)]
+pub struct StoredValue {
+    #[prost(int64, tag = "2")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(bytes = "vec", tag = "5")]
+    pub value: Vec<u8>,
 }
 
-/// The fields of a protocol buffers message: varints and byte strings, which is all that etcd's have that are read here; `None` when it isn't one.
-pub fn fields(mut message: &[u8]) -> Option<ProtobufFields<'_>> {
-    let mut found = Vec::new();
-    while !message.is_empty() {
-        let key = varint(&mut message)?;
-        let content = match key & 7 {
-            0 => FieldContent::Number(varint(&mut message)?),
-            2 => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
-                let (bytes, rest) = message.split_at_checked(length)?;
-                message = rest;
-                FieldContent::Bytes(bytes)
-            }
-            _ => return None,
-        };
-        found.push((key >> 3, content));
-    }
-    Some(ProtobufFields(found))
+/// walpb.Record
+#[derive(Message)]
+pub(super) struct WalRecord {
+    #[prost(uint64, tag = "1")]
+    pub kind: u64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub data: Vec<u8>,
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let (first, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(first & 0x7f).checked_shl(shift)?;
-        if first & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
+/// etcdserverpb.Metadata
+#[derive(Message)]
+pub(super) struct WalMetadata {
+    #[prost(uint64, optional, tag = "1")]
+    pub member: Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub cluster: Option<u64>,
+}
+
+/// raftpb.Entry
+#[derive(Message)]
+pub(super) struct RaftEntry {
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+
+/// raftpb.HardState
+#[derive(Message)]
+pub(super) struct RaftHardState {
+    #[prost(uint64, tag = "3")]
+    pub commit: u64,
+}
+
+/// runtime.Unknown
+#[derive(Message)]
+pub(super) struct ObjectEnvelope {
+    #[prost(message, optional, tag = "1")]
+    pub type_meta: Option<StoredTypeMeta>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub raw: Vec<u8>,
+}
+
+/// runtime.TypeMeta
+#[derive(Message)]
+pub(super) struct StoredTypeMeta {
+    #[prost(bytes = "vec", tag = "1")]
+    pub api_version: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub kind: Vec<u8>,
+}
+
+/// What all objects of Kubernetes begin with.
+#[derive(Message)]
+pub(super) struct StoredKubeObject {
+    #[prost(message, optional, tag = "1")]
+    pub metadata: Option<StoredObjectMeta>,
+}
+
+/// metav1.ObjectMeta
+#[derive(Message)]
+pub(super) struct StoredObjectMeta {
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub namespace: Vec<u8>,
+    #[prost(bytes = "vec", tag = "5")]
+    pub uid: Vec<u8>,
+    #[prost(message, repeated, tag = "11")]
+    pub labels: Vec<MapEntry>,
+    #[prost(message, repeated, tag = "12")]
+    pub annotations: Vec<MapEntry>,
+}
+
+/// corev1.ConfigMap
+#[derive(Message)]
+pub(super) struct StoredConfigMap {
+    #[prost(message, repeated, tag = "2")]
+    pub data: Vec<MapEntry>,
+    #[prost(message, repeated, tag = "3")]
+    pub binary_data: Vec<MapEntry>,
+}
+
+/// corev1.Secret
+#[derive(Message)]
+pub(super) struct StoredSecret {
+    #[prost(message, repeated, tag = "2")]
+    pub data: Vec<MapEntry>,
+}
+
+/// An entry of any map.
+#[derive(Message)]
+pub(super) struct MapEntry {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub value: Vec<u8>,
 }

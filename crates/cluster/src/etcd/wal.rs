@@ -3,7 +3,7 @@
 //! A log begins with a checksum record and a metadata record that names the member and the cluster
 //! (etcd server/storage/wal: `Create`, `encoder.encode`; walpb.Record, etcdserverpb.Metadata).
 
-use crate::etcd::protobuf::fields;
+use crate::etcd::protobuf::{Message, RaftEntry, RaftHardState, WalMetadata, WalRecord};
 
 /// The member that wrote a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,18 +40,24 @@ pub fn position(files: &[&[u8]]) -> WalPosition {
         let mut rest = *file;
         while let Some((body, after)) = record(rest, LONG) {
             rest = after;
-            let Some(record) = fields(body) else { break };
-            let data = record.bytes(3).and_then(fields);
-            let number = |tag| {
-                data.as_ref()
-                    .and_then(|d| d.number(tag))
-                    .unwrap_or_default()
+            let Ok(record) = WalRecord::decode(body) else {
+                break;
             };
-            match record.number(1) {
-                // raftpb.Entry: an entry of a later term overwrites what follows its index.
-                Some(ENTRY) => (last.term, last.index) = (number(2), number(3)),
-                // raftpb.HardState
-                Some(STATE) => last.commit = number(3),
+            let data = record.data.as_slice();
+            match record.kind {
+                // An entry of a later term overwrites what follows its index.
+                ENTRY => {
+                    let Ok(entry) = RaftEntry::decode(data) else {
+                        break;
+                    };
+                    (last.term, last.index) = (entry.term, entry.index);
+                }
+                STATE => {
+                    let Ok(state) = RaftHardState::decode(data) else {
+                        break;
+                    };
+                    last.commit = state.commit;
+                }
                 _ => {}
             }
         }
@@ -73,12 +79,12 @@ pub fn identity(bytes: &[u8]) -> Option<WalIdentity> {
     for _ in 0..4 {
         let (body, after) = record(rest, SHORT)?;
         rest = after;
-        let record = fields(body)?;
-        if record.number(1) == Some(METADATA) {
-            let metadata = fields(record.bytes(3)?)?;
+        let record = WalRecord::decode(body).ok()?;
+        if record.kind == METADATA {
+            let metadata = WalMetadata::decode(record.data.as_slice()).ok()?;
             return Some(WalIdentity {
-                member: metadata.number(1)?,
-                cluster: metadata.number(2)?,
+                member: metadata.member?,
+                cluster: metadata.cluster?,
             });
         }
     }
