@@ -36,7 +36,7 @@ fn agent(root: &Path) -> io::Result<String> {
     for part in [
         "crates/agent",
         "crates/host",
-        "crates/unpack",
+        "crates/agent-loader",
         "xtask",
         "Cargo.lock",
     ] {

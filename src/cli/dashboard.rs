@@ -41,9 +41,9 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
         let open = dashboard::open(&site, &args.role).await?;
         context.print(&format!(
             "https://127.0.0.1:{port}/   (Ctrl-C ends it)\ntoken: {}\n",
-            open.visitor.token.expose()
+            open.temporary_account.token.expose()
         ))?;
-        tunnel::carry(listener, open.doors.clone(), &context.cancel).await;
+        tunnel::carry(listener, open.dialer.clone(), &context.cancel).await;
         open.close().await?;
         Ok(0)
     })

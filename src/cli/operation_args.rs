@@ -324,7 +324,7 @@ impl RenderedVariables {
 
     fn render(&self, vars: InventoryVars, name: &str) -> Option<Value> {
         let vars = vars.into_iter().map(|(name, var)| (name, var.value));
-        let scope = Arc::new(HostVars(vars.collect()));
+        let scope = Arc::new(InventoryHostScope(vars.collect()));
         let templar = Templar::new(scope, Arc::clone(&self.settings));
         templar.variable(name).ok().flatten()
     }
@@ -374,9 +374,9 @@ impl RenderedVariables {
     }
 }
 
-struct HostVars(BTreeMap<String, Value>);
+struct InventoryHostScope(BTreeMap<String, Value>);
 
-impl VariableScope for HostVars {
+impl VariableScope for InventoryHostScope {
     fn get(&self, name: &str) -> Option<Value> {
         self.0.get(name).cloned()
     }

@@ -65,10 +65,10 @@ pub(super) fn tunnel(args: &TunnelArgs, context: &CommandContext) -> Result<u8, 
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
-        let doors = tunnel::open(&site, &args.end).await?;
+        let dialer = tunnel::open(&site, &args.end).await?;
         context.print(&format!(
             "127.0.0.1:{port} leads there, now through {}\n",
-            doors.host()
+            dialer.host()
         ))?;
         let mut access = None;
         if args.end == TunnelTarget::Api {
@@ -79,7 +79,7 @@ pub(super) fn tunnel(args: &TunnelArgs, context: &CommandContext) -> Result<u8, 
             context.print(&format!("export KUBECONFIG={}\n", file.display()))?;
             access = Some(file);
         }
-        tunnel::carry(listener, doors, &context.cancel).await;
+        tunnel::carry(listener, dialer, &context.cancel).await;
         if let Some(file) = access {
             std::fs::remove_file(&file).map_err(|error| wrong(&file, &error.to_string()))?;
         }

@@ -8,7 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 async fn open(cluster: &LocalCluster) -> Arc<EtcdCluster> {
-    Arc::new(EtcdCluster::open(cluster.doors()).await.expect("a way in"))
+    Arc::new(
+        EtcdCluster::open(cluster.accesses())
+            .await
+            .expect("a way in"),
+    )
 }
 
 /// Wait until the cluster looks as wanted.
@@ -155,7 +159,7 @@ async fn without_a_majority_the_view_says_so() {
 async fn no_way_in_names_every_host_and_why() {
     let mut cluster = LocalCluster::start(0);
     cluster.prepare("node1");
-    let error = EtcdCluster::open(cluster.doors())
+    let error = EtcdCluster::open(cluster.accesses())
         .await
         .err()
         .expect("no way in");

@@ -18,22 +18,22 @@ const TIMING: LeaseTiming = LeaseTiming {
 const KEY: &str = "/kopsrun/heal/leader";
 
 struct ElectionDaemon {
-    seat: LeaderStatus,
+    leader_status: LeaderStatus,
     cancel: CancellationToken,
     running: JoinHandle<()>,
 }
 
 async fn daemon(cluster: &LocalCluster, who: &str) -> ElectionDaemon {
-    let doors = cluster.doors();
+    let accesses = cluster.accesses();
     let open = move || {
-        let etcd = EtcdCluster::open(doors.clone());
+        let etcd = EtcdCluster::open(accesses.clone());
         async { etcd.await.map(Arc::new).map_err(|error| error.to_string()) }.boxed()
     };
     let election = PendingElection::etcd(Arc::new(open), KEY, who, TIMING);
-    let (seat, cancel) = (election.seat(), CancellationToken::new());
+    let (leader_status, cancel) = (election.leader_status(), CancellationToken::new());
     let running = tokio::spawn(election.run(cancel.clone()));
     ElectionDaemon {
-        seat,
+        leader_status,
         cancel,
         running,
     }
@@ -42,8 +42,8 @@ async fn daemon(cluster: &LocalCluster, who: &str) -> ElectionDaemon {
 /// How long it takes until this one leads.
 async fn leads(daemon: &ElectionDaemon) -> Duration {
     let begin = Instant::now();
-    while daemon.seat.leads().is_none() {
-        let trouble = daemon.seat.last_error();
+    while daemon.leader_status.leads().is_none() {
+        let trouble = daemon.leader_status.last_error();
         assert!(begin.elapsed() < Duration::from_secs(40), "{trouble:?}");
         sleep(Duration::from_millis(20)).await;
     }
@@ -56,27 +56,28 @@ async fn one_of_two_leads_by_a_key_of_etcd() {
     let first = daemon(&cluster, "first").await;
     leads(&first).await;
     let second = daemon(&cluster, "second").await;
-    second.seat.wait_known().await;
-    assert_eq!(second.seat.leads(), None);
-    let other = second.seat.other().expect("it is known");
+    second.leader_status.wait_known().await;
+    assert_eq!(second.leader_status.leads(), None);
+    let other = second.leader_status.other().expect("it is known");
     assert!(other.starts_with("first_"), "{other}");
 
     // A member dies, perhaps etcd's leader: ours goes on.
     cluster.kill(0);
-    let stays = tokio::time::timeout(Duration::from_secs(12), first.seat.wait_deposed()).await;
-    assert!(stays.is_err(), "{:?}", first.seat.last_error());
-    let term = first.seat.term();
+    let stays =
+        tokio::time::timeout(Duration::from_secs(12), first.leader_status.wait_deposed()).await;
+    assert!(stays.is_err(), "{:?}", first.leader_status.last_error());
+    let term = first.leader_status.term();
 
     // It goes as planned.
     first.cancel.cancel();
     first.running.await.expect("it ends");
     let took = leads(&second).await;
     assert!(took < Duration::from_secs(5), "{took:?}");
-    assert!(second.seat.term() > term);
+    assert!(second.leader_status.term() > term);
 
     let third = daemon(&cluster, "third").await;
-    third.seat.wait_known().await;
-    assert_eq!(third.seat.leads(), None);
+    third.leader_status.wait_known().await;
+    assert_eq!(third.leader_status.leads(), None);
 
     // A crash.
     second.running.abort();
@@ -86,7 +87,7 @@ async fn one_of_two_leads_by_a_key_of_etcd() {
     // Without a quorum there is no leader.
     cluster.kill(1);
     let begin = Instant::now();
-    third.seat.wait_deposed().await;
+    third.leader_status.wait_deposed().await;
     assert!(begin.elapsed() < Duration::from_secs(9));
-    assert!(third.seat.leads().is_none());
+    assert!(third.leader_status.leads().is_none());
 }

@@ -82,10 +82,9 @@ fn types_say_what_of_what_and_exist_once() {
     }
     let share = |count: usize| 100 * count / names.len();
     let short = names.iter().filter(|name| words(name) < 2).count();
-    assert!(share(short) < 10, "{short} types have one word");
-    let thrice: Vec<_> = count.iter().filter(|(_, count)| **count > 2).collect();
-    let all = thrice.iter().map(|(_, count)| **count).sum();
-    assert!(share(all) < 2, "these names exist three times: {thrice:?}");
+    assert!(share(short) < 5, "{short} types have one word");
+    let twice: Vec<_> = count.iter().filter(|(_, count)| **count > 1).collect();
+    assert!(twice.is_empty(), "these names exist twice: {twice:?}");
 }
 
 #[test]
@@ -107,4 +106,27 @@ fn no_type_or_file_is_called_by_a_metaphor() {
     let instead = METAPHORS.iter().map(|(word, now)| format!("{word}: {now}"));
     let instead: Vec<String> = instead.collect();
     assert!(wrong.is_empty(), "{wrong:#?}\n{}", instead.join("\n"));
+}
+
+#[test]
+fn no_field_function_or_variable_is_called_by_a_metaphor() {
+    // Plain English as local names, and the term of serde.
+    let plain = ["told", "wanted", "visitor"];
+    let refused =
+        |name: &str| !plain.contains(&name) && METAPHORS.iter().any(|(word, _)| *word == name);
+    let mut wrong = Vec::new();
+    for path in all_sources() {
+        let text = fs::read_to_string(&path).expect("a source");
+        for (number, line) in (1..).zip(text.lines()) {
+            let code = line.split(['"', '/']).next().unwrap_or_default();
+            let mut names = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+            // What doesn't end as code does is a line of a long text.
+            if code.ends_with([';', ',', '{', '('])
+                && let Some(name) = names.find(|name| refused(name))
+            {
+                wrong.push(format!("{}:{number}: {name}", path.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }

@@ -2,8 +2,9 @@
 //! written again it is what it was. Names of types may change, names of fields and variants may not.
 
 use kopsrun::backup::manifest::SetManifest;
-use kopsrun::healing::policy::NodeIncident;
+use kopsrun::healing::policy::{FleetState, NodeIncident};
 use kopsrun::journal::{EventRecord, RunMeta};
+use kopsrun::operations::etcd::restore_etcd::RestoreEtcdOptions;
 use kopsrun::operations::node::upgrade::UpgradeOptions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,4 +48,13 @@ fn incidents_on_nodes() {
     for incident in incidents {
         stays::<NodeIncident>(&incident.to_string());
     }
+}
+
+#[test]
+fn renamed_fields_keep_their_stored_names() {
+    let options = serde_json::to_value(RestoreEtcdOptions::default()).expect("JSON");
+    assert!(options["wishes"].is_object(), "{options}");
+    // A name that isn't known would be ignored.
+    assert!(serde_json::from_str::<FleetState>(r#"{"wishes": {}}"#).is_ok());
+    assert!(serde_json::from_str::<FleetState>(r#"{"wishes": 1}"#).is_err());
 }

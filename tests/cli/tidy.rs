@@ -23,7 +23,7 @@ pub fn sources(dir: &Path) -> Vec<PathBuf> {
 
 /// The code of the controller: all crates but those that run on hosts or in tests, and the program itself.
 fn controller_sources() -> Vec<PathBuf> {
-    let elsewhere = ["agent", "host", "hostile", "unpack"];
+    let elsewhere = ["agent", "agent-loader", "fuzz-support", "host"];
     let mut dirs = vec![root().join("src")];
     for entry in fs::read_dir(root().join("crates")).expect("a folder") {
         let path = entry.expect("an entry").path();

@@ -302,7 +302,7 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
 fn a_killed_drill_leaves_nothing(lab: &TestLab, plain: &str) {
     let mut drill = lab.start(&["backup", "drill", plain]);
     let begin = std::time::Instant::now();
-    while throwaway_etcds() == 0 {
+    while temporary_etcds() == 0 {
         assert!(begin.elapsed().as_secs() < 120, "no etcd was started");
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
@@ -316,10 +316,10 @@ fn a_killed_drill_leaves_nothing(lab: &TestLab, plain: &str) {
 /// No throwaway etcd outlives its drill, here or on a node.
 #[track_caller]
 fn nothing_runs_on() {
-    assert_eq!(throwaway_etcds(), 0);
+    assert_eq!(temporary_etcds(), 0);
 }
 
-fn throwaway_etcds() -> usize {
+fn temporary_etcds() -> usize {
     let processes = fs::read_dir("/proc").expect("processes").flatten();
     processes
         .filter_map(|entry| fs::read(entry.path().join("cmdline")).ok())

@@ -318,7 +318,7 @@ fn every_node_works_after_a_restore(cluster: &KubeCluster) {
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
     let set = json(&list)[0]["set"].as_str().expect("a name").to_owned();
     let restore = ["restore", "etcd", &set, "--yes"];
-    let judge = ClusterCheck::new(cluster, &PLANES, &["node1", "node2", "node3", "node4"]);
+    let cluster_check = ClusterCheck::new(cluster, &PLANES, &["node1", "node2", "node3", "node4"]);
     for time in ["first", "second"] {
         cluster.kubectl(&["create", "configmap", &format!("after-{time}")]);
         for host in &PLANES[1..] {
@@ -326,7 +326,7 @@ fn every_node_works_after_a_restore(cluster: &KubeCluster) {
         }
         lab.kopsrun(&restore)
             .says(0, &["members serve the same", "restarted"]);
-        judge.is_content(&format!("the {time} restore"));
+        cluster_check.is_content(&format!("the {time} restore"));
     }
     // Its units are started again by systemd only after a failure, as many are.
     for plane in PLANES {
@@ -336,7 +336,7 @@ fn every_node_works_after_a_restore(cluster: &KubeCluster) {
     let how = ["--days", "365", "--limit", "all:!node5:!node6"];
     lab.kopsrun(&[&renew[..], &how].concat())
         .says(0, &["restarting kube-apiserver"]);
-    judge.is_content("new certificates");
+    cluster_check.is_content("new certificates");
     cluster.all_available();
 }
 

@@ -78,7 +78,11 @@ fn agent(target: &str) -> Result<PathBuf> {
     starts(&built, target)?;
     let program = folder.join(format!("kopsrun-agent-{arch}"));
     install(&built, &program)?;
-    let packed = packed(&program, &built.with_file_name("kopsrun-unpack"), target)?;
+    let packed = packed(
+        &program,
+        &built.with_file_name("kopsrun-agent-loader"),
+        target,
+    )?;
     for profile in ["debug", "release"] {
         let beside = root().join("target").join(profile);
         if beside.is_dir() {
@@ -135,7 +139,7 @@ const AGENT: HostProgram = HostProgram {
 };
 
 const FIRST: HostProgram = HostProgram {
-    package: "kopsrun-unpack",
+    package: "kopsrun-agent-loader",
     features: "program",
     flags: bare_flags,
 };
@@ -184,7 +188,7 @@ fn flags(target: &str) -> Vec<String> {
 
 /// A program without any library, in one small segment.
 fn bare_flags(_target: &str) -> Vec<String> {
-    let script = root().join("crates/unpack/program.ld");
+    let script = root().join("crates/agent-loader/program.ld");
     vec![
         "-Ctarget-feature=+crt-static".to_owned(),
         "-Crelocation-model=static".to_owned(),

@@ -1,17 +1,24 @@
 //! The agent as it travels: the first program for a host, blocks of the agent, and what the controller needs to know of both
 //! (`link/programs` reads it).
 
+use agent_loader::{BLOCK, BlockHeader, DamageSum};
 use lz4::block::{CompressionMode, compress};
 use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use unpack::{BLOCK, BlockHeader, DamageSum};
 
 /// All in one: the first program, the blocks, the SHA-256 of the agent in hexadecimal, and how long the first program is.
 pub(crate) fn pack(first: &[u8], blocks: &[u8], sha256: &str) -> Vec<u8> {
     let length = (first.len() as u32).to_le_bytes();
-    [first, blocks, sha256.as_bytes(), &length, unpack::MARK].concat()
+    [
+        first,
+        blocks,
+        sha256.as_bytes(),
+        &length,
+        agent_loader::MARK,
+    ]
+    .concat()
 }
 
 /// The agent in blocks, which the first program unpacks.

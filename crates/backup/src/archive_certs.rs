@@ -6,7 +6,7 @@ use super::error::BackupError;
 use super::manifest::{MissingNode, NodeArchive, SetManifest};
 use futures::future::join_all;
 use jiff::Timestamp;
-use kopsrun_cluster::{HandError, RemoteHost};
+use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
 use serde_json::json;
@@ -27,7 +27,7 @@ pub const PATHS: &[&str] = &[
 pub async fn take(
     root: &Path,
     paths: &[String],
-    nodes: Vec<(String, Result<RemoteHost, HandError>)>,
+    nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
@@ -60,12 +60,12 @@ pub async fn take(
 pub(super) async fn archive_all(
     part: &Path,
     paths: &[String],
-    nodes: Vec<(String, Result<RemoteHost, HandError>)>,
+    nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     sink: &dyn EventSink,
 ) -> (Vec<NodeArchive>, Vec<MissingNode>) {
-    let read = join_all(nodes.into_iter().map(|(node, hand)| async move {
-        let result = match hand {
-            Ok(hand) => archive_node(&hand, paths, part).await,
+    let read = join_all(nodes.into_iter().map(|(node, remote)| async move {
+        let result = match remote {
+            Ok(remote) => archive_node(&remote, paths, part).await,
             Err(error) => Err(error.into()),
         };
         (node, result)
@@ -90,23 +90,23 @@ pub(super) async fn archive_all(
 }
 
 async fn archive_node(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     paths: &[String],
     dir: &Path,
 ) -> Result<NodeArchive, BackupError> {
-    let archive = format!("{}.tar", hand.name);
+    let archive = format!("{}.tar", remote.name);
     let path = dir.join(&archive);
     let part = dir.join(format!("{archive}.part"));
     let file = private_file(&part)?;
     let mut writer = tokio::fs::File::from_std(file);
-    let task = hand.task("_archive", json!({ "paths": paths }));
-    let outcome = hand
+    let task = remote.task("_archive", json!({ "paths": paths }));
+    let outcome = remote
         .link
         .fetch(task, &mut writer)
         .await
-        .map_err(HandError::from)?;
+        .map_err(RemoteHostError::from)?;
     if outcome.failed {
-        return Err(hand.module_error("_archive", &outcome).into());
+        return Err(remote.module_error("_archive", &outcome).into());
     }
     tokio::io::AsyncWriteExt::flush(&mut writer)
         .await
@@ -114,7 +114,7 @@ async fn archive_node(
     writer.sync_all().await.map_err(BackupError::io(&part))?;
     drop(writer);
     fs::rename(&part, &path).map_err(BackupError::io(&path))?;
-    let node = hand.name.clone();
+    let node = remote.name.clone();
     tokio::task::spawn_blocking(move || describe(node, archive, &path))
         .await
         .map_err(|e| BackupError::Io {

@@ -2,7 +2,7 @@
 
 use super::manifest::MissingNode;
 use super::store::BackupStore;
-use kopsrun_cluster::{HandError, SnapshotError};
+use kopsrun_cluster::{RemoteHostError, SnapshotError};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -30,7 +30,7 @@ pub enum BackupError {
         denied: bool,
     },
     #[error(transparent)]
-    Hand(#[from] HandError),
+    RemoteHost(#[from] RemoteHostError),
     #[error("no snapshot: {0}")]
     Snapshot(SnapshotError),
     /// What the member sent can't be used.

@@ -222,7 +222,7 @@ mod tests {
         tar.append_link(&mut tar::Header::new_gnu(), "etc/x/b", "../../../root")
             .expect("taken");
         let sample = tar.into_inner().expect("whole");
-        hostile::feed("archive", &[&sample], |input| {
+        fuzz_support::feed("archive", &[&sample], |input| {
             drop(certificates(input));
         });
     }

@@ -11,7 +11,7 @@ use super::manifest::{
 use super::snapshot::{SnapshotMember, snapshot_into};
 use super::{archive, compress};
 use jiff::Timestamp;
-use kopsrun_cluster::{EtcdCluster, HandError, RemoteHost};
+use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
 use std::fs::{self, File};
@@ -36,7 +36,7 @@ pub struct FullBackup<'a> {
     pub origin: SnapshotSource<'a>,
     pub paths: &'a [String],
     /// Hosts, or why they can't be entered.
-    pub nodes: Vec<(String, Result<RemoteHost, HandError>)>,
+    pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     pub kube_system_uid: Option<String>,
     pub seal: &'a SetEncryption,
 }

@@ -80,13 +80,13 @@ pub struct PartialRestore {
 /// Put the chosen files of `set` back on the node. Returns the paths that changed.
 pub async fn restore(
     set: &BackupSet,
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     live: &BTreeMap<String, String>,
     options: &RestoreOptions,
     sink: &dyn EventSink,
 ) -> Result<Vec<String>, PartialRestore> {
     let mut changed = Vec::new();
-    match write(set, hand, live, options, sink, &mut changed).await {
+    match write(set, remote, live, options, sink, &mut changed).await {
         Ok(()) => Ok(changed),
         Err(error) => Err(PartialRestore {
             error,
@@ -97,13 +97,13 @@ pub async fn restore(
 
 async fn write(
     set: &BackupSet,
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     live: &BTreeMap<String, String>,
     options: &RestoreOptions,
     sink: &dyn EventSink,
     changed: &mut Vec<String>,
 ) -> Result<(), BackupError> {
-    let (opened, archive) = set.verified(&hand.name, &options.keys)?;
+    let (opened, archive) = set.verified(&remote.name, &options.keys)?;
     let path = opened.path();
     if !options.force_ca {
         same_authorities(archive, live)?;
@@ -118,16 +118,16 @@ async fn write(
         return Err(BackupError::Refused {
             message: format!(
                 "{} is in the backup of {}, and nobody asked for it: nothing was written",
-                entry.path, hand.name
+                entry.path, remote.name
             ),
             hints: vec!["name what you want: --only PATH; and look at that host: it sent more than it was asked for".to_owned()],
         });
     }
     for parent in parents(&chosen) {
-        open_way(hand, parent, options.check).await?;
+        open_way(remote, parent, options.check).await?;
     }
     for entry in chosen {
-        if put(hand, path, entry, options.check).await? {
+        if put(remote, path, entry, options.check).await? {
             let did = if options.check {
                 "would write"
             } else {
@@ -139,7 +139,7 @@ async fn write(
                     "{did} {} ({} {}:{})",
                     entry.path, entry.mode, entry.owner, entry.group
                 ),
-                host: Some(hand.name.clone()),
+                host: Some(remote.name.clone()),
             });
             changed.push(entry.path.to_string());
         }
@@ -158,18 +158,20 @@ fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
 }
 
 /// Makes a directory that isn't there, open to all as those above certificates are; one that is there stays as it is.
-async fn open_way(hand: &RemoteHost, path: &Path, check: bool) -> Result<(), BackupError> {
-    let mut look = hand.task("file", json!({ "path": path, "state": "directory" }));
+async fn open_way(remote: &RemoteHost, path: &Path, check: bool) -> Result<(), BackupError> {
+    let mut look = remote.task("file", json!({ "path": path, "state": "directory" }));
     look.check = true;
-    if hand.run(look, IndexMap::new()).await?.changed && !check {
+    if remote.run(look, IndexMap::new()).await?.changed && !check {
         let args = json!({ "path": path, "state": "directory", "mode": "0755" });
-        hand.run(hand.task("file", args), IndexMap::new()).await?;
+        remote
+            .run(remote.task("file", args), IndexMap::new())
+            .await?;
     }
     Ok(())
 }
 
 async fn put(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     archive: &Path,
     entry: &FileEntry,
     check: bool,
@@ -181,7 +183,7 @@ async fn put(
                     path: archive.to_owned(),
                     source,
                 })?;
-            let changed = hand
+            let changed = remote
                 .write(
                     &entry.path,
                     bytes.expose(),
@@ -200,8 +202,8 @@ async fn put(
             "owner": entry.owner, "group": entry.group, "follow": false,
         }),
     };
-    let mut task = hand.task("file", state);
+    let mut task = remote.task("file", state);
     task.check = check;
-    let outcome = hand.run(task, IndexMap::new()).await?;
+    let outcome = remote.run(task, IndexMap::new()).await?;
     Ok(outcome.changed)
 }

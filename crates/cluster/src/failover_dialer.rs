@@ -13,16 +13,16 @@ const CONNECT: Duration = Duration::from_secs(4);
 /// The hosts, an address as they see it, and which of them served last. Clones share that.
 #[derive(Clone)]
 pub struct FailoverDialer {
-    doors: Arc<[Arc<dyn HostAccess>]>,
+    accesses: Arc<[Arc<dyn HostAccess>]>,
     address: Arc<str>,
     port: u16,
     now: Arc<AtomicUsize>,
 }
 
 impl FailoverDialer {
-    pub fn new(doors: Vec<Arc<dyn HostAccess>>, address: &str, port: u16) -> Self {
+    pub fn new(accesses: Vec<Arc<dyn HostAccess>>, address: &str, port: u16) -> Self {
         Self {
-            doors: doors.into(),
+            accesses: accesses.into(),
             address: address.into(),
             port,
             now: Arc::default(),
@@ -30,14 +30,14 @@ impl FailoverDialer {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.doors.len()
+        self.accesses.len()
     }
 
     /// The host that serves.
     pub fn host(&self) -> String {
         let now = self.now.load(Ordering::Relaxed) % self.len().max(1);
-        let door = self.doors.get(now);
-        door.map_or_else(String::new, |door| door.host().to_owned())
+        let host_access = self.accesses.get(now);
+        host_access.map_or_else(String::new, |host_access| host_access.host().to_owned())
     }
 
     /// The next connection begins with the next host.
@@ -50,14 +50,14 @@ impl FailoverDialer {
         let first = self.now.load(Ordering::Relaxed);
         let mut closed = Vec::new();
         for index in first..first + self.len() {
-            let door = &self.doors[index % self.len()];
-            match timeout(CONNECT, door.connect_port(&self.address, self.port)).await {
+            let host_access = &self.accesses[index % self.len()];
+            match timeout(CONNECT, host_access.connect_port(&self.address, self.port)).await {
                 Ok(Ok(stream)) => {
                     self.now.store(index, Ordering::Relaxed);
                     return Ok(stream);
                 }
                 Ok(Err(why)) => closed.push(why.to_string()),
-                Err(_) => closed.push(format!("{}: no connection in time", door.host())),
+                Err(_) => closed.push(format!("{}: no connection in time", host_access.host())),
             }
         }
         Err(io::Error::other(closed.join("; ")))

@@ -1,5 +1,5 @@
-//! Typed hands on what runs on the hosts: etcd's members, Kubernetes' nodes and pods. No policy: what may be done is decided
-//! in `ops`; here is how it is done and counted.
+//! Typed clients of what runs on the hosts: etcd's members, Kubernetes' nodes and pods. No policy: what may be done is decided
+//! in `operations`; here is how it is done and counted.
 
 mod error;
 pub mod etcd;
@@ -16,4 +16,4 @@ pub use etcd::etcd_endpoint::EtcdEndpoint;
 pub use etcd::leader_key::{CampaignResult, LeaderKey};
 pub use etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 pub use etcd::snapshot_stream::SnapshotError;
-pub use remote_host::{HandError, RemoteHost, quote};
+pub use remote_host::{RemoteHost, RemoteHostError, quote};

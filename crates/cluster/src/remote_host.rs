@@ -14,12 +14,12 @@ use std::path::Path;
 /// Why a host didn't do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct HandError {
+pub struct RemoteHostError {
     pub message: String,
     pub hints: Vec<String>,
 }
 
-impl From<LinkError> for HandError {
+impl From<LinkError> for RemoteHostError {
     fn from(error: LinkError) -> Self {
         Self {
             hints: error.advice(),
@@ -60,7 +60,7 @@ impl RemoteHost {
         &self,
         task: host::ModuleTask,
         blobs: IndexMap<String, BlobContent>,
-    ) -> Result<host::ModuleOutcome, HandError> {
+    ) -> Result<host::ModuleOutcome, RemoteHostError> {
         let what = task.module.clone();
         let outcome = self.link.run(task, blobs).await?;
         if outcome.failed {
@@ -70,7 +70,7 @@ impl RemoteHost {
     }
 
     /// The error for a module that failed.
-    pub fn module_error(&self, module: &str, outcome: &host::ModuleOutcome) -> HandError {
+    pub fn module_error(&self, module: &str, outcome: &host::ModuleOutcome) -> RemoteHostError {
         let text = |key: &str| {
             let value = outcome.data.get(key).and_then(Value::as_str);
             value.unwrap_or_default().trim()
@@ -80,14 +80,14 @@ impl RemoteHost {
             .filter(|part| !part.is_empty())
             .collect::<Vec<_>>()
             .join(": ");
-        HandError {
+        RemoteHostError {
             message: format!("{}: {module}: {message}", self.name),
             hints: Vec::new(),
         }
     }
 
     /// Run a shell script and return its output.
-    pub async fn script(&self, script: &str) -> Result<String, HandError> {
+    pub async fn script(&self, script: &str) -> Result<String, RemoteHostError> {
         let task = self.task("shell", json!({ "_raw_params": script }));
         let outcome = self.run(task, IndexMap::new()).await?;
         let output = outcome.data.get("stdout").and_then(Value::as_str);
@@ -95,8 +95,8 @@ impl RemoteHost {
     }
 
     /// Give a file of the host the content of one of this machine. It never is in memory as a whole.
-    pub async fn send(&self, path: &str, from: &Path, mode: &str) -> Result<(), HandError> {
-        let failed = |error: io::Error| HandError {
+    pub async fn send(&self, path: &str, from: &Path, mode: &str) -> Result<(), RemoteHostError> {
+        let failed = |error: io::Error| RemoteHostError {
             message: format!("{}: {error}", from.display()),
             hints: Vec::new(),
         };
@@ -133,7 +133,7 @@ impl RemoteHost {
         content: &[u8],
         [mode, owner, group]: [&str; 3],
         check: bool,
-    ) -> Result<bool, HandError> {
+    ) -> Result<bool, RemoteHostError> {
         let args = json!({ "dest": path, "mode": mode, "owner": owner, "group": group });
         let mut task = self.task("copy", args);
         task.check = check;

@@ -1,9 +1,9 @@
 //! The agent programs that this kopsrun has, and how they travel to a host that hasn't one.
 
 use super::settings::{AgentBinaries, AgentProgram};
+use agent_loader::{BLOCK, BlockHeader, MARK};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use unpack::{BLOCK, BlockHeader, MARK};
 
 /// A SHA-256 in hexadecimal.
 const SHA256: usize = 64;
@@ -117,7 +117,7 @@ impl LoadedAgent {
         // The sum.
         blocks.pop();
         for block in blocks {
-            let length = unpack::unpack(&block[BlockHeader::SIZE..], &mut plain);
+            let length = agent_loader::unpack(&block[BlockHeader::SIZE..], &mut plain);
             agent.extend_from_slice(&plain[..length.unwrap_or_default()]);
         }
         agent.into()

@@ -2,7 +2,7 @@
 //! receives it on standard input.
 //!
 //! The folder must be ours and able to execute, and so must the file. An agent that is received is unpacked and checked by a
-//! tiny program that comes before it (`crates/unpack`). A file that is there is hashed only after it didn't start (`careful`):
+//! tiny program that comes before it (`crates/agent-loader`). A file that is there is hashed only after it didn't start (`careful`):
 //! else the command forks nothing, because hashing took as long as all the rest that a log-in costs the host. What is
 //! received then comes as it is, without that program, and is hashed too.
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A node in this round: `findings` and `unready` of the sight aren't known yet, because one look alone says little.
 #[derive(Debug, Clone)]
 pub struct NodeReading {
-    pub sight: NodeObservation,
+    pub observation: NodeObservation,
     /// Whether Kubernetes calls it ready, whatever the rule checks.
     pub ready: (CheckResult, Option<Timestamp>),
     /// One for each check of the rule; none where it wasn't its turn. With the time since when it is so, if that is known.
@@ -24,7 +24,7 @@ pub struct ClusterReading {
     pub nodes: Vec<NodeReading>,
     /// Incidents by node, as they are written on the nodes, or in the ledger where the node's object has gone.
     pub records: BTreeMap<String, NodeIncident>,
-    pub ledger: FleetState,
+    pub fleet_state: FleetState,
     /// Another operation has the cluster, or somebody else works on the nodes.
     pub busy: Option<String>,
     /// Why nobody knows whether another operation runs.
@@ -42,7 +42,7 @@ pub enum HealingEvent<'a> {
     Round {
         round: &'a Evaluation,
         records: &'a BTreeMap<String, NodeIncident>,
-        sights: &'a [NodeObservation],
+        observations: &'a [NodeObservation],
         leads: bool,
     },
     /// An act begins; its intent is written.

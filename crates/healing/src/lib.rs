@@ -1,7 +1,7 @@
-//! Watches nodes and heals them: decides when something is done, and leaves to `ops` how.
+//! Watches nodes and heals them: decides when something is done, and leaves to `operations` how.
 //!
-//! `judge` decides and knows nothing of the world; `healer` is the loop around it; `daemon` is the real world, which `eyes` see,
-//! `hands` change and `voice` tells about.
+//! `policy` decides and knows nothing of the world; `reconciler` is the loop around it; `live_environment` is the real cluster, which
+//! `probes` read and `remediation` changes. `reporter` tells people.
 
 pub mod clouds;
 pub mod environment;

@@ -29,10 +29,10 @@ const MEMBER: Duration = Duration::from_secs(4);
 
 pub struct LiveEnvironment {
     pub settings: Arc<HealSettings>,
-    pub eyes: NodeProber,
-    pub hands: Remediator,
-    pub voice: Reporter,
-    pub seat: LeaderStatus,
+    pub prober: NodeProber,
+    pub remediator: Remediator,
+    pub event_reporter: Reporter,
+    pub leader_status: LeaderStatus,
     /// Nothing will be done, so everything is judged as if this daemon led.
     pub plan_only: bool,
     pub begin: Instant,
@@ -41,8 +41,8 @@ pub struct LiveEnvironment {
 }
 
 impl LiveEnvironment {
-    fn keeper(&self) -> &HealingStateStore {
-        &self.hands.keeper
+    fn healing_store(&self) -> &HealingStateStore {
+        &self.remediator.healing_store
     }
 
     fn watched_nodes(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, WatchedNode>> {
@@ -60,7 +60,7 @@ impl LiveEnvironment {
             all.iter().any(|node| node::name(node) == name)
                 || watched.iter().any(|one| one.name == *name)
         };
-        let inventory = &self.eyes.site().inventory;
+        let inventory = &self.prober.site().inventory;
         let rule = |name: &str| {
             self.settings
                 .rules
@@ -81,9 +81,9 @@ impl LiveEnvironment {
 
     /// etcd as its members see it. None where the inventory has none, or it can't be asked.
     async fn etcd(&self) -> Option<(EtcdCluster, kopsrun_cluster::ClusterView)> {
-        self.eyes.site().inventory.group_hosts(GROUP)?;
+        self.prober.site().inventory.group_hosts(GROUP)?;
         let look = async {
-            let (etcd, _) = status::open_within(self.eyes.site(), MEMBER).await.ok()?;
+            let (etcd, _) = status::open_within(self.prober.site(), MEMBER).await.ok()?;
             let view = etcd.cluster_view().await.ok()?;
             Some((etcd, view))
         };
@@ -92,7 +92,7 @@ impl LiveEnvironment {
 
     /// Whose operation holds the cluster's lock.
     async fn holder(&self, etcd: Option<&EtcdCluster>) -> Result<Option<String>, String> {
-        let members = self.eyes.site().inventory.group_hosts(GROUP);
+        let members = self.prober.site().inventory.group_hosts(GROUP);
         let held = match etcd {
             Some(etcd) => holder(etcd).await.map_err(|error| error.to_string()),
             None if members.is_none_or(|members| members.is_empty()) => Ok(None),
@@ -107,7 +107,7 @@ impl LiveEnvironment {
 
     /// Who else works on the nodes.
     async fn concurrent_maintenance(&self) -> Option<String> {
-        match concurrent_maintenance::find_maintenance(&self.keeper().kube, &[]).await {
+        match concurrent_maintenance::find_maintenance(&self.healing_store().kube, &[]).await {
             Ok(others) if others.is_empty() => None,
             Ok(others) => Some(others.join("; ")),
             Err(why) => Some(format!(
@@ -137,7 +137,7 @@ impl LiveEnvironment {
         let ages = self.settings.rules.iter().map(|rule| rule.backup_age);
         let age = ages.min().unwrap_or(SignedDuration::from_hours(24));
         let age = Duration::try_from(age).unwrap_or_default();
-        recent_backup::require_recent_backup(self.eyes.site(), age)
+        recent_backup::require_recent_backup(self.prober.site(), age)
             .map(drop)
             .map_err(|why| why.message)
     }
@@ -156,34 +156,37 @@ impl Environment for LiveEnvironment {
         if self.plan_only {
             return Some(SignedDuration::MAX);
         }
-        SignedDuration::try_from(self.seat.time_left()?).ok()
+        SignedDuration::try_from(self.leader_status.time_left()?).ok()
     }
 
     async fn leadership_lost(&self) {
-        self.seat.wait_deposed().await;
+        self.leader_status.wait_deposed().await;
     }
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
-        let kube = &self.keeper().kube;
+        let kube = &self.healing_store().kube;
         kube.readyz().await.map_err(|error| error.to_string())?;
         let all = kube.nodes().await.map_err(|error| error.to_string())?;
-        let ledger = self.keeper().ledger().await?;
+        let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
-            .eyes
+            .prober
             .watched(kube, &all)
             .await
             .map_err(|why| why.message)?;
-        let mut records = state_store::records(&all, &ledger);
+        let mut records = state_store::records(&all, &fleet_state);
         let gone = self.nodes_missing_from_api(&all, &watched, &records);
         watched.extend(gone);
         records.retain(|name, _| {
-            self.eyes.is_responsible_for(name) || watched.iter().any(|one| one.name == *name)
+            self.prober.is_responsible_for(name) || watched.iter().any(|one| one.name == *name)
         });
         let etcd = self.etcd().await;
         let view = etcd.as_ref().map(|(_, view)| view);
-        let nodes = self.eyes.probe_all(kube, &watched, view, true).await;
+        let nodes = self.prober.probe_all(kube, &watched, view, true).await;
         let troubled = !records.is_empty()
-            || ledger.wishes.values().any(|wish| wish.is_valid(self.now()))
+            || fleet_state
+                .requests
+                .values()
+                .any(|wish| wish.is_valid(self.now()))
             || nodes.iter().any(|seen| {
                 let bad = |look: &CheckResult| *look != CheckResult::Fine;
                 seen.looks.iter().flatten().any(|(look, _)| bad(look))
@@ -198,15 +201,15 @@ impl Environment for LiveEnvironment {
             ),
             false => (Ok(None), None, Ok(()), Ok(())),
         };
-        let mut patients: BTreeMap<String, WatchedNode> = watched
+        let mut watched_by_name: BTreeMap<String, WatchedNode> = watched
             .into_iter()
             .map(|one| (one.name.clone(), one))
             .collect();
-        std::mem::swap(&mut *self.watched_nodes(), &mut patients);
+        std::mem::swap(&mut *self.watched_nodes(), &mut watched_by_name);
         Ok(ClusterReading {
             nodes,
             records,
-            ledger,
+            fleet_state,
             unsure: held.as_ref().err().cloned(),
             busy: held.ok().flatten().or(others),
             gate,
@@ -219,11 +222,11 @@ impl Environment for LiveEnvironment {
         let Some(mut watched) = self.watched_nodes().get(node).cloned() else {
             return Ok(None);
         };
-        let kube = &self.keeper().kube;
+        let kube = &self.healing_store().kube;
         watched.node = kube.node(node).await.map_err(|error| error.to_string())?;
         let etcd = self.etcd().await;
         let view = etcd.as_ref().map(|(_, view)| view);
-        let mut seen = self.eyes.probe_all(kube, &[watched], view, false).await;
+        let mut seen = self.prober.probe_all(kube, &[watched], view, false).await;
         Ok(seen.pop())
     }
 
@@ -233,14 +236,14 @@ impl Environment for LiveEnvironment {
         before: Option<&NodeIncident>,
         record: Option<&NodeIncident>,
     ) -> Result<bool, String> {
-        self.keeper().write(node, before, record).await
+        self.healing_store().write(node, before, record).await
     }
 
     async fn update_fleet_state(
         &self,
         change: impl Fn(&mut FleetState) + Send + Sync,
     ) -> Result<(), String> {
-        self.keeper().update(change).await
+        self.healing_store().update(change).await
     }
 
     async fn act(&self, node: &str, record: &NodeIncident, act: HealingAction) -> ActionResult {
@@ -252,22 +255,22 @@ impl Environment for LiveEnvironment {
             .find(|rule| rule.name == record.rule);
         let (Some(watched), Some(rule)) = (watched, rule) else {
             return match act {
-                HealingAction::Undo => self.hands.return_to_service(node, &record.ours).await,
+                HealingAction::Undo => self.remediator.return_to_service(node, &record.ours).await,
                 _ => ActionResult::Failed("no rule is about it any more".to_owned()),
             };
         };
-        let patient = RemediationTarget {
+        let sick_node = RemediationTarget {
             name: node,
             host: watched.host.as_deref(),
             rule,
             record,
         };
-        self.hands.remediate(&patient, act).await
+        self.remediator.remediate(&sick_node, act).await
     }
 
     fn report(&self, news: HealingEvent<'_>) {
         let node = |name: &str| self.watched_nodes().get(name)?.node.clone();
-        self.voice.report_event(&news, &node);
+        self.event_reporter.report_event(&news, &node);
         if let HealingEvent::Round {
             round, leads: true, ..
         } = news
@@ -278,7 +281,7 @@ impl Environment for LiveEnvironment {
                 Diagnosis::Sick { why, .. } => Some((d.node.clone(), why.clone())),
                 _ => None,
             });
-            self.hands.report(sick.collect());
+            self.remediator.report(sick.collect());
         }
     }
 }

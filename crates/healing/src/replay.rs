@@ -50,8 +50,8 @@ fn is_true(value: &bool) -> bool {
 }
 
 impl NodeSnapshot {
-    pub fn of(sight: &NodeObservation, rule: &str) -> Self {
-        let (ssh, kubelet, reaches_api) = match &sight.ssh {
+    pub fn of(observation: &NodeObservation, rule: &str) -> Self {
+        let (ssh, kubelet, reaches_api) = match &observation.ssh {
             SshStatus::Unasked => ("unasked", true, true),
             SshStatus::Closed(_) => ("closed", true, true),
             SshStatus::Open {
@@ -60,7 +60,7 @@ impl NodeSnapshot {
                 ..
             } => ("open", *kubelet, *reaches_api),
         };
-        let checks = sight.findings.iter().filter_map(|finding| {
+        let checks = observation.findings.iter().filter_map(|finding| {
             let said = match &finding.look {
                 CheckResult::Fine => return None,
                 CheckResult::Bad(why) => format!("bad: {why}"),
@@ -69,9 +69,9 @@ impl NodeSnapshot {
             Some((finding.check.clone(), said))
         });
         Self {
-            node: sight.node.clone(),
+            node: observation.node.clone(),
             rule: rule.to_owned(),
-            ready: match sight.api {
+            ready: match observation.api {
                 ApiStatus::Ready => "True",
                 ApiStatus::NotReady => "False",
                 ApiStatus::Silent => "Unknown",
@@ -82,13 +82,13 @@ impl NodeSnapshot {
             kubelet,
             reaches_api,
             checks: checks.collect(),
-            cordoned: match &sight.cordon {
+            cordoned: match &observation.cordon {
                 CordonStatus::Others(by) => Some(by.clone()),
                 _ => None,
             },
-            zone: sight.zone.clone(),
-            control_plane: sight.control_plane,
-            member: sight.member,
+            zone: observation.zone.clone(),
+            control_plane: observation.control_plane,
+            member: observation.member,
         }
     }
 }
@@ -151,11 +151,11 @@ pub async fn replay(
     let mut left = SignedDuration::from_hours(1);
     while left > SignedDuration::ZERO {
         let now = world.state().now;
-        while let Some((_, glimpse)) = changes.next_if(|(at, _)| *at <= now) {
+        while let Some((_, node_snapshot)) = changes.next_if(|(at, _)| *at <= now) {
             world
                 .state()
                 .nodes
-                .insert(glimpse.node.clone(), glimpse.clone());
+                .insert(node_snapshot.node.clone(), node_snapshot.clone());
         }
         healer.round_and_acts().await;
         if changes.peek().is_none() {
@@ -164,7 +164,7 @@ pub async fn replay(
         let mut state = world.state();
         state.now = state.now.saturating_add(step).unwrap_or(Timestamp::MAX);
     }
-    std::mem::take(&mut world.state().deeds)
+    std::mem::take(&mut world.state().simulated_actions)
 }
 
 struct ReplayState {
@@ -177,10 +177,10 @@ struct NodeReplay {
     now: Timestamp,
     nodes: BTreeMap<String, NodeSnapshot>,
     records: BTreeMap<String, NodeIncident>,
-    ledger: FleetState,
+    fleet_state: FleetState,
     /// What held nodes back, as it was told last.
     held: BTreeMap<String, String>,
-    deeds: Vec<SimulatedAction>,
+    simulated_actions: Vec<SimulatedAction>,
 }
 
 impl NodeReplay {
@@ -189,23 +189,23 @@ impl NodeReplay {
             now,
             nodes: BTreeMap::new(),
             records: BTreeMap::new(),
-            ledger: FleetState::default(),
+            fleet_state: FleetState::default(),
             held: BTreeMap::new(),
-            deeds: Vec::new(),
+            simulated_actions: Vec::new(),
         }
     }
 
     fn reading_from_snapshot(
         &self,
         settings: &HealSettings,
-        glimpse: &NodeSnapshot,
+        node_snapshot: &NodeSnapshot,
     ) -> Option<NodeReading> {
         let rule = settings
             .rules
             .iter()
-            .position(|rule| rule.name == glimpse.rule)?;
+            .position(|rule| rule.name == node_snapshot.rule)?;
         let looks = settings.rules[rule].checks.iter().map(|check| {
-            let said = glimpse.checks.get(&check.name);
+            let said = node_snapshot.checks.get(&check.name);
             let look = said.map_or(CheckResult::Fine, |said| {
                 match said.strip_prefix("broken: ") {
                     Some(why) => CheckResult::Broken(why.to_owned()),
@@ -216,40 +216,40 @@ impl NodeReplay {
         });
         let ours = self
             .records
-            .get(&glimpse.node)
+            .get(&node_snapshot.node)
             .is_some_and(|r| r.ours.cordon);
-        let ready = match glimpse.ready.as_str() {
+        let ready = match node_snapshot.ready.as_str() {
             "True" => CheckResult::Fine,
             other => CheckResult::Bad(format!("Ready is {other}")),
         };
         Some(NodeReading {
             ready: (ready, None),
             looks: looks.collect(),
-            sight: NodeObservation {
-                node: glimpse.node.clone(),
+            observation: NodeObservation {
+                node: node_snapshot.node.clone(),
                 rule,
-                zone: glimpse.zone.clone(),
-                control_plane: glimpse.control_plane,
-                member: glimpse.member,
+                zone: node_snapshot.zone.clone(),
+                control_plane: node_snapshot.control_plane,
+                member: node_snapshot.member,
                 created: None,
-                api: match glimpse.ready.as_str() {
+                api: match node_snapshot.ready.as_str() {
                     "True" => ApiStatus::Ready,
                     "False" => ApiStatus::NotReady,
                     "Gone" => ApiStatus::Gone,
                     _ => ApiStatus::Silent,
                 },
                 unready: false,
-                ssh: match glimpse.ssh.as_str() {
+                ssh: match node_snapshot.ssh.as_str() {
                     "open" => SshStatus::Open {
                         boot: String::new(),
-                        kubelet: glimpse.kubelet,
-                        reaches_api: glimpse.reaches_api,
+                        kubelet: node_snapshot.kubelet,
+                        reaches_api: node_snapshot.reaches_api,
                     },
                     "closed" => SshStatus::Closed("it was closed".to_owned()),
                     _ => SshStatus::Unasked,
                 },
                 findings: Vec::new(),
-                cordon: match &glimpse.cordoned {
+                cordon: match &node_snapshot.cordoned {
                     Some(by) => CordonStatus::Others(by.clone()),
                     None if ours => CordonStatus::Ours,
                     None => CordonStatus::None,
@@ -287,7 +287,10 @@ impl Environment for ReplayState {
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
         let state = self.state();
-        let members = state.nodes.values().filter_map(|glimpse| glimpse.member);
+        let members = state
+            .nodes
+            .values()
+            .filter_map(|node_snapshot| node_snapshot.member);
         let etcd = EtcdCount {
             total: members.clone().count(),
             healthy: members.filter(|healthy| *healthy).count(),
@@ -296,10 +299,12 @@ impl Environment for ReplayState {
         let nodes = state.nodes.values();
         Ok(ClusterReading {
             nodes: nodes
-                .filter_map(|glimpse| state.reading_from_snapshot(&self.settings, glimpse))
+                .filter_map(|node_snapshot| {
+                    state.reading_from_snapshot(&self.settings, node_snapshot)
+                })
                 .collect(),
             records: state.records.clone(),
-            ledger: state.ledger.clone(),
+            fleet_state: state.fleet_state.clone(),
             busy: None,
             unsure: None,
             gate: Ok(()),
@@ -310,8 +315,9 @@ impl Environment for ReplayState {
 
     async fn reread_node(&self, node: &str) -> Result<Option<NodeReading>, String> {
         let state = self.state();
-        let glimpse = state.nodes.get(node);
-        Ok(glimpse.and_then(|glimpse| state.reading_from_snapshot(&self.settings, glimpse)))
+        let node_snapshot = state.nodes.get(node);
+        Ok(node_snapshot
+            .and_then(|node_snapshot| state.reading_from_snapshot(&self.settings, node_snapshot)))
     }
 
     async fn write(
@@ -330,7 +336,9 @@ impl Environment for ReplayState {
                 {
                     let (at, node) = (state.now, node.to_owned());
                     let what = format!("needs a person: {why}");
-                    state.deeds.push(SimulatedAction { at, node, what });
+                    state
+                        .simulated_actions
+                        .push(SimulatedAction { at, node, what });
                 }
                 state.records.insert(node.to_owned(), record.clone());
             }
@@ -345,7 +353,7 @@ impl Environment for ReplayState {
         &self,
         change: impl Fn(&mut FleetState) + Send + Sync,
     ) -> Result<(), String> {
-        change(&mut self.state().ledger);
+        change(&mut self.state().fleet_state);
         Ok(())
     }
 
@@ -360,7 +368,7 @@ impl Environment for ReplayState {
             HealingEvent::Begins { node, record, act } => {
                 let what = format!("{}: {}", describe(&self.settings, record, act), record.why);
                 state.held.remove(node);
-                state.deeds.push(SimulatedAction {
+                state.simulated_actions.push(SimulatedAction {
                     at,
                     node: node.to_owned(),
                     what,
@@ -375,7 +383,7 @@ impl Environment for ReplayState {
                     let guard = blocked.guard.to_string();
                     let before = state.held.insert(decision.node.clone(), guard.clone());
                     if before.as_ref() != Some(&guard) {
-                        state.deeds.push(SimulatedAction {
+                        state.simulated_actions.push(SimulatedAction {
                             at,
                             node: decision.node.clone(),
                             what: format!("held back by {guard}: {}", blocked.why),
@@ -417,10 +425,16 @@ mod tests {
             line(12, "a", "True"),
         ];
         let changes = read(&lines.join("\n")).expect("a history");
-        let deeds = replay(settings, &changes).await;
-        let told: Vec<String> = deeds
+        let simulated_actions = replay(settings, &changes).await;
+        let told: Vec<String> = simulated_actions
             .iter()
-            .map(|deed| format!("{} {}", deed.at.strftime("%M"), deed.what))
+            .map(|simulated_action| {
+                format!(
+                    "{} {}",
+                    simulated_action.at.strftime("%M"),
+                    simulated_action.what
+                )
+            })
             .collect();
         assert_eq!(
             told,
@@ -448,12 +462,12 @@ mod tests {
             line(7, "a", "Unknown").replace("workers", "others"),
         ];
         let changes = read(&lines.join("\n")).expect("a history");
-        let deeds = replay(settings, &changes).await;
-        let last = deeds.last().expect("it was isolated");
+        let simulated_actions = replay(settings, &changes).await;
+        let last = simulated_actions.last().expect("it was isolated");
         assert_eq!(last.at.strftime("%M").to_string(), "07");
         assert!(
             last.what.starts_with("take it back into service"),
-            "{deeds:?}"
+            "{simulated_actions:?}"
         );
     }
 }

@@ -44,8 +44,8 @@ pub struct Reporter {
     pub settings: Arc<HealSettings>,
     pub metrics: Arc<HealingMetrics>,
     pub audit: Option<Mutex<AuditLog>>,
-    pub chronicle: Arc<EventRecorder>,
-    pub ears: Vec<Subscription>,
+    pub event_recorder: Arc<EventRecorder>,
+    pub subscriptions: Vec<Subscription>,
     /// A plan is shown to who asked for it, and to nobody else.
     quiet: bool,
     /// What was said of each node last: only changes are told.
@@ -60,16 +60,16 @@ impl Reporter {
         settings: Arc<HealSettings>,
         metrics: Arc<HealingMetrics>,
         audit: Option<AuditLog>,
-        chronicle: EventRecorder,
-        ears: Vec<Subscription>,
+        event_recorder: EventRecorder,
+        subscriptions: Vec<Subscription>,
         quiet: bool,
     ) -> Self {
         Self {
             settings,
             metrics,
             audit: audit.map(Mutex::new),
-            chronicle: Arc::new(chronicle),
-            ears,
+            event_recorder: Arc::new(event_recorder),
+            subscriptions,
             quiet,
             said: Mutex::default(),
             seen: Mutex::default(),
@@ -88,16 +88,19 @@ impl Reporter {
             HealingEvent::Round {
                 round,
                 records,
-                sights,
+                observations,
                 leads,
             } => {
                 self.changed("", "", false);
-                let trouble = self.ears.iter().filter_map(|ear| ear.to.trouble());
+                let trouble = self
+                    .subscriptions
+                    .iter()
+                    .filter_map(|subscription| subscription.to.trouble());
                 self.metrics.show(FleetMetrics {
                     untold: trouble.count().try_into().unwrap_or(u32::MAX),
-                    ..fleet(round, records, sights, *leads)
+                    ..fleet(round, records, observations, *leads)
                 });
-                self.remember(sights);
+                self.remember(observations);
                 // Several daemons would say the same, or what isn't true of the one that leads.
                 match *leads {
                     true => self.round(round, records, nodes),
@@ -179,17 +182,17 @@ impl Reporter {
     }
 
     /// Changes of what is seen, for `heal simulate`.
-    fn remember(&self, sights: &[NodeObservation]) {
+    fn remember(&self, observations: &[NodeObservation]) {
         if self.audit.is_none() {
             return;
         }
-        for sight in sights {
-            let rule = &self.settings.rules[sight.rule];
-            let glimpse = NodeSnapshot::of(sight, &rule.name);
+        for observation in observations {
+            let rule = &self.settings.rules[observation.rule];
+            let node_snapshot = NodeSnapshot::of(observation, &rule.name);
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-            if seen.get(&sight.node) != Some(&glimpse) {
-                self.write(&json!({ "seen": glimpse }));
-                seen.insert(sight.node.clone(), glimpse);
+            if seen.get(&observation.node) != Some(&node_snapshot) {
+                self.write(&json!({ "seen": node_snapshot }));
+                seen.insert(observation.node.clone(), node_snapshot);
             }
         }
     }
@@ -210,17 +213,21 @@ impl Reporter {
     fn stop_alerting(&self) {
         let mut firing = self.firing.lock().unwrap_or_else(PoisonError::into_inner);
         firing.clear();
-        for ear in &self.ears {
-            if let ReportChannel::Alertmanager(to) = &ear.to {
+        for subscription in &self.subscriptions {
+            if let ReportChannel::Alertmanager(to) = &subscription.to {
                 to.fall_silent();
             }
         }
     }
 
     fn notify(&self, occasion: NotifyOccasion, node: &str, text: &str, firing: bool) {
-        for ear in self.ears.iter().filter(|ear| ear.about.contains(&occasion)) {
+        for subscription in self
+            .subscriptions
+            .iter()
+            .filter(|subscription| subscription.about.contains(&occasion))
+        {
             let name = name(&occasion);
-            match &ear.to {
+            match &subscription.to {
                 ReportChannel::Alertmanager(to) => {
                     let labels = BTreeMap::from([
                         ("alertname".to_owned(), format!("kopsrun-heal-{name}")),
@@ -269,8 +276,12 @@ impl Reporter {
             _ => NotifyOccasion::Acted,
         };
         // Things that happen, unlike things that are, go to people and not to alerts that stay.
-        for ear in self.ears.iter().filter(|ear| ear.about.contains(&occasion)) {
-            if let ReportChannel::Webhook(to) = &ear.to {
+        for subscription in self
+            .subscriptions
+            .iter()
+            .filter(|subscription| subscription.about.contains(&occasion))
+        {
+            if let ReportChannel::Webhook(to) = &subscription.to {
                 to.send_notice(WebhookNotice {
                     about: format!("{}/{node}", name(&occasion)),
                     text: format!("{node}: {text}"),
@@ -323,7 +334,7 @@ impl Reporter {
             false => tracing::info!(node, "{text}"),
         }
         let Some(object) = nodes(node) else { return };
-        let (chronicle, text) = (Arc::clone(&self.chronicle), text.to_owned());
+        let (event_recorder, text) = (Arc::clone(&self.event_recorder), text.to_owned());
         tokio::spawn(async move {
             let occurrence = NodeEvent {
                 node: &object,
@@ -331,7 +342,7 @@ impl Reporter {
                 reason,
                 message: &text,
             };
-            if let Err(error) = chronicle.record(&occurrence).await {
+            if let Err(error) = event_recorder.record(&occurrence).await {
                 tracing::debug!("the event {reason} wasn't written: {error}");
             }
         });
@@ -367,7 +378,7 @@ fn name(value: &impl Serialize) -> String {
 fn fleet(
     round: &Evaluation,
     records: &BTreeMap<String, NodeIncident>,
-    sights: &[NodeObservation],
+    observations: &[NodeObservation],
     leader: bool,
 ) -> FleetMetrics {
     let mut fleet = FleetMetrics {
@@ -375,9 +386,9 @@ fn fleet(
         leader,
         ..FleetMetrics::default()
     };
-    for sight in sights {
-        let record = records.get(&sight.node);
-        let decision = round.decisions.iter().find(|d| d.node == sight.node);
+    for observation in observations {
+        let record = records.get(&observation.node);
+        let decision = round.decisions.iter().find(|d| d.node == observation.node);
         let state = match (record, decision.map(|d| &d.verdict)) {
             (Some(record), _) => record.phase.name(),
             (None, Some(Diagnosis::Well)) => "healthy",
@@ -393,13 +404,13 @@ fn fleet(
             CheckResult::Bad(_) => CheckHealth::Sick,
             CheckResult::Broken(_) => CheckHealth::Unknown,
         };
-        let checks = sight.findings.iter();
+        let checks = observation.findings.iter();
         let checks = checks.map(|finding| (finding.check.clone(), health(&finding.look)));
         let shown = NodeMetrics {
             state: state.to_owned(),
             checks: checks.collect(),
         };
-        fleet.nodes.insert(sight.node.clone(), shown);
+        fleet.nodes.insert(observation.node.clone(), shown);
         for blocked in decision.iter().flat_map(|d| d.blocked.first()) {
             *fleet.blocked.entry(blocked.guard.to_string()).or_default() += 1;
         }

@@ -72,11 +72,11 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
         return Err("another was started less than ten minutes ago".to_owned());
     }
     nobody_is_at_work(site).await?;
-    let stopped = |(hand, said): &(RemoteHost, String)| {
+    let stopped = |(remote, said): &(RemoteHost, String)| {
         let unit = said.lines().find(|line| *line != "serves")?.to_owned();
-        Some((hand.clone(), unit))
+        Some((remote.clone(), unit))
     };
-    let (hand, unit) = match hosts.iter().find_map(stopped) {
+    let (remote, unit) = match hosts.iter().find_map(stopped) {
         Some(found) => found,
         None => hangs(site, &hosts)
             .await
@@ -85,18 +85,18 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     let script = format!(
         "touch /run/kopsrun-revived; systemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}"
     );
-    match timeout(ANSWER * 4, hand.script(&script)).await {
-        Ok(Ok(_)) => Ok(format!("{unit} of {} was started", hand.name)),
+    match timeout(ANSWER * 4, remote.script(&script)).await {
+        Ok(Ok(_)) => Ok(format!("{unit} of {} was started", remote.name)),
         Ok(Err(error)) => Err(error.message),
-        Err(_) => Err(format!("{unit} of {} doesn't start in time", hand.name)),
+        Err(_) => Err(format!("{unit} of {} doesn't start in time", remote.name)),
     }
 }
 
 async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<(RemoteHost, String)> {
     let look = async {
-        let hand = site.host(host).await.ok()?;
-        let said = hand.script(LOOK).await.ok()?;
-        Some((hand, said))
+        let remote = site.host(host).await.ok()?;
+        let said = remote.script(LOOK).await.ok()?;
+        Some((remote, said))
     };
     timeout(ANSWER, look).await.ok()?
 }
@@ -125,14 +125,14 @@ async fn nobody_is_at_work(site: &ClusterSite) -> Result<(), String> {
 
 /// An API server that runs and doesn't answer.
 async fn hangs(site: &ClusterSite, hosts: &[(RemoteHost, String)]) -> Option<(RemoteHost, String)> {
-    for (hand, said) in hosts {
+    for (remote, said) in hosts {
         let runs = said.lines().any(|line| line == "serves");
         if runs
-            && !timeout(ANSWER, api::answers(site, &hand.name))
+            && !timeout(ANSWER, api::answers(site, &remote.name))
                 .await
                 .unwrap_or(false)
         {
-            return Some((hand.clone(), "kube-apiserver".to_owned()));
+            return Some((remote.clone(), "kube-apiserver".to_owned()));
         }
     }
     None

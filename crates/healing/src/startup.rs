@@ -81,7 +81,7 @@ pub struct StartedHealer {
 impl StartedHealer {
     /// Waits until it is known who leads: a single round would otherwise come too early.
     pub async fn wait_leader_known(&self) {
-        self.world.seat.wait_known().await;
+        self.world.leader_status.wait_known().await;
     }
 
     /// Gives the lease back and tells what is still to be told.
@@ -101,13 +101,13 @@ pub async fn start(
     let stop = CancellationToken::new();
     let mut beside = JoinSet::new();
     let election = election(&settings, &parts);
-    let seat = election.seat();
+    let leader_status = election.leader_status();
     let cancel = stop.clone();
     beside.spawn(async move { election.run(cancel).await });
     if !parts.plan_only {
-        let (seat, cancel) = (seat.clone(), stop.clone());
+        let (leader_status, cancel) = (leader_status.clone(), stop.clone());
         beside.spawn(async move {
-            let _stopped = cancel.run_until_cancelled(announce(&seat)).await;
+            let _stopped = cancel.run_until_cancelled(announce(&leader_status)).await;
         });
     }
 
@@ -118,56 +118,56 @@ pub async fn start(
     {
         let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|source| StartError::Listen { address, source })?;
-        let door = StatusServer {
+        let server = StatusServer {
             metrics: Arc::clone(&metrics),
             alerts: alerts.clone(),
             token: secret(settings.token_file.as_deref()).await?,
             private: address.ip().is_loopback(),
             ready: {
-                let seat = seat.clone();
-                Arc::new(move || seat.last_error().map_or(Ok(()), Err))
+                let leader_status = leader_status.clone();
+                Arc::new(move || leader_status.last_error().map_or(Ok(()), Err))
             },
         };
         let cancel = stop.clone();
         beside.spawn(async move {
-            if let Err(error) = door.serve(listener, cancel).await {
+            if let Err(error) = server.serve(listener, cancel).await {
                 tracing::error!("{address} is no longer served: {error}");
             }
         });
     }
-    let ears = match parts.plan_only {
+    let subscriptions = match parts.plan_only {
         true => Vec::new(),
-        false => ears(&settings.notify, &mut beside, &stop).await?,
+        false => subscriptions(&settings.notify, &mut beside, &stop).await?,
     };
     let audit = match &settings.audit {
         Some(path) if !parts.plan_only => Some(AuditLog::open(path)?),
         _ => None,
     };
-    let chronicle = EventRecorder::new(parts.kube.clone(), NAME, &parts.holder.host);
-    let keeper = HealingStateStore {
+    let event_recorder = EventRecorder::new(parts.kube.clone(), NAME, &parts.holder.host);
+    let healing_store = HealingStateStore {
         kube: parts.kube,
         namespace: settings.namespace.clone(),
     };
     let world = Arc::new(LiveEnvironment {
-        eyes: NodeProber::new(parts.site.clone(), Arc::clone(&settings), parts.own, alerts),
-        hands: Remediator {
+        prober: NodeProber::new(parts.site.clone(), Arc::clone(&settings), parts.own, alerts),
+        remediator: Remediator {
             clouds: clouds(&settings, &parts.tokens).await?,
             site: parts.site,
             settings: Arc::clone(&settings),
-            keeper,
+            healing_store,
             launch: parts.launch,
             reported: Arc::default(),
         },
-        voice: Reporter::new(
+        event_reporter: Reporter::new(
             Arc::clone(&settings),
             metrics,
             audit,
-            chronicle,
-            ears,
+            event_recorder,
+            subscriptions,
             parts.plan_only,
         ),
         settings: Arc::clone(&settings),
-        seat,
+        leader_status,
         plan_only: parts.plan_only,
         begin: Instant::now(),
         watched: Mutex::default(),
@@ -181,15 +181,15 @@ pub async fn start(
 }
 
 /// Tells who leads at the moment when that changes, also while nothing can be seen.
-async fn announce(seat: &LeaderStatus) {
-    seat.wait_known().await;
-    if let Some(other) = seat.other() {
+async fn announce(leader_status: &LeaderStatus) {
+    leader_status.wait_known().await;
+    if let Some(other) = leader_status.other() {
         tracing::info!("{other} leads; this daemon waits");
     }
     loop {
-        seat.wait_elected().await;
+        leader_status.wait_elected().await;
         tracing::info!("this daemon leads");
-        seat.wait_deposed().await;
+        leader_status.wait_deposed().await;
         tracing::warn!("this daemon leads no more");
     }
 }
@@ -247,12 +247,12 @@ async fn clouds(
     Ok(opened)
 }
 
-async fn ears(
+async fn subscriptions(
     wanted: &[NotifySettings],
     beside: &mut JoinSet<()>,
     stop: &CancellationToken,
 ) -> Result<Vec<Subscription>, StartError> {
-    let mut ears = Vec::new();
+    let mut subscriptions = Vec::new();
     for one in wanted {
         let token = secret(one.token_file.as_deref()).await?;
         let target = HttpTarget {
@@ -279,12 +279,12 @@ async fn ears(
                 ReportChannel::Webhook(to)
             }
         };
-        ears.push(Subscription {
+        subscriptions.push(Subscription {
             about: one.about.clone(),
             to,
         });
     }
-    Ok(ears)
+    Ok(subscriptions)
 }
 
 /// What a file holds, without the line break at its end.

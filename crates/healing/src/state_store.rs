@@ -31,8 +31,8 @@ pub fn record(node: &Node) -> Option<NodeIncident> {
 }
 
 /// Incidents by node. While a machine is replaced its node comes and goes, so the ledger has a copy.
-pub fn records(all: &[Node], ledger: &FleetState) -> BTreeMap<String, NodeIncident> {
-    let copies = ledger.slots.iter();
+pub fn records(all: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeIncident> {
+    let copies = fleet_state.slots.iter();
     let copies = copies.filter_map(|(name, slot)| Some((name.clone(), slot.record.clone()?)));
     let written = all
         .iter()
@@ -55,22 +55,22 @@ pub struct HealingStatus {
 impl HealingStateStore {
     pub async fn fleet(&self) -> Result<HealingStatus, String> {
         let lease = self.kube.lease(&self.namespace, NAME);
-        let (ledger, all, lease) = tokio::join!(self.ledger(), self.kube.nodes(), lease);
-        let (ledger, all, lease) = (
-            ledger?,
+        let (fleet_state, all, lease) = tokio::join!(self.fleet_state(), self.kube.nodes(), lease);
+        let (fleet_state, all, lease) = (
+            fleet_state?,
             all.map_err(store_error)?,
             lease.map_err(store_error)?,
         );
         let leader = lease.and_then(|lease| lease.spec?.holder_identity);
         Ok(HealingStatus {
             leader: leader.filter(|name| !name.is_empty()),
-            incidents: records(&all, &ledger),
-            pauses: ledger.pauses,
-            storm: ledger.storm,
+            incidents: records(&all, &fleet_state),
+            pauses: fleet_state.pauses,
+            storm: fleet_state.storm,
         })
     }
 
-    pub async fn ledger(&self) -> Result<FleetState, String> {
+    pub async fn fleet_state(&self) -> Result<FleetState, String> {
         let map = self.kube.config_map(&self.namespace, NAME).await;
         read(map.map_err(store_error)?.as_ref())
     }
@@ -87,12 +87,12 @@ impl HealingStateStore {
                 .await
                 .map_err(store_error)?;
             let before = read(map.as_ref())?;
-            let mut ledger = before.clone();
-            change(&mut ledger);
-            if ledger == before {
+            let mut fleet_state = before.clone();
+            change(&mut fleet_state);
+            if fleet_state == before {
                 return Ok(());
             }
-            let text = serde_json::to_string(&ledger).map_err(|error| error.to_string())?;
+            let text = serde_json::to_string(&fleet_state).map_err(|error| error.to_string())?;
             let data = BTreeMap::from([(KEY.to_owned(), text)]);
             let written = match map {
                 Some(mut map) => {
@@ -153,12 +153,12 @@ impl HealingStateStore {
     async fn drop_copy(&self, name: &str, after: Option<&NodeIncident>) -> Result<(), String> {
         let goes_on =
             after.is_some_and(|record| matches!(record.phase, IncidentPhase::Acting { .. }));
-        let change = |ledger: &mut FleetState| {
+        let change = |fleet_state: &mut FleetState| {
             if after.is_none() {
                 // A person has asked for this incident, and not for the next.
-                ledger.wishes.remove(name);
+                fleet_state.requests.remove(name);
             }
-            let Some(slot) = ledger.slots.get_mut(name) else {
+            let Some(slot) = fleet_state.slots.get_mut(name) else {
                 return;
             };
             if goes_on && slot.ticket.is_some() {
@@ -171,8 +171,8 @@ impl HealingStateStore {
     }
 
     async fn has_copy(&self, name: &str, record: Option<&NodeIncident>) -> Result<bool, String> {
-        let ledger = self.ledger().await?;
-        let slot = ledger.slots.get(name);
+        let fleet_state = self.fleet_state().await?;
+        let slot = fleet_state.slots.get(name);
         Ok(record.is_some() && slot.and_then(|slot| slot.record.as_ref()) == record)
     }
 
@@ -183,8 +183,8 @@ impl HealingStateStore {
         before: Option<&NodeIncident>,
         after: Option<&NodeIncident>,
     ) -> Result<bool, String> {
-        let ledger = self.ledger().await?;
-        let slot = ledger.slots.get(name);
+        let fleet_state = self.fleet_state().await?;
+        let slot = fleet_state.slots.get(name);
         let there = slot.and_then(|slot| slot.record.as_ref());
         if there == after {
             return Ok(true);
@@ -192,12 +192,12 @@ impl HealingStateStore {
         if before.is_some() && there.is_some() && there != before {
             return Ok(false);
         }
-        let change = |ledger: &mut FleetState| {
-            let slot = ledger.slots.entry(name.to_owned()).or_default();
+        let change = |fleet_state: &mut FleetState| {
+            let slot = fleet_state.slots.entry(name.to_owned()).or_default();
             slot.record = after.cloned();
             if after.is_none() {
                 slot.ticket = None;
-                ledger.wishes.remove(name);
+                fleet_state.requests.remove(name);
             }
         };
         self.update(change).await.map(|()| true)

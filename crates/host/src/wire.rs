@@ -583,7 +583,7 @@ mod tests {
         for frame in frames() {
             sample.extend(frame.encode().expect("a frame"));
         }
-        hostile::feed("wire", &[&sample], |input| {
+        fuzz_support::feed("wire", &[&sample], |input| {
             let mut decoder = FrameDecoder::new();
             decoder.push(input);
             while let Ok(Some(_)) = decoder.next_frame() {}

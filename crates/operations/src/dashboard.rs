@@ -8,8 +8,8 @@ use kopsrun_cluster::kube::{KubeClient, Service, TemporaryAccount};
 
 /// An open way to the dashboard.
 pub struct DashboardTunnel {
-    pub doors: FailoverDialer,
-    pub visitor: TemporaryAccount,
+    pub dialer: FailoverDialer,
+    pub temporary_account: TemporaryAccount,
     kube: KubeClient,
 }
 
@@ -31,13 +31,13 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
         StepFailure::new(format!("no pod serves {namespace}/{name}"))
             .hint(format!("see why: kubectl -n {namespace} get pods"))
     })?;
-    let doors = FailoverDialer::new(node::doors(site).await?.0, address, *port);
-    let tried = doors.dial().await;
+    let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
+    let tried = dialer.dial().await;
     tried.map_err(|why| StepFailure::new(format!("nobody gets to {address}:{port}: {why}")))?;
-    let visitor = kube.create_temporary_account(role).await?;
+    let temporary_account = kube.create_temporary_account(role).await?;
     Ok(DashboardTunnel {
-        doors,
-        visitor,
+        dialer,
+        temporary_account,
         kube,
     })
 }
@@ -54,6 +54,9 @@ fn find(services: &[Service]) -> Option<(String, String)> {
 impl DashboardTunnel {
     /// The token opens nothing any more.
     pub async fn close(self) -> Result<(), StepFailure> {
-        Ok(self.kube.delete_temporary_account(&self.visitor).await?)
+        Ok(self
+            .kube
+            .delete_temporary_account(&self.temporary_account)
+            .await?)
     }
 }

@@ -42,19 +42,19 @@ impl std::str::FromStr for TunnelTarget {
 
 /// The way there, tried once.
 pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
-    let doors = match end {
+    let dialer = match end {
         TunnelTarget::Api => FailoverDialer::new(planes(site).await?, "127.0.0.1", PORT),
         TunnelTarget::Etcd => {
-            let hands = status::hands(site).await;
-            if hands.is_empty() {
+            let remotes = status::remotes(site).await;
+            if remotes.is_empty() {
                 return Err(StepFailure::new(format!(
                     "no host of the group '{GROUP}' can be entered"
                 )));
             }
-            let doors = hands
+            let accesses = remotes
                 .into_iter()
                 .map(|h| Arc::new(h) as Arc<dyn HostAccess>);
-            FailoverDialer::new(doors.collect(), "127.0.0.1", 2379)
+            FailoverDialer::new(accesses.collect(), "127.0.0.1", 2379)
         }
         TunnelTarget::Address(host, port) => {
             // A host of the inventory is meant by its address.
@@ -70,19 +70,19 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
             )
         }
     };
-    let tried = doors.dial().await;
+    let tried = dialer.dial().await;
     tried.map_err(|why| StepFailure::new(format!("nobody gets there: {why}")))?;
-    Ok(doors)
+    Ok(dialer)
 }
 
 async fn planes(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
-    let (doors, closed) = node::doors(site).await?;
-    match doors.is_empty() {
+    let (accesses, closed) = node::accesses(site).await?;
+    match accesses.is_empty() {
         true => Err(closed.iter().fold(
             StepFailure::new("no host of the control plane can be entered"),
             |failure, (host, why)| failure.hint(format!("{host}: {why}")),
         )),
-        false => Ok(doors),
+        false => Ok(accesses),
     }
 }
 
@@ -100,12 +100,12 @@ pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
 
 /// The administrator's kubeconfig, made out to this address of the API server.
 pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<String>, StepFailure> {
-    let doors = planes(site).await?;
-    Ok(kube::first_admin(&doors).await?.kubeconfig(server))
+    let accesses = planes(site).await?;
+    Ok(kube::first_admin(&accesses).await?.kubeconfig(server))
 }
 
 /// Carry connections until `stop`. Each finds its own way, so a host that dies costs the connections through it.
-pub async fn carry(listener: TcpListener, doors: FailoverDialer, stop: &CancellationToken) {
+pub async fn carry(listener: TcpListener, dialer: FailoverDialer, stop: &CancellationToken) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -114,10 +114,10 @@ pub async fn carry(listener: TcpListener, doors: FailoverDialer, stop: &Cancella
         let Ok((mut here, _)) = accepted else {
             continue;
         };
-        let doors = doors.clone();
+        let dialer = dialer.clone();
         tokio::spawn(async move {
             // Who connected sees its connection end; there is nobody else to tell.
-            if let Ok(mut there) = doors.dial().await {
+            if let Ok(mut there) = dialer.dial().await {
                 drop(tokio::io::copy_bidirectional(&mut here, &mut there).await);
             }
         });

@@ -13,19 +13,19 @@ use tokio::sync::Semaphore;
 impl PlayBatch {
     /// Every host goes through the play on its own; with `host_pinned`, no more hosts at a time than there are forks.
     pub(super) async fn freely(self: &Arc<Self>) -> Result<(), StopReason> {
-        let seats = match self.play.strategy {
+        let permits = match self.play.strategy {
             PlayStrategy::HostPinned => self.run.width,
             PlayStrategy::Free | PlayStrategy::Linear => Semaphore::MAX_PERMITS,
         };
-        let seats = Arc::new(Semaphore::new(seats));
+        let permits = Arc::new(Semaphore::new(permits));
         if self.max_fail.is_some() {
             self.run.warn("max_fail_percentage has no meaning where hosts don't wait for each other (strategy: free)");
         }
         let mut running = tokio::task::JoinSet::new();
         for host in self.roster.active(&self.hosts) {
-            let (batch, seats) = (Arc::clone(self), Arc::clone(&seats));
+            let (batch, permits) = (Arc::clone(self), Arc::clone(&permits));
             running.spawn(async move {
-                let _seat = seats.acquire_owned().await.ok();
+                let _permit = permits.acquire_owned().await.ok();
                 batch.sections(&[host]).await
             });
         }

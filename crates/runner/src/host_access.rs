@@ -14,13 +14,13 @@ use std::io;
 use std::sync::Arc;
 
 /// The host that a call works on.
-pub(super) struct HostDoor {
+pub(super) struct TransportHostAccess {
     connect: Arc<dyn HostTransport>,
     at: HostTarget,
     slurp: ModuleTask,
 }
 
-impl HostDoor {
+impl TransportHostAccess {
     pub(super) fn new(call: &ModuleCall<'_>) -> Result<Self, Diagnostic> {
         let mut slurp = call.task("slurp", Map::new())?;
         slurp.check = false;
@@ -32,7 +32,7 @@ impl HostDoor {
     }
 }
 
-impl HostAccess for HostDoor {
+impl HostAccess for TransportHostAccess {
     fn host(&self) -> &str {
         &self.at.name
     }

@@ -66,16 +66,16 @@ impl BackupCache {
         {
             return Ok(Arc::clone(found));
         }
-        let (shelves, closed) = backup_locations::list_locations(places)
+        let (listings, closed) = backup_locations::list_locations(places)
             .await
             .map_err(|why| why.message)?;
         for why in closed {
             tracing::warn!("a store of backups can't be looked into: {}", why.message);
         }
         let mut found: Vec<BackupSummary> = Vec::new();
-        for shelf in &shelves {
-            for set in &shelf.found.sets {
-                let backup = BackupSummary::new(set, shelf.place());
+        for backup_cache in &listings {
+            for set in &backup_cache.found.sets {
+                let backup = BackupSummary::new(set, backup_cache.place());
                 let same = |other: &&mut BackupSummary| {
                     (&other.set, other.taken) == (&backup.set, backup.taken)
                 };

@@ -63,11 +63,11 @@ impl ClusterCache {
     }
 
     async fn healing(&self) -> Result<HealingStatus, String> {
-        let keeper = HealingStateStore {
+        let healing_store = HealingStateStore {
             kube: node::open(&self.site).await.map_err(|why| why.message)?,
             namespace: self.namespace.clone(),
         };
-        keeper.fleet().await
+        healing_store.fleet().await
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {

@@ -1,7 +1,7 @@
 //! One long-running kopsrun: keeps schedules, and shows the cluster, its backups and its runs to people and programs.
 //!
-//! `timetable` says when something is due (pure), `keeper` has it done by whoever leads; `children` are the processes that do it.
-//! `door` lets people in, `api` and `page` answer them with what `sight` has seen last.
+//! `schedule` says when a job is due (pure), `scheduler` runs it on the leader, in `run_processes`. `http` authenticates requests;
+//! `api` and `pages` answer them from `cluster_cache`.
 
 pub mod api;
 mod backup_cache;

@@ -123,7 +123,7 @@ pub struct RunNote {
 
 /// Tell a run from its record.
 pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
-    let mut story = RunDetails {
+    let mut details = RunDetails {
         run: RunRow::from_local_run(run),
         resumable: run.waits(),
         exit_code: None,
@@ -136,12 +136,12 @@ pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
         progress: None,
     };
     for record in records {
-        story.apply_event(&record.event);
+        details.apply_event(&record.event);
     }
     if run.state != RunState::Running {
-        story.progress = None;
+        details.progress = None;
     }
-    story
+    details
 }
 
 impl RunDetails {
@@ -361,12 +361,12 @@ mod tests {
             {"event":"step_failed","step":"delete","message":"it came back","hints":["stop it"],"duration":1.5}
             {"event":"run_finished","end":"stuck","exit_code":3,"message":"stuck","next":["kopsrun resume"]}"#;
         let (run, records) = recorded(meta, lines, RunEnd::Stuck);
-        let story = from_events(&run, &records);
-        assert!(story.resumable);
-        let plan = story.plan.expect("a plan");
+        let details = from_events(&run, &records);
+        assert!(details.resumable);
+        let plan = details.plan.expect("a plan");
         let states: Vec<&str> = plan.steps.iter().map(|step| step.state).collect();
         assert_eq!(states, ["done", "failed"]);
         assert_eq!(plan.steps[1].hints, ["stop it"]);
-        assert_eq!((story.exit_code, story.next.len()), (Some(3), 1));
+        assert_eq!((details.exit_code, details.next.len()), (Some(3), 1));
     }
 }

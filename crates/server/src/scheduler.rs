@@ -73,7 +73,7 @@ pub struct CommandOutcome {
 }
 
 pub struct JobScheduler<H> {
-    pub hands: H,
+    pub job_runner: H,
     pub store: Arc<dyn ScheduleStore>,
     pub schedules: Vec<JobSchedule>,
     /// This process, unlike any other.
@@ -108,7 +108,7 @@ impl<H: JobRunner> JobScheduler<H> {
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let mut working = JoinSet::new();
         while !cancel.is_cancelled() {
-            let pause = match self.hands.leads() {
+            let pause = match self.job_runner.leads() {
                 true => self.round(&mut working, &cancel).await,
                 // Whoever leads next begins soon.
                 false => LOOK / 10,
@@ -133,16 +133,19 @@ impl<H: JobRunner> JobScheduler<H> {
             let name = &self.schedules[index].name;
             match self.next_due(index).await {
                 Ok(DueState::Begin(turn)) => {
-                    let (keeper, cancel, name) = (Arc::clone(self), cancel.clone(), name.clone());
-                    keeper.busy().insert(name.clone());
-                    keeper.lock_begun().insert(name.clone(), turn.clone());
+                    let (job_scheduler, cancel, name) =
+                        (Arc::clone(self), cancel.clone(), name.clone());
+                    job_scheduler.busy().insert(name.clone());
+                    job_scheduler
+                        .lock_begun()
+                        .insert(name.clone(), turn.clone());
                     working.spawn(async move {
-                        keeper.run_job(index, turn, cancel).await;
-                        keeper.busy().remove(&name);
+                        job_scheduler.run_job(index, turn, cancel).await;
+                        job_scheduler.busy().remove(&name);
                     });
                 }
                 Ok(DueState::Wait(until)) => {
-                    let left = until.duration_since(self.hands.now());
+                    let left = until.duration_since(self.job_runner.now());
                     pause = pause.min(left.try_into().unwrap_or_default());
                 }
                 Err(why) => tracing::warn!("the schedule {name} has to wait: {why}"),
@@ -168,7 +171,7 @@ impl<H: JobRunner> JobScheduler<H> {
         let key = memory(&schedule.name);
         let (mut memory, before): (ScheduleState, _) =
             store::read(self.store.as_ref(), &key).await?;
-        let now = self.hands.now();
+        let now = self.job_runner.now();
         let begun = self.lock_begun().get(&schedule.name).cloned();
         let next = schedule.next(&memory, begun.as_ref(), &self.who, &self.salt, now)?;
         let turn = match next {
@@ -222,12 +225,12 @@ impl<H: JobRunner> JobScheduler<H> {
         );
         let outcome = loop {
             let stop = CancellationToken::new();
-            let mut work = self
-                .hands
-                .carry_out(&schedule.run, turn.asked.as_deref(), stop.clone());
+            let mut work =
+                self.job_runner
+                    .carry_out(&schedule.run, turn.asked.as_deref(), stop.clone());
             let outcome = tokio::select! {
                 outcome = &mut work => outcome,
-                () = self.hands.lost() => {
+                () = self.job_runner.lost() => {
                     // Another one may do it now. Ours is waited for, so that it never runs twice from here.
                     stop.cancel();
                     let outcome = work.await;
@@ -242,7 +245,7 @@ impl<H: JobRunner> JobScheduler<H> {
             }
             tokio::select! {
                 () = tokio::time::sleep(LOCKED) => {}
-                () = self.hands.lost() => return,
+                () = self.job_runner.lost() => return,
                 () = cancel.cancelled() => return,
             }
         };
@@ -250,7 +253,7 @@ impl<H: JobRunner> JobScheduler<H> {
         if cancel.is_cancelled() && outcome.code != Some(0) {
             return;
         }
-        let ended = self.hands.now();
+        let ended = self.job_runner.now();
         let done = JobResult {
             moment: turn.moment,
             began: turn.began,

@@ -194,8 +194,8 @@ impl JobRunner for SimulatedScheduler {
 
 /// One process: its election and its keeper, gone together.
 fn start(world: &Arc<SchedulerWorld>, who: String) -> JoinHandle<()> {
-    let keeper = JobScheduler {
-        hands: SimulatedScheduler {
+    let job_scheduler = JobScheduler {
+        job_runner: SimulatedScheduler {
             world: Arc::clone(world),
             who: who.clone(),
         },
@@ -219,7 +219,7 @@ fn start(world: &Arc<SchedulerWorld>, who: String) -> JoinHandle<()> {
     tokio::spawn(async move {
         tokio::select! {
             () = world.stand(who) => {}
-            () = Arc::new(keeper).run(CancellationToken::new()) => {}
+            () = Arc::new(job_scheduler).run(CancellationToken::new()) => {}
         }
     })
 }
@@ -299,7 +299,7 @@ fn history_of(world: &SchedulerWorld) -> Vec<JobResult> {
 
 #[test]
 fn nothing_is_missed_or_doubled_whoever_dies() {
-    hostile::histories("nights of a keeper", |seed| {
+    fuzz_support::histories("nights of a keeper", |seed| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(a_night(seed));

@@ -32,11 +32,11 @@ const LOOK: Duration = Duration::from_millis(100);
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
 
 pub struct ClusterService {
-    pub sight: Arc<ClusterCache>,
+    pub cluster_cache: Arc<ClusterCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,
     pub children: Arc<RunProcesses>,
-    pub shelf: BackupCache,
+    pub backup_cache: BackupCache,
     pub schedules: Vec<JobSchedule>,
     pub offers: Vec<OperationForm>,
     /// Long records take memory while they are read: few are at the same time.
@@ -44,7 +44,7 @@ pub struct ClusterService {
     /// Wakes who keeps the schedules, where that is this process.
     pub wake: Arc<Notify>,
     /// Whether this process keeps the schedules.
-    pub seat: LeaderStatus,
+    pub leader_status: LeaderStatus,
     /// Where healing writes down what it does.
     pub namespace: String,
 }
@@ -118,7 +118,7 @@ impl ClusterService {
 
     /// Backup sets, the latest first.
     pub async fn backups(&self) -> Result<Arc<Vec<BackupSummary>>, ApiError> {
-        self.shelf
+        self.backup_cache
             .list(&self.site.places())
             .await
             .map_err(ApiError::upstream)
@@ -196,7 +196,7 @@ impl ClusterService {
                     (None, Some(ChildExit { code, said })) => (code, Some(said)),
                     _ => (None, None),
                 };
-                self.sight.refresh();
+                self.cluster_cache.refresh();
                 return Ok(StartedRun {
                     run,
                     exit_code: code,
@@ -329,7 +329,7 @@ impl ClusterService {
 
     pub async fn pause_healing(&self, pause: &HealingPause) -> Result<(), ApiError> {
         if let PauseScope::Node(node) = &pause.of {
-            let seen = self.sight.latest();
+            let seen = self.cluster_cache.latest();
             let nodes = seen
                 .as_ref()
                 .and_then(|seen| seen.overview.kubernetes.as_ref());
@@ -337,16 +337,20 @@ impl ClusterService {
                 return Err(ApiError::missing(format!("there is no node {node}")));
             }
         }
-        let keeper = self.healing().await?;
-        let paused = keeper.update(|ledger| ledger.pause(pause)).await;
-        self.sight.refresh();
+        let healing_store = self.healing().await?;
+        let paused = healing_store
+            .update(|fleet_state| fleet_state.pause(pause))
+            .await;
+        self.cluster_cache.refresh();
         paused.map_err(ApiError::upstream)
     }
 
     pub async fn resume_healing(&self, scope: Option<&PauseScope>) -> Result<(), ApiError> {
-        let keeper = self.healing().await?;
-        let resumed = keeper.update(|ledger| ledger.resume(scope)).await;
-        self.sight.refresh();
+        let healing_store = self.healing().await?;
+        let resumed = healing_store
+            .update(|fleet_state| fleet_state.resume(scope))
+            .await;
+        self.cluster_cache.refresh();
         resumed.map_err(ApiError::upstream)
     }
 }

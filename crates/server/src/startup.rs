@@ -105,17 +105,17 @@ pub async fn start(
     let (children, wake) = (Arc::new(RunProcesses::new(spawn)), Arc::default());
     let election = election(settings.state, &site, &holder);
     let every = settings.refresh.try_into().unwrap_or(AGAIN);
-    let desk = Arc::new(ClusterService {
-        sight: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
+    let cluster_service = Arc::new(ClusterService {
+        cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
         site: site.clone(),
         store: Arc::clone(&store),
         children: Arc::clone(&children),
-        shelf: super::backup_cache::BackupCache::default(),
+        backup_cache: super::backup_cache::BackupCache::default(),
         schedules: settings.schedules.clone(),
         offers: operation_catalog::catalog(&settings.playbooks),
         reading: Semaphore::new(2),
         wake: Arc::clone(&wake),
-        seat: election.seat(),
+        leader_status: election.leader_status(),
         namespace,
     });
 
@@ -130,19 +130,19 @@ pub async fn start(
     beside.spawn(listener::serve(
         listener,
         config,
-        router(&desk, Arc::new(gate)),
+        router(&cluster_service, Arc::new(gate)),
         limits,
         cancel.clone(),
     ));
-    beside.spawn(Arc::clone(&desk.sight).run(cancel.clone()));
+    beside.spawn(Arc::clone(&cluster_service.cluster_cache).run(cancel.clone()));
     beside.spawn(record_cleanup::prune_records(
         site.runs.clone(),
         cancel.clone(),
     ));
     let who = unique_identity(&format!("{}@{}", holder.user, holder.host));
-    let keeper = JobScheduler {
-        hands: ProcessJobRunner {
-            seat: election.seat(),
+    let job_scheduler = JobScheduler {
+        job_runner: ProcessJobRunner {
+            leader_status: election.leader_status(),
             children: Arc::clone(&children),
             runs: site.runs.clone(),
         },
@@ -159,7 +159,7 @@ pub async fn start(
     beside.spawn(election.run(ended.clone()));
     let ended = ended.drop_guard();
     beside.spawn(async move {
-        Arc::new(keeper).run(stop).await;
+        Arc::new(job_scheduler).run(stop).await;
         drop(ended);
     });
     if etcd.is_some() {
@@ -215,7 +215,7 @@ fn people(
     Ok((vec![owner], Some(file)))
 }
 
-fn router(desk: &Arc<ClusterService>, gate: Arc<Authenticator>) -> Router {
+fn router(cluster_service: &Arc<ClusterService>, gate: Arc<Authenticator>) -> Router {
     Router::new()
         .nest("/api/v1", api::router())
         .merge(pages::router(Arc::clone(&gate)))
@@ -223,19 +223,23 @@ fn router(desk: &Arc<ClusterService>, gate: Arc<Authenticator>) -> Router {
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
         .fallback(|| async { api::refused(StatusCode::NOT_FOUND, "there is nothing here") })
-        .with_state(Arc::clone(desk))
+        .with_state(Arc::clone(cluster_service))
         .layer(middleware::from_fn_with_state(gate, auth::authorize))
 }
 
-async fn numbers(Given(desk): Given<Arc<ClusterService>>) -> Response {
-    let schedules = desk.schedules().await.unwrap_or_default();
-    let leads = desk.seat.leads().is_some();
-    let text = metrics::text(desk.sight.latest().as_deref(), &schedules, leads);
+async fn numbers(Given(cluster_service): Given<Arc<ClusterService>>) -> Response {
+    let schedules = cluster_service.schedules().await.unwrap_or_default();
+    let leads = cluster_service.leader_status.leads().is_some();
+    let text = metrics::text(
+        cluster_service.cluster_cache.latest().as_deref(),
+        &schedules,
+        leads,
+    );
     ([(CONTENT_TYPE, KIND)], text).into_response()
 }
 
-async fn ready(Given(desk): Given<Arc<ClusterService>>) -> Response {
-    match desk.sight.latest() {
+async fn ready(Given(cluster_service): Given<Arc<ClusterService>>) -> Response {
+    match cluster_service.cluster_cache.latest() {
         Some(_) => "ok\n".into_response(),
         None => (
             StatusCode::SERVICE_UNAVAILABLE,
@@ -280,7 +284,7 @@ async fn publish_operations(
 
 /// Keeps schedules with real processes.
 struct ProcessJobRunner {
-    seat: LeaderStatus,
+    leader_status: LeaderStatus,
     children: Arc<RunProcesses>,
     runs: PathBuf,
 }
@@ -291,12 +295,12 @@ impl JobRunner for ProcessJobRunner {
     }
 
     fn leads(&self) -> bool {
-        self.seat.leads().is_some()
+        self.leader_status.leads().is_some()
     }
 
     fn lost(&self) -> BoxFuture<'static, ()> {
-        let seat = self.seat.clone();
-        Box::pin(async move { seat.wait_deposed().await })
+        let leader_status = self.leader_status.clone();
+        Box::pin(async move { leader_status.wait_deposed().await })
     }
 
     fn carry_out(

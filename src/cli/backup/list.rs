@@ -62,19 +62,19 @@ struct CatalogueEntry<'a> {
 }
 
 /// Every set once, the oldest first.
-fn entries(shelves: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
+fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
     let mut entries: Vec<CatalogueEntry<'_>> = Vec::new();
-    for shelf in shelves {
-        for set in &shelf.found.sets {
+    for location_listing in listings {
+        for set in &location_listing.found.sets {
             let same = |entry: &&mut CatalogueEntry<'_>| entry.set.manifest == set.manifest;
             match entries.iter_mut().find(same) {
                 Some(entry) => {
-                    entry.places.push(shelf.place());
+                    entry.places.push(location_listing.place());
                     entry.mark = entry.mark.take().or_else(|| set.mark());
                 }
                 None => entries.push(CatalogueEntry {
                     set,
-                    places: vec![shelf.place()],
+                    places: vec![location_listing.place()],
                     mark: set.mark(),
                 }),
             }
@@ -94,10 +94,10 @@ fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure>
 
 pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
-    let (shelves, closed) = block_on(context, async {
+    let (listings, closed) = block_on(context, async {
         Ok(backup_locations::list_locations(&places).await?)
     })?;
-    let entries = entries(&shelves);
+    let entries = entries(&listings);
     if context.format == OutputFormat::Json {
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
         context.print_json(&all?.into())?;
@@ -105,7 +105,9 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         context.print(&table(&entries))?;
     }
     drop(entries);
-    let damaged = shelves.into_iter().flat_map(|shelf| shelf.found.damaged);
+    let damaged = listings
+        .into_iter()
+        .flat_map(|location_listing| location_listing.found.damaged);
     report_damaged(damaged.collect())?;
     open(closed)
 }
@@ -149,13 +151,15 @@ fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) ->
 
 pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
-    let (shelves, closed) = block_on(context, async {
+    let (listings, closed) = block_on(context, async {
         Ok(backup_locations::list_locations(&places).await?)
     })?;
-    let entries = entries(&shelves);
+    let entries = entries(&listings);
     let Some(entry) = entries.iter().find(|e| e.set.manifest.set == args.set) else {
         drop(entries);
-        let damaged = shelves.into_iter().flat_map(|shelf| shelf.found.damaged);
+        let damaged = listings
+            .into_iter()
+            .flat_map(|location_listing| location_listing.found.damaged);
         report_damaged(damaged.filter(|(name, _)| *name == args.set).collect())?;
         open(closed)?;
         return Err(nowhere(&args.set));

@@ -134,7 +134,13 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
                 Some(_) => "VERIFIED",
                 None => "unverified",
             };
-            (name.clone(), pruning.shelf.place(), proof, word(fate), why)
+            (
+                name.clone(),
+                pruning.location_listing.place(),
+                proof,
+                word(fate),
+                why,
+            )
         })
     });
     if context.format == OutputFormat::Json {
@@ -157,10 +163,10 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
     }
     let mut text = table.text();
     for pruning in all {
-        for (name, _) in &pruning.shelf.found.damaged {
+        for (name, _) in &pruning.location_listing.found.damaged {
             text.push_str(&format!(
                 "{name} ({}) can't be read and stays\n",
-                pruning.shelf.place()
+                pruning.location_listing.place()
             ));
         }
     }

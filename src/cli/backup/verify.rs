@@ -36,14 +36,14 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     let places = args.operation.places(context)?;
     let wanted = |name: &str| args.sets.is_empty() || args.sets.iter().any(|set| set == name);
     let (lines, damaged, closed) = block_on(context, async {
-        let (shelves, mut closed) = backup_locations::list_locations(&places).await?;
+        let (listings, mut closed) = backup_locations::list_locations(&places).await?;
         let (mut lines, mut damaged) = (Vec::new(), Vec::new());
-        for shelf in shelves {
-            for set in &shelf.found.sets {
+        for location_listing in listings {
+            for set in &location_listing.found.sets {
                 if !wanted(&set.manifest.set) {
                     continue;
                 }
-                let verdict = match &shelf.store {
+                let verdict = match &location_listing.store {
                     None => snapshot::verify(set, &keys),
                     Some(store) => {
                         match backup_locations::verify(&places, store.as_ref(), set).await {
@@ -57,12 +57,15 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
                 };
                 lines.push(VerifiedSet {
                     set: set.manifest.set.clone(),
-                    store: shelf.store.as_ref().map(|store| store.name().to_owned()),
+                    store: location_listing
+                        .store
+                        .as_ref()
+                        .map(|store| store.name().to_owned()),
                     verdict,
                 });
             }
             damaged.extend(
-                shelf
+                location_listing
                     .found
                     .damaged
                     .into_iter()

@@ -95,7 +95,7 @@ pub(super) struct AlarmsArgs {
 /// Compare the data of all members by etcd's own hash; exit code 2 when they differ
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd hashkv -i inventory.yml")]
-pub(super) struct HashKv {
+pub(super) struct HashKvArgs {
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -130,39 +130,39 @@ pub(super) fn add(args: &AddMemberArgs, context: &CommandContext) -> Result<u8, 
 }
 
 pub(super) fn remove(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
-    let deed = MemberChange::Remove(args.member.clone());
-    change("etcd remove", deed, &args.common, context)
+    let member_change = MemberChange::Remove(args.member.clone());
+    change("etcd remove", member_change, &args.common, context)
 }
 
 pub(super) fn promote(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
-    let deed = MemberChange::Promote(args.member.clone());
-    change("etcd promote", deed, &args.common, context)
+    let member_change = MemberChange::Promote(args.member.clone());
+    change("etcd promote", member_change, &args.common, context)
 }
 
 pub(super) fn move_leader(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
-    let deed = MemberChange::MoveLeader(args.member.clone());
-    change("etcd move-leader", deed, &args.common, context)
+    let member_change = MemberChange::MoveLeader(args.member.clone());
+    change("etcd move-leader", member_change, &args.common, context)
 }
 
 pub(super) fn defrag(args: &DefragArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let deed = MemberChange::Defragment {
+    let member_change = MemberChange::Defragment {
         member: args.member.clone(),
         free: args.free,
     };
-    change("etcd defrag", deed, &args.common, context)
+    change("etcd defrag", member_change, &args.common, context)
 }
 
 pub(super) fn compact(args: &CompactArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let deed = MemberChange::Compact { keep: args.keep };
-    change("etcd compact", deed, &args.common, context)
+    let member_change = MemberChange::Compact { keep: args.keep };
+    change("etcd compact", member_change, &args.common, context)
 }
 
 pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     if args.disarm {
-        let deed = MemberChange::Disarm {
+        let member_change = MemberChange::Disarm {
             corrupt: args.corrupt,
         };
-        return change("etcd alarms", deed, &args.common, context);
+        return change("etcd alarms", member_change, &args.common, context);
     }
     let site = args.common.operation.site(context)?;
     block_on(context, async {
@@ -185,7 +185,7 @@ pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, 
 /// Judge, show, ask, do.
 fn change(
     verb: &str,
-    deed: MemberChange,
+    member_change: MemberChange,
     common: &MemberChangeArgs,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
@@ -194,7 +194,7 @@ fn change(
     let sources = context.sources(&operation.hosts)?;
     let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
     block_on(context, async {
-        let prepared = members::prepare(&site, deed, &run).await;
+        let prepared = members::prepare(&site, member_change, &run).await;
         let (end, exit_code, message, next) = match prepared {
             Err(why) => (RunEnd::Refused, 5, why.message, why.hints),
             Ok(prepared) if prepared.plan.is_empty() => {
@@ -264,7 +264,7 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
     })
 }
 
-pub(super) fn hashkv(args: &HashKv, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(super) fn hashkv(args: &HashKvArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (revision, same, lines) = members::same_data(&site).await?;

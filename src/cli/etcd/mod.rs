@@ -22,7 +22,7 @@ enum EtcdCommand {
     Members(members::MembersArgs),
     Quorum(members::QuorumArgs),
     #[command(name = "hashkv")]
-    HashKv(members::HashKv),
+    HashKv(members::HashKvArgs),
     Alarms(members::AlarmsArgs),
     Snapshot(snapshot::SnapshotArgs),
     Add(members::AddMemberArgs),

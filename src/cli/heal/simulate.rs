@@ -33,19 +33,23 @@ pub(super) fn run(args: &SimulateArgs, context: &CommandContext) -> Result<u8, C
     if changes.is_empty() {
         return Err(wrong(": it has no line that tells of a node".to_owned()));
     }
-    let deeds = block_on(context, async {
+    let simulated_actions = block_on(context, async {
         Ok(replay::replay(settings, &changes).await)
     })?;
     if context.format == OutputFormat::Json {
-        context.print_json(&serde_json::json!(deeds))?;
+        context.print_json(&serde_json::json!(simulated_actions))?;
         return Ok(0);
     }
     let mut table = TextTable::new(["TIME (UTC)", "NODE", "WHAT"]);
-    for deed in &deeds {
-        let at = deed.at.strftime("%F %T").to_string();
-        table.row([at, deed.node.clone(), deed.what.clone()]);
+    for simulated_action in &simulated_actions {
+        let at = simulated_action.at.strftime("%F %T").to_string();
+        table.row([
+            at,
+            simulated_action.node.clone(),
+            simulated_action.what.clone(),
+        ]);
     }
-    context.print(&match deeds.is_empty() {
+    context.print(&match simulated_actions.is_empty() {
         true => "Nothing would have been done.\n".to_owned(),
         false => table.text(),
     })?;

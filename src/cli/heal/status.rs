@@ -84,12 +84,12 @@ fn change(
 ) -> Result<(), CliFailure> {
     let site = fleet.operation.site_or_none(context)?;
     block_on(context, async {
-        let keeper = HealingStateStore {
+        let healing_store = HealingStateStore {
             kube: kube(&site).await?,
             namespace: fleet.namespace.clone(),
         };
         if let Some(node) = node {
-            let all = keeper
+            let all = healing_store
                 .kube
                 .nodes()
                 .await
@@ -102,7 +102,7 @@ fn change(
                 );
             }
         }
-        keeper
+        healing_store
             .update(change)
             .await
             .map_err(|why| CliFailure::new(ExitKind::Failed, why))
@@ -121,8 +121,8 @@ pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, Cl
         why: args.message.clone(),
         by: run_record::user(context),
     };
-    change(&args.fleet, args.node.as_ref(), context, |ledger| {
-        ledger.pause(&pause);
+    change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
+        fleet_state.pause(&pause);
     })?;
     context.print(&format!("{}\n", paused(&pause)))?;
     Ok(0)
@@ -141,8 +141,8 @@ fn paused(pause: &Written) -> String {
 
 pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let scope = scope(args.node.as_ref(), args.rule.as_ref());
-    change(&args.fleet, None, context, |ledger| {
-        ledger.resume(scope.as_ref());
+    change(&args.fleet, None, context, |fleet_state| {
+        fleet_state.resume(scope.as_ref());
     })?;
     let what = scope.unwrap_or(PauseScope::Fleet);
     context.print(&format!("healing goes on for {what}\n"))?;
@@ -154,8 +154,8 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
         by: run_record::user(context),
         at: Timestamp::now(),
     };
-    change(&args.fleet, Some(&args.node), context, |ledger| {
-        ledger.wishes.insert(args.node.clone(), wish.clone());
+    change(&args.fleet, Some(&args.node), context, |fleet_state| {
+        fleet_state.requests.insert(args.node.clone(), wish.clone());
     })?;
     let node = &args.node;
     context.print(&format!(
@@ -167,11 +167,11 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
 pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.fleet.operation.site_or_none(context)?;
     let found = block_on(context, async {
-        let keeper = HealingStateStore {
+        let healing_store = HealingStateStore {
             kube: kube(&site).await?,
             namespace: args.fleet.namespace.clone(),
         };
-        let found = keeper.fleet().await;
+        let found = healing_store.fleet().await;
         found.map_err(|why| CliFailure::new(ExitKind::Failed, why))
     })?;
     match context.format {

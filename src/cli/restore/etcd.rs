@@ -62,7 +62,7 @@ pub(super) struct CommitArgs {
 pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let options = RestoreEtcdOptions {
         set: args.set.clone(),
-        wishes: RestoreOverrides {
+        overrides: RestoreOverrides {
             fenced: args.fenced.clone(),
             unverified: args.unverified,
             other_cluster: args.other_cluster,

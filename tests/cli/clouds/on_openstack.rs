@@ -24,11 +24,11 @@ fn open(url: &str) -> Box<dyn CloudProvider> {
 }
 
 /// Requests that aren't about tokens, without what stands before the service's own path.
-fn deeds(changes: Vec<String>) -> Vec<String> {
-    let deeds = changes
+fn cloud_actions(changes: Vec<String>) -> Vec<String> {
+    let cloud_actions = changes
         .iter()
         .filter(|change| !change.ends_with("/auth/tokens"));
-    deeds
+    cloud_actions
         .map(|change| {
             let (method, path) = change.split_once(' ').expect("two words");
             let last: Vec<&str> = path.rsplit('/').take(2).collect();
@@ -54,7 +54,7 @@ async fn a_worker_is_replaced_in_its_own_group() {
         assert_eq!(cloud.closed().await.unwrap(), None);
         let first = cloud.replace(&machine, None).await.unwrap();
         assert!(
-            deeds(api.changes()).is_empty(),
+            cloud_actions(api.changes()).is_empty(),
             "the ticket comes before the deed"
         );
         let last = settle(&*cloud, &Default::default(), Some(first.ticket)).await;
@@ -63,7 +63,7 @@ async fn a_worker_is_replaced_in_its_own_group() {
             ReplacementStage::Done(format!("another server took the place of {id}"))
         );
         assert_eq!(
-            deeds(api.changes()),
+            cloud_actions(api.changes()),
             ["POST action", "DELETE os-volume_attachments", "POST resize"]
         );
         let groups: Vec<&str> =
@@ -80,9 +80,9 @@ async fn a_machine_of_the_control_plane_is_rebuilt_by_heat() {
     let machine = api.with(|cloud| cloud.machine(1));
     let last = settle(&*cloud, &machine, None).await;
     assert!(matches!(last, ReplacementStage::Done(_)), "{last:?}");
-    let deeds = deeds(api.changes());
+    let cloud_actions = cloud_actions(api.changes());
     assert_eq!(
-        deeds,
+        cloud_actions,
         [
             "POST action",
             "DELETE os-volume_attachments",
@@ -90,7 +90,7 @@ async fn a_machine_of_the_control_plane_is_rebuilt_by_heat() {
             "PATCH kube_node",
             "PATCH c418"
         ]
-        .map(|deed| deed.replace("c418", "c418-abcdefghijkl"))
+        .map(|action| action.replace("c418", "c418-abcdefghijkl"))
     );
 }
 
@@ -271,7 +271,7 @@ async fn a_machine_on_a_dead_host_is_replaced_all_the_same() {
         settle(&*cloud, &machine, None).await,
         ReplacementStage::Done(_)
     ));
-    let changes = deeds(api.changes());
+    let changes = cloud_actions(api.changes());
     assert_eq!(changes, ["POST action", "POST resize"]);
 }
 
@@ -324,7 +324,7 @@ async fn a_node_cant_choose_the_machine_of_another() {
     ] {
         assert!(refused.to_string().ends_with(said), "{refused}");
     }
-    assert!(deeds(api.changes()).is_empty());
+    assert!(cloud_actions(api.changes()).is_empty());
     // Nova makes a host's name of a server's.
     for (server, node) in [
         ("C418_4", "c418-4"),
@@ -420,7 +420,7 @@ async fn magnum_is_told_what_is_unhealthy_when_that_changes() {
             (json!(status), json!(unhealthy))
         );
     }
-    assert_eq!(deeds(api.changes()).len(), 2);
+    assert_eq!(cloud_actions(api.changes()).len(), 2);
 }
 
 #[tokio::test]

@@ -174,7 +174,7 @@ impl LocalCluster {
         }
     }
 
-    pub fn doors(&self) -> Vec<Arc<dyn HostAccess>> {
+    pub fn accesses(&self) -> Vec<Arc<dyn HostAccess>> {
         self.nodes
             .iter()
             .map(|n| {

@@ -113,7 +113,7 @@ mod tests {
         let summary = walk(&whole).expect("it is sound");
         assert_eq!((summary.keys, summary.revision), (8, 11));
         let metas = ..2 * 4096;
-        hostile::feed("databases", &[&whole], |input| {
+        fuzz_support::feed("databases", &[&whole], |input| {
             let mut input = input.to_vec();
             input.resize(whole.len(), 0);
             // With damaged meta pages nothing else is looked at: in most cases they are sound.

@@ -30,7 +30,7 @@ pub(crate) const CALL: Duration = Duration::from_secs(20);
 
 /// A host through which the cluster can be reached.
 pub struct EtcdHost {
-    pub door: Arc<dyn HostAccess>,
+    pub host_access: Arc<dyn HostAccess>,
     pub settings: EtcdSettings,
     credentials: EtcdCredentials,
 }
@@ -45,15 +45,15 @@ pub struct EtcdCluster {
     /// The gate that answered last; the next call begins there.
     last_good: AtomicUsize,
     /// Gates that aren't asked.
-    pub(crate) impostors: OnceCell<Vec<usize>>,
+    pub(crate) foreign_hosts: OnceCell<Vec<usize>>,
 }
 
 impl EtcdCluster {
     /// Read settings and certificates on all hosts at once; works as long as one of them has them.
-    pub async fn open(doors: Vec<Arc<dyn HostAccess>>) -> Result<Self, EtcdError> {
-        let read = join_all(doors.into_iter().map(|door| async move {
-            let name = door.host().to_owned();
-            match timeout(READ, gate(door)).await {
+    pub async fn open(accesses: Vec<Arc<dyn HostAccess>>) -> Result<Self, EtcdError> {
+        let read = join_all(accesses.into_iter().map(|host_access| async move {
+            let name = host_access.host().to_owned();
+            match timeout(READ, gate(host_access)).await {
                 Ok(Ok(gate)) => Ok(Arc::new(gate)),
                 Ok(Err(reason)) => Err((name, reason)),
                 Err(_) => Err((name, format!("no answer within {} s", READ.as_secs()))),
@@ -75,7 +75,7 @@ impl EtcdCluster {
             closed,
             clients: Mutex::default(),
             last_good: AtomicUsize::new(0),
-            impostors: OnceCell::new(),
+            foreign_hosts: OnceCell::new(),
         })
     }
 
@@ -132,9 +132,9 @@ impl EtcdCluster {
     {
         let mut last = None;
         let first = self.last_good.load(Ordering::Relaxed);
-        let impostors = self.hosts_of_other_clusters().await;
+        let foreign_hosts = self.hosts_of_other_clusters().await;
         let order = (0..self.gates.len()).map(|i| (first + i) % self.gates.len());
-        let order = order.filter(|index| !impostors.contains(index));
+        let order = order.filter(|index| !foreign_hosts.contains(index));
         for (index, gate) in order.map(|i| (i, &self.gates[i])) {
             let urls = gate.settings.client_urls();
             let result = match self.client(&urls).await {
@@ -381,12 +381,12 @@ impl EtcdCluster {
     }
 }
 
-async fn gate(door: Arc<dyn HostAccess>) -> Result<EtcdHost, String> {
-    let settings = etcd_settings::settings(door.as_ref())
+async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, String> {
+    let settings = etcd_settings::settings(host_access.as_ref())
         .await
         .map_err(|e| e.to_string())?
         .ok_or("no etcd is set up there")?;
-    let credentials = etcd_settings::credentials(door.as_ref(), &settings)
+    let credentials = etcd_settings::credentials(host_access.as_ref(), &settings)
         .await
         .map_err(|e| e.to_string())?
         .ok_or("no client certificate for etcd was found there")?;
@@ -394,7 +394,7 @@ async fn gate(door: Arc<dyn HostAccess>) -> Result<EtcdHost, String> {
         return Err(format!("{} names no client URL", settings.file));
     }
     Ok(EtcdHost {
-        door,
+        host_access,
         settings,
         credentials,
     })
@@ -431,10 +431,15 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
             )
             .map_err(|e| fail(EtcdError::chain(&e)))?;
     }
-    let door = Arc::clone(&gate.door);
+    let host_access = Arc::clone(&gate.host_access);
     let connector = tower::service_fn(move |_: Uri| {
-        let (door, host) = (Arc::clone(&door), host.clone());
-        async move { door.connect_port(&host, port).await.map(TokioIo::new) }
+        let (host_access, host) = (Arc::clone(&host_access), host.clone());
+        async move {
+            host_access
+                .connect_port(&host, port)
+                .await
+                .map(TokioIo::new)
+        }
     });
     let channel = timeout(CONNECT, endpoint.connect_with_connector(connector))
         .await

@@ -98,11 +98,11 @@ fn parse_manifest(text: &str) -> BTreeMap<String, String> {
 }
 
 /// etcd's settings on a host; `None` where no etcd was ever set up.
-pub async fn settings(door: &dyn HostAccess) -> io::Result<Option<EtcdSettings>> {
+pub async fn settings(host_access: &dyn HostAccess) -> io::Result<Option<EtcdSettings>> {
     let aside = format!("{MANIFESTS_ASIDE}/etcd.yaml");
     let manifests = [MANIFEST, aside.as_str()];
     for path in ENVIRONMENT.iter().copied().chain(manifests) {
-        let Some(content) = door.read(path).await? else {
+        let Some(content) = host_access.read(path).await? else {
             continue;
         };
         let text = String::from_utf8_lossy(content.expose()).into_owned();
@@ -134,17 +134,17 @@ pub struct EtcdCredentials {
 /// The administrator's certificate comes first (kubespray), then kubeadm's health check client, then the member's own,
 /// which etcd accepts from clients too as long as it may be used for client authentication.
 pub async fn credentials(
-    door: &dyn HostAccess,
+    host_access: &dyn HostAccess,
     settings: &EtcdSettings,
 ) -> io::Result<Option<EtcdCredentials>> {
-    for [ca, certificate, key] in candidates(door.host(), settings) {
-        let Some(ca) = door.read(&ca).await? else {
+    for [ca, certificate, key] in candidates(host_access.host(), settings) {
+        let Some(ca) = host_access.read(&ca).await? else {
             continue;
         };
-        let Some(certificate) = door.read(&certificate).await? else {
+        let Some(certificate) = host_access.read(&certificate).await? else {
             continue;
         };
-        let Some(key) = door.read(&key).await? else {
+        let Some(key) = host_access.read(&key).await? else {
             continue;
         };
         return Ok(Some(EtcdCredentials {

@@ -21,7 +21,7 @@ impl EtcdHost {
 impl EtcdCluster {
     /// Gates whose own etcd is of another cluster than the one that knows most of them. Asked once; the connections are kept.
     pub(crate) async fn hosts_of_other_clusters(&self) -> &[usize] {
-        self.impostors
+        self.foreign_hosts
             .get_or_init(|| async {
                 let asked = self.gates.iter().map(|gate| async {
                     let members = timeout(HEALTH, self.of_gate(gate)).await.ok()??;

@@ -89,12 +89,12 @@ pub struct ShardBarrier {
     client: Client,
     invited: ShardIdentity,
     lease: i64,
-    seat: Mutex<ShardState>,
+    shard_state: Mutex<ShardState>,
     /// Seats of an earlier run, by number and session.
     old: BTreeMap<u32, u64>,
     /// Who had each seat last.
     seen: Mutex<BTreeMap<u32, String>>,
-    keeper: JoinHandle<()>,
+    keepalive: JoinHandle<()>,
 }
 
 impl ShardBarrier {
@@ -108,7 +108,7 @@ impl ShardBarrier {
         let ttl = TTL.as_secs().cast_signed();
         let grant = || async { client.lease_client().grant(ttl, None).await };
         let lease = call("get a lease", grant).await?.id();
-        let seat = ShardState {
+        let shard_state = ShardState {
             who: invited.who.clone(),
             session: rand::random(),
             said: Vec::new(),
@@ -116,7 +116,7 @@ impl ShardBarrier {
         };
         let ours = Arc::new(ours);
         lock(&client, lease, &invited.lock, ours.as_ref()).await?;
-        let keeper = tokio::spawn(keep_lease_alive(
+        let keepalive = tokio::spawn(keep_lease_alive(
             client.clone(),
             lease,
             invited.lock.clone(),
@@ -126,15 +126,19 @@ impl ShardBarrier {
             client,
             invited,
             lease,
-            seat: Mutex::new(seat),
+            shard_state: Mutex::new(shard_state),
             old: BTreeMap::new(),
             seen: Mutex::default(),
-            keeper,
+            keepalive,
         };
         meeting.register().await?;
-        let (_, seats) = meeting.seats().await?;
-        let gone = seats.into_iter().filter(|(_, seat)| seat.left.is_some());
-        meeting.old = gone.map(|(index, seat)| (index, seat.session)).collect();
+        let (_, shard_states) = meeting.shard_states().await?;
+        let gone = shard_states
+            .into_iter()
+            .filter(|(_, shard_state)| shard_state.left.is_some());
+        meeting.old = gone
+            .map(|(index, shard_state)| (index, shard_state.session))
+            .collect();
         Ok(meeting)
     }
 
@@ -151,7 +155,9 @@ impl ShardBarrier {
     }
 
     fn lock_state(&self) -> MutexGuard<'_, ShardState> {
-        self.seat.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shard_state
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn written(&self) -> String {
@@ -177,13 +183,13 @@ impl ShardBarrier {
             };
             expected = match serde_json::from_str::<ShardState>(&held) {
                 // The answer was lost on the way.
-                Ok(seat) if seat.session == self.session() => return Ok(()),
-                Ok(seat) if seat.left.is_none() => {
+                Ok(shard_state) if shard_state.session == self.session() => return Ok(()),
+                Ok(shard_state) if shard_state.left.is_none() => {
                     if begin.elapsed() > TTL * 2 {
                         return Err(MeetingError::Taken {
                             index: self.invited.index,
                             count: self.invited.count,
-                            who: seat.who,
+                            who: shard_state.who,
                         });
                     }
                     sleep(Duration::from_millis(500)).await;
@@ -213,11 +219,11 @@ impl ShardBarrier {
         let mut told = String::new();
         let mut absent: Option<Instant> = None;
         loop {
-            let (revision, seats) = self.seats().await?;
-            if let Some(words) = read_point(&seats, self.invited.count, point)? {
+            let (revision, shard_states) = self.shard_states().await?;
+            if let Some(words) = read_point(&shard_states, self.invited.count, point)? {
                 return Ok(words);
             }
-            let missing = self.missing(&seats);
+            let missing = self.missing(&shard_states);
             absent = (!missing.is_empty()).then(|| absent.unwrap_or_else(Instant::now));
             if absent.is_some_and(|since| since.elapsed() > self.invited.patience) {
                 return Err(MeetingError::Missing(missing, self.invited.patience));
@@ -244,13 +250,13 @@ impl ShardBarrier {
     }
 
     /// Seats without anybody, and who had them.
-    fn missing(&self, seats: &BTreeMap<u32, ShardState>) -> Vec<(u32, Option<String>)> {
+    fn missing(&self, shard_states: &BTreeMap<u32, ShardState>) -> Vec<(u32, Option<String>)> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        for (index, seat) in seats {
-            seen.insert(*index, seat.who.clone());
+        for (index, shard_state) in shard_states {
+            seen.insert(*index, shard_state.who.clone());
         }
         (0..self.invited.count)
-            .filter(|index| !seats.contains_key(index))
+            .filter(|index| !shard_states.contains_key(index))
             .map(|index| (index, seen.get(&index).cloned()))
             .collect()
     }
@@ -269,7 +275,7 @@ impl ShardBarrier {
     }
 
     /// All seats of this run, as of a revision.
-    async fn seats(&self) -> Result<(i64, BTreeMap<u32, ShardState>), EtcdError> {
+    async fn shard_states(&self) -> Result<(i64, BTreeMap<u32, ShardState>), EtcdError> {
         let folder = self.folder();
         let get = || async {
             let options = GetOptions::new().with_prefix();
@@ -280,12 +286,12 @@ impl ShardBarrier {
         let revision = response
             .header()
             .map_or(0, etcd_client::ResponseHeader::revision);
-        let seats = response.kvs().iter().filter_map(|kv| {
+        let shard_states = response.kvs().iter().filter_map(|kv| {
             let index = kv.key_str().ok()?.strip_prefix(&folder)?.parse().ok()?;
-            let seat: ShardState = serde_json::from_slice(kv.value()).ok()?;
-            (self.old.get(&index) != Some(&seat.session)).then_some((index, seat))
+            let shard_state: ShardState = serde_json::from_slice(kv.value()).ok()?;
+            (self.old.get(&index) != Some(&shard_state.session)).then_some((index, shard_state))
         });
-        Ok((revision, seats.collect()))
+        Ok((revision, shard_states.collect()))
     }
 
     /// Returns when a seat has changed after the revision, or after a second or two.
@@ -311,7 +317,7 @@ impl ShardBarrier {
 
     /// Go, and say why.
     pub async fn leave(self, why: &str) {
-        self.keeper.abort();
+        self.keepalive.abort();
         self.lock_state().left = Some(why.to_owned());
         // Whoever can't be told finds the seat empty.
         self.write().await.ok();
@@ -324,22 +330,22 @@ impl ShardBarrier {
 
 impl Drop for ShardBarrier {
     fn drop(&mut self) {
-        self.keeper.abort();
+        self.keepalive.abort();
     }
 }
 
 /// What everybody said at the point, once all have come that far.
 fn read_point(
-    seats: &BTreeMap<u32, ShardState>,
+    shard_states: &BTreeMap<u32, ShardState>,
     count: u32,
     point: SyncPoint,
 ) -> Result<Option<BTreeMap<u32, Option<Value>>>, MeetingError> {
     let mut words = BTreeMap::new();
-    for (index, seat) in seats {
-        if seat.said.iter().any(|(at, _)| *at >= point) {
-            let here = seat.said.iter().find(|(at, _)| *at == point);
+    for (index, shard_state) in shard_states {
+        if shard_state.said.iter().any(|(at, _)| *at >= point) {
+            let here = shard_state.said.iter().find(|(at, _)| *at == point);
             words.insert(*index, here.map(|(_, said)| said.clone()));
-        } else if let Some(why) = &seat.left {
+        } else if let Some(why) = &shard_state.left {
             return Err(MeetingError::Left(*index, why.clone()));
         }
     }
@@ -405,7 +411,7 @@ async fn keep_lease_alive(
 mod tests {
     use super::*;
 
-    fn seat(said: &[SyncPoint], left: Option<&str>) -> ShardState {
+    fn shard_state(said: &[SyncPoint], left: Option<&str>) -> ShardState {
         ShardState {
             who: "somebody".to_owned(),
             session: 1,
@@ -417,18 +423,31 @@ mod tests {
     #[test]
     fn all_have_to_come_as_far_as_a_point() {
         let at = SyncPoint(1, 0);
-        let mut seats =
-            BTreeMap::from([(0, seat(&[at], None)), (1, seat(&[SyncPoint(0, 0)], None))]);
-        assert!(read_point(&seats, 2, at).expect("nobody left").is_none());
+        let mut shard_states = BTreeMap::from([
+            (0, shard_state(&[at], None)),
+            (1, shard_state(&[SyncPoint(0, 0)], None)),
+        ]);
+        assert!(
+            read_point(&shard_states, 2, at)
+                .expect("nobody left")
+                .is_none()
+        );
         // Whoever is further had no such batch.
-        seats.insert(1, seat(&[SyncPoint(0, 0), SyncPoint(1, 9)], Some("done")));
-        let words = read_point(&seats, 2, at)
+        shard_states.insert(
+            1,
+            shard_state(&[SyncPoint(0, 0), SyncPoint(1, 9)], Some("done")),
+        );
+        let words = read_point(&shard_states, 2, at)
             .expect("both came")
             .expect("words");
         assert_eq!(words, BTreeMap::from([(0, Some(0.into())), (1, None)]));
-        assert!(read_point(&seats, 3, at).expect("nobody left").is_none());
-        seats.insert(2, seat(&[], Some("Ctrl-C")));
-        let error = read_point(&seats, 3, at).expect_err("one went early");
+        assert!(
+            read_point(&shard_states, 3, at)
+                .expect("nobody left")
+                .is_none()
+        );
+        shard_states.insert(2, shard_state(&[], Some("Ctrl-C")));
+        let error = read_point(&shard_states, 3, at).expect_err("one went early");
         assert_eq!(error.to_string(), "shard 2 has stopped: Ctrl-C");
     }
 

@@ -40,9 +40,9 @@ pub struct AdminCredentials {
 
 impl AdminCredentials {
     /// The administrator of a host.
-    pub(super) async fn of(door: &dyn HostAccess) -> Result<Self, String> {
+    pub(super) async fn of(host_access: &dyn HostAccess) -> Result<Self, String> {
         for path in PLACES {
-            if let Some(content) = door.read(path).await.map_err(|e| e.to_string())? {
+            if let Some(content) = host_access.read(path).await.map_err(|e| e.to_string())? {
                 let text = String::from_utf8_lossy(content.expose());
                 return Self::read(&text).map_err(|why| format!("{path}: {why}"));
             }

@@ -51,8 +51,8 @@ impl KubeClient {
                 limit: QUICK,
             },
         };
-        if let (false, Some(doors)) = (error.definite(), &self.doors) {
-            doors.advance();
+        if let (false, Some(dialer)) = (error.definite(), &self.dialer) {
+            dialer.advance();
         }
         Err(error)
     }

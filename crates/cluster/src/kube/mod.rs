@@ -56,24 +56,24 @@ const READ: Duration = Duration::from_secs(20);
 pub struct KubeClient {
     client: Client,
     /// None with a kubeconfig of this machine.
-    doors: Option<FailoverDialer>,
+    dialer: Option<FailoverDialer>,
     /// Certificates (DER) of the authorities that the API servers' are checked by.
     authorities: Arc<[Vec<u8>]>,
 }
 
 impl KubeClient {
     /// Through any of these hosts, with the kubeconfig of the first that has one.
-    pub async fn open(doors: Vec<Arc<dyn HostAccess>>) -> Result<Self, KubeError> {
-        let administrator = first_admin(&doors).await?;
+    pub async fn open(accesses: Vec<Arc<dyn HostAccess>>) -> Result<Self, KubeError> {
+        let administrator = first_admin(&accesses).await?;
         let port = administrator.port;
         let ours = administrator.kubeconfig(&format!("https://127.0.0.1:{port}"));
         let parsed = Kubeconfig::from_yaml(ours.expose()).map_err(KubeError::config)?;
         let config = config(parsed).await?;
-        let doors = FailoverDialer::new(doors, "127.0.0.1", port);
-        let client = tunnel_connector::client(&doors, &config).map_err(KubeError::config)?;
+        let dialer = FailoverDialer::new(accesses, "127.0.0.1", port);
+        let client = tunnel_connector::client(&dialer, &config).map_err(KubeError::config)?;
         let kube = Self {
             client,
-            doors: Some(doors),
+            dialer: Some(dialer),
             authorities: config.root_cert.unwrap_or_default().into(),
         };
         kube.version().await?;
@@ -97,7 +97,7 @@ impl KubeClient {
         let authorities = config.root_cert.clone().unwrap_or_default().into();
         let kube = Self {
             client: Client::try_from(config).map_err(KubeError::config)?,
-            doors: None,
+            dialer: None,
             authorities,
         };
         kube.version().await?;
@@ -110,7 +110,7 @@ impl KubeClient {
 
     /// The host whose API server answers; none with a kubeconfig of this machine.
     pub fn host(&self) -> Option<String> {
-        self.doors.as_ref().map(FailoverDialer::host)
+        self.dialer.as_ref().map(FailoverDialer::host)
     }
 
     /// The version of the API server that answers, like `v1.34.2`.
@@ -175,7 +175,7 @@ impl KubeClient {
     where
         F: Future<Output = Result<T, kube::Error>>,
     {
-        let mut tries = self.doors.as_ref().map_or(1, FailoverDialer::len).max(2);
+        let mut tries = self.dialer.as_ref().map_or(1, FailoverDialer::len).max(2);
         let (mut last, begin) = (None, Instant::now());
         while tries > 0 {
             let error = match timeout(CALL, request()).await {
@@ -194,8 +194,8 @@ impl KubeClient {
                 false => tries -= 1,
             }
             last = Some(error);
-            if let Some(doors) = &self.doors {
-                doors.advance();
+            if let Some(dialer) = &self.dialer {
+                dialer.advance();
             }
         }
         Err(last.unwrap_or(KubeError::NoWayIn { closed: Vec::new() }))
@@ -219,15 +219,15 @@ fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
 }
 
 /// The administrator of the first host that hands one out.
-pub async fn first_admin(doors: &[Arc<dyn HostAccess>]) -> Result<AdminCredentials, KubeError> {
+pub async fn first_admin(accesses: &[Arc<dyn HostAccess>]) -> Result<AdminCredentials, KubeError> {
     let mut closed = Vec::new();
-    for door in doors {
-        let why = match timeout(READ, AdminCredentials::of(door.as_ref())).await {
+    for host_access in accesses {
+        let why = match timeout(READ, AdminCredentials::of(host_access.as_ref())).await {
             Ok(Ok(administrator)) => return Ok(administrator),
             Ok(Err(why)) => why,
             Err(_) => format!("no answer within {} s", READ.as_secs()),
         };
-        closed.push((door.host().to_owned(), why));
+        closed.push((host_access.host().to_owned(), why));
     }
     Err(KubeError::NoWayIn { closed })
 }

@@ -215,7 +215,7 @@ mod tests {
         });
         let kube = KubeClient {
             client: Client::new(server, "default"),
-            doors: None,
+            dialer: None,
             authorities: Vec::new().into(),
         };
         let pod =

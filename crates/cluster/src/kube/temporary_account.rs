@@ -82,9 +82,9 @@ impl KubeClient {
     /// The visit is over: his token opens nothing any more.
     pub async fn delete_temporary_account(
         &self,
-        visitor: &TemporaryAccount,
+        temporary_account: &TemporaryAccount,
     ) -> Result<(), KubeError> {
-        self.forget_account(&visitor.name).await
+        self.forget_account(&temporary_account.name).await
     }
 
     /// Accounts of visits that were killed. Their tokens have ended.

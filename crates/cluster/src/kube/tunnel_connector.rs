@@ -14,8 +14,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tower::{BoxError, Service, ServiceBuilder};
 
-pub(super) fn client(doors: &FailoverDialer, config: &Config) -> Result<Client, kube::Error> {
-    let https = config.rustls_https_connector_with_connector(TunnelConnector(doors.clone()))?;
+pub(super) fn client(dialer: &FailoverDialer, config: &Config) -> Result<Client, kube::Error> {
+    let https = config.rustls_https_connector_with_connector(TunnelConnector(dialer.clone()))?;
     let http: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new()).build(https);
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
@@ -38,8 +38,8 @@ impl Service<http::Uri> for TunnelConnector {
     }
 
     fn call(&mut self, _: http::Uri) -> Self::Future {
-        let doors = self.0.clone();
-        Box::pin(async move { Ok(TokioIo::new(TunnelStream(doors.dial().await?))) })
+        let dialer = self.0.clone();
+        Box::pin(async move { Ok(TokioIo::new(TunnelStream(dialer.dial().await?))) })
     }
 }
 

@@ -20,13 +20,13 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// The certificate (DER) that is shown at `address:port` as the host sees it; None where nobody listens or speaks TLS.
 pub async fn server_certificate(
-    door: &dyn HostAccess,
+    host_access: &dyn HostAccess,
     address: &str,
     port: u16,
 ) -> Option<Vec<u8>> {
     let look = Arc::new(CertificateProbe::new());
     // A server that wants a certificate of ours may end the handshake; it has shown its own by then.
-    drop(greet(door, address, port, &look).await);
+    drop(greet(host_access, address, port, &look).await);
     look.seen
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -34,8 +34,19 @@ pub async fn server_certificate(
 }
 
 /// The status of `GET path` by HTTPS at `address:port`, as the host sees it; None where no HTTP is answered.
-pub async fn status(door: &dyn HostAccess, address: &str, port: u16, path: &str) -> Option<u16> {
-    let mut stream = greet(door, address, port, &Arc::new(CertificateProbe::new())).await?;
+pub async fn status(
+    host_access: &dyn HostAccess,
+    address: &str,
+    port: u16,
+    path: &str,
+) -> Option<u16> {
+    let mut stream = greet(
+        host_access,
+        address,
+        port,
+        &Arc::new(CertificateProbe::new()),
+    )
+    .await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     let answer = timeout(HANDSHAKE, async {
         stream.write_all(request.as_bytes()).await.ok()?;
@@ -57,12 +68,12 @@ pub async fn status(door: &dyn HostAccess, address: &str, port: u16, path: &str)
 }
 
 async fn greet(
-    door: &dyn HostAccess,
+    host_access: &dyn HostAccess,
     address: &str,
     port: u16,
     look: &Arc<CertificateProbe>,
 ) -> Option<TlsStream<HostTunnel>> {
-    let stream = timeout(HANDSHAKE, door.connect_port(address, port))
+    let stream = timeout(HANDSHAKE, host_access.connect_port(address, port))
         .await
         .ok()?
         .ok()?;

@@ -331,7 +331,7 @@ fn hostile_files_of_known_hosts_prove_nothing() {
         text_of(&other),
         text_of(&other)
     );
-    hostile::feed("known-hosts", &[sample.as_bytes()], |input| {
+    fuzz_support::feed("known-hosts", &[sample.as_bytes()], |input| {
         let found = check(&String::from_utf8_lossy(input), "node1", 22, &key);
         assert_ne!(found, KnownHostsMatch::Known);
     });

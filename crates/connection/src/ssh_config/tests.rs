@@ -265,7 +265,7 @@ fn hostile_settings_are_read_or_refused() {
     let sample = b"Host node* !node2\n  User=\"a b\"\n  ProxyJump x@y:22\nMatch host a,b exec \"true\"\nInclude config*\n  Port 22 # c\n";
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("config");
-    hostile::feed("ssh-config", &[sample], |input| {
+    fuzz_support::feed("ssh-config", &[sample], |input| {
         std::fs::write(&file, input).unwrap();
         drop(from_file(&file, folder.path(), "node1"));
     });

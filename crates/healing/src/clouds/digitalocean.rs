@@ -3,7 +3,7 @@
 use super::http::{CloudHttpClient, CloudRequest, CloudResponse, hidden, join_url};
 use super::{
     CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, ReplacementStage,
-    patient, progress, read,
+    progress, read, sick_node,
 };
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
@@ -423,6 +423,6 @@ impl CloudProvider for DigitalOcean {
         machine: &'a CloudMachine,
         ticket: Option<&'a Value>,
     ) -> BoxFuture<'a, Result<ReplacementProgress, CloudError>> {
-        Box::pin(async move { patient(ticket, self.advance(machine, ticket).await) })
+        Box::pin(async move { sick_node(ticket, self.advance(machine, ticket).await) })
     }
 }

@@ -113,7 +113,7 @@ fn progress(
 }
 
 /// A cloud that asks for patience hasn't failed: the replacement goes on where it was.
-fn patient(
+fn sick_node(
     ticket: Option<&Value>,
     came: Result<ReplacementProgress, CloudError>,
 ) -> Result<ReplacementProgress, CloudError> {

@@ -17,7 +17,7 @@ pub(super) struct EtcdCandidate {
     pub key: String,
     pub who: String,
     pub timing: LeaseTiming,
-    pub chair: LeaderStatusSender,
+    pub status_sender: LeaderStatusSender,
 }
 
 /// What a candidate has of etcd.
@@ -31,20 +31,20 @@ impl EtcdCandidate {
     pub async fn run(self, cancel: CancellationToken) {
         let mut hold = EtcdCandidacy::default();
         let candidacy = async {
-            let mut heard = self.chair.now();
+            let mut heard = self.status_sender.now();
             loop {
                 let Err(why) = self.round(&mut hold).await else {
-                    heard = self.chair.now();
+                    heard = self.status_sender.now();
                     sleep(self.timing.retry).await;
                     continue;
                 };
                 // Not the end yet: a member that restarts or an election of etcd's own would cancel the very repair that has
                 // caused it. Until the deadline nobody else can have the key.
-                self.chair.report_error(why);
-                if self.chair.now().saturating_sub(heard) > self.timing.duration * 3 {
+                self.status_sender.report_error(why);
+                if self.status_sender.now().saturating_sub(heard) > self.timing.duration * 3 {
                     // While a daemon lives, all members that it once knew may be replaced.
                     hold = EtcdCandidacy::default();
-                    heard = self.chair.now();
+                    heard = self.status_sender.now();
                 }
                 sleep(match &hold.claim {
                     Some(_) => self.timing.retry / 5,
@@ -54,7 +54,7 @@ impl EtcdCandidate {
             }
         };
         cancel.run_until_cancelled(candidacy).await;
-        self.chair.follow(None);
+        self.status_sender.follow(None);
         if let Some(claim) = hold.claim {
             // A key that can't be given back goes away with its lease.
             timeout(self.timing.retry, claim.release()).await.ok();
@@ -63,15 +63,15 @@ impl EtcdCandidate {
 
     async fn round(&self, hold: &mut EtcdCandidacy) -> Result<(), String> {
         // etcd counts from when it has heard of us, we from when we have said it.
-        let until = || self.chair.now() + self.timing.deadline;
+        let until = || self.status_sender.now() + self.timing.deadline;
         if let Some(held) = &hold.claim {
             let until = until();
             if held.renew().await.map_err(|error| error.to_string())? {
-                self.chair.lead(until, held.term());
+                self.status_sender.lead(until, held.term());
                 return Ok(());
             }
             hold.claim = None;
-            self.chair.follow(None);
+            self.status_sender.follow(None);
         }
         let etcd = match &hold.etcd {
             Some(etcd) => Arc::clone(etcd),
@@ -82,10 +82,10 @@ impl EtcdCandidate {
         let staked = LeaderKey::campaign(&etcd, &self.key, &self.who, ttl).await;
         match staked.map_err(|error| error.to_string())? {
             CampaignResult::Ours(ours) => {
-                self.chair.lead(until, ours.term());
+                self.status_sender.lead(until, ours.term());
                 hold.claim = Some(ours);
             }
-            CampaignResult::Theirs(who) => self.chair.follow(Some(who)),
+            CampaignResult::Theirs(who) => self.status_sender.follow(Some(who)),
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ const RETRY: Duration = Duration::from_secs(2);
 const ALWAYS: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 pub(super) struct FileLockCandidate {
-    pub chair: LeaderStatusSender,
+    pub status_sender: LeaderStatusSender,
     pub dir: PathBuf,
     pub name: String,
     pub holder: LockHolder,
@@ -23,15 +23,19 @@ impl FileLockCandidate {
         while !cancel.is_cancelled() {
             match FileLock::take(&self.dir, &self.name, &self.holder) {
                 Ok(lock) => {
-                    self.chair.lead(self.chair.now() + ALWAYS, 0);
+                    self.status_sender
+                        .lead(self.status_sender.now() + ALWAYS, 0);
                     cancel.cancelled().await;
-                    self.chair.follow(None);
+                    self.status_sender.follow(None);
                     drop(lock);
                 }
                 Err(LockError::Held { holder }) => {
-                    self.chair.follow(holder.map(|holder| holder.to_string()));
+                    self.status_sender
+                        .follow(holder.map(|holder| holder.to_string()));
                 }
-                Err(error @ LockError::Io { .. }) => self.chair.report_error(error.to_string()),
+                Err(error @ LockError::Io { .. }) => {
+                    self.status_sender.report_error(error.to_string());
+                }
             }
             tokio::select! {
                 () = cancel.cancelled() => {}
@@ -63,7 +67,7 @@ mod tests {
             PendingElection::local(dir.path().to_owned(), "heal".to_owned(), holder)
         };
         let (first, second) = (election("first"), election("second"));
-        let (one, two) = (first.seat(), second.seat());
+        let (one, two) = (first.leader_status(), second.leader_status());
         let (stop, never) = (CancellationToken::new(), CancellationToken::new());
         let running = tokio::spawn(first.run(stop.clone()));
         one.wait_known().await;

@@ -44,9 +44,9 @@ impl LeaseStore for KubeLease {
 
 pub(super) struct LeaseCandidate {
     store: Arc<dyn LeaseStore>,
-    tenure: LeaseState,
+    lease_state: LeaseState,
     timing: LeaseTiming,
-    pub chair: LeaderStatusSender,
+    pub status_sender: LeaderStatusSender,
 }
 
 impl LeaseCandidate {
@@ -54,13 +54,13 @@ impl LeaseCandidate {
         store: Arc<dyn LeaseStore>,
         who: String,
         timing: LeaseTiming,
-        chair: LeaderStatusSender,
+        status_sender: LeaderStatusSender,
     ) -> Self {
         Self {
             store,
-            tenure: LeaseState::new(who, timing),
+            lease_state: LeaseState::new(who, timing),
             timing,
-            chair,
+            status_sender,
         }
     }
 
@@ -72,8 +72,8 @@ impl LeaseCandidate {
             }
         };
         cancel.run_until_cancelled(candidacy).await;
-        self.tenure.resign();
-        self.chair.follow(None);
+        self.lease_state.resign();
+        self.status_sender.follow(None);
         // A lease that can't be given back ends by itself.
         timeout(self.timing.retry, self.give_back()).await.ok();
     }
@@ -83,9 +83,9 @@ impl LeaseCandidate {
         match self.renew_or_acquire().await {
             Ok(pause) => pause,
             Err(why) => {
-                self.chair.report_error(why);
+                self.status_sender.report_error(why);
                 // A leader has little time to find an API server that lives.
-                match self.tenure.leads(self.chair.now()) {
+                match self.lease_state.leads(self.status_sender.now()) {
                     Some(_) => self.timing.retry / 5,
                     None => self.timing.retry,
                 }
@@ -96,18 +96,21 @@ impl LeaseCandidate {
     async fn renew_or_acquire(&mut self) -> Result<Duration, String> {
         let found = self.within(self.store.get()).await?;
         let record = found.as_ref().map(|lease| read(lease, self.timing));
-        let term = match self.tenure.read(self.chair.now(), record.as_ref()) {
+        let term = match self
+            .lease_state
+            .read(self.status_sender.now(), record.as_ref())
+        {
             LeaseDecision::Wait(left) => {
                 let holder = record.map(|record| record.holder);
-                match self.tenure.other_lives() {
-                    true => self.chair.follow(holder),
-                    false => self.chair.mark_uncertain(holder),
+                match self.lease_state.other_lives() {
+                    true => self.status_sender.follow(holder),
+                    false => self.status_sender.mark_uncertain(holder),
                 }
                 return Ok(left.min(self.timing.retry));
             }
             LeaseDecision::Claim { term } => term,
         };
-        let sent = self.chair.now();
+        let sent = self.status_sender.now();
         let claim = self.claim(found, term);
         let written = match claim.metadata.resource_version {
             Some(_) => self.within(self.store.replace(claim)).await?,
@@ -117,9 +120,9 @@ impl LeaseCandidate {
             // The next look tells who it was: another candidate, or an earlier claim of ours whose answer was lost.
             return Ok(self.timing.retry / 5);
         }
-        self.tenure.claimed(sent, term);
-        if let Some(until) = self.tenure.until() {
-            self.chair.lead(until, term);
+        self.lease_state.claimed(sent, term);
+        if let Some(until) = self.lease_state.until() {
+            self.status_sender.lead(until, term);
         }
         Ok(self.timing.retry)
     }
@@ -139,12 +142,12 @@ impl LeaseCandidate {
     fn claim(&self, found: Option<Lease>, term: u64) -> Lease {
         let mut lease = found.unwrap_or_default();
         let (now, spec) = (Timestamp::now(), lease.spec.get_or_insert_default());
-        if spec.holder_identity.as_deref() != Some(self.tenure.who()) {
+        if spec.holder_identity.as_deref() != Some(self.lease_state.who()) {
             spec.acquire_time = Some(MicroTime(now));
         }
         let seconds = self.timing.duration.as_secs().max(1);
         *spec = LeaseSpec {
-            holder_identity: Some(self.tenure.who().to_owned()),
+            holder_identity: Some(self.lease_state.who().to_owned()),
             lease_duration_seconds: i32::try_from(seconds).ok(),
             lease_transitions: i32::try_from(term).ok(),
             // For people. Nobody decides by it.
@@ -159,7 +162,7 @@ impl LeaseCandidate {
             return Ok(());
         };
         if let Some(spec) = &mut lease.spec
-            && spec.holder_identity.as_deref() == Some(self.tenure.who())
+            && spec.holder_identity.as_deref() == Some(self.lease_state.who())
         {
             spec.holder_identity = Some(String::new());
             spec.lease_duration_seconds = Some(1);

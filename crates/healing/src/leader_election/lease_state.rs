@@ -157,13 +157,13 @@ mod tests {
         }
     }
 
-    fn tenure() -> LeaseState {
+    fn lease_state() -> LeaseState {
         LeaseState::new("we".to_owned(), LeaseTiming::default())
     }
 
     #[test]
     fn lesson_26_a_silent_holder_is_respected_for_as_long_as_it_was_promised() {
-        let mut we = tenure();
+        let mut we = lease_state();
         assert_eq!(
             we.read(at(100), Some(&record("a", 1, 4))),
             LeaseDecision::Wait(at(20))
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_holder_lives_who_was_seen_to_renew() {
-        let mut we = tenure();
+        let mut we = lease_state();
         for (now, version, lives) in [(0, 1, false), (5, 1, false), (10, 2, true), (15, 2, true)] {
             we.read(at(now), Some(&record("a", version, 4)));
             assert_eq!(we.other_lives(), lives, "at {now} s");
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_lease_that_was_given_back_is_free_at_once() {
-        let mut we = tenure();
+        let mut we = lease_state();
         assert_eq!(
             we.read(at(1), Some(&record("", 1, 4))),
             LeaseDecision::Claim { term: 5 }
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_missing_lease_may_have_a_holder_who_does_not_know() {
-        let mut we = tenure();
+        let mut we = lease_state();
         assert_eq!(
             we.read(at(0), Some(&record("a", 1, 7))),
             LeaseDecision::Wait(at(20))
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_holder_counts_from_when_it_asked_and_stops_before_others_begin() {
-        let mut we = tenure();
+        let mut we = lease_state();
         assert_eq!(we.leads(at(0)), None);
         we.claimed(at(10), 1);
         assert_eq!(we.leads(at(12)), Some(at(13)));

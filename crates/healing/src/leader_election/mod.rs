@@ -35,8 +35,9 @@ enum ElectionBackend {
 impl PendingElection {
     /// By a Lease of Kubernetes. `who` is for people: `heal@controller1`.
     pub fn kubernetes(store: Arc<dyn LeaseStore>, who: &str, timing: LeaseTiming) -> Self {
-        let chair = LeaderStatusSender::new(monotonic_clock::since_boot());
-        let candidate = kubernetes::LeaseCandidate::new(store, unique_identity(who), timing, chair);
+        let status_sender = LeaderStatusSender::new(monotonic_clock::since_boot());
+        let candidate =
+            kubernetes::LeaseCandidate::new(store, unique_identity(who), timing, status_sender);
         Self(ElectionBackend::Kubernetes(candidate))
     }
 
@@ -47,8 +48,9 @@ impl PendingElection {
         who: &str,
         clock: monotonic_clock::MonotonicClock,
     ) -> Self {
-        let (timing, chair) = (LeaseTiming::default(), LeaderStatusSender::new(clock));
-        let candidate = kubernetes::LeaseCandidate::new(store, unique_identity(who), timing, chair);
+        let (timing, status_sender) = (LeaseTiming::default(), LeaderStatusSender::new(clock));
+        let candidate =
+            kubernetes::LeaseCandidate::new(store, unique_identity(who), timing, status_sender);
         Self(ElectionBackend::Kubernetes(candidate))
     }
 
@@ -59,14 +61,14 @@ impl PendingElection {
             key: key.to_owned(),
             who: unique_identity(who),
             timing,
-            chair: LeaderStatusSender::new(monotonic_clock::since_boot()),
+            status_sender: LeaderStatusSender::new(monotonic_clock::since_boot()),
         }))
     }
 
     /// By the lock file of `name` in `dir`: nobody heals from another machine.
     pub fn local(dir: PathBuf, name: String, holder: LockHolder) -> Self {
         Self(ElectionBackend::Local(file_lock::FileLockCandidate {
-            chair: LeaderStatusSender::new(monotonic_clock::since_boot()),
+            status_sender: LeaderStatusSender::new(monotonic_clock::since_boot()),
             dir,
             name,
             holder,
@@ -74,11 +76,11 @@ impl PendingElection {
     }
 
     /// Tells whether we lead, also while the election runs elsewhere.
-    pub fn seat(&self) -> LeaderStatus {
+    pub fn leader_status(&self) -> LeaderStatus {
         match &self.0 {
-            ElectionBackend::Kubernetes(candidate) => candidate.chair.seat(),
-            ElectionBackend::Etcd(candidate) => candidate.chair.seat(),
-            ElectionBackend::Local(candidate) => candidate.chair.seat(),
+            ElectionBackend::Kubernetes(candidate) => candidate.status_sender.leader_status(),
+            ElectionBackend::Etcd(candidate) => candidate.status_sender.leader_status(),
+            ElectionBackend::Local(candidate) => candidate.status_sender.leader_status(),
         }
     }
 

@@ -104,7 +104,7 @@ impl LeaseStore for SimulatedLink {
 }
 
 struct SimulatedCandidate {
-    seat: LeaderStatus,
+    leader_status: LeaderStatus,
     stop: CancellationToken,
     running: JoinHandle<()>,
 }
@@ -117,12 +117,16 @@ fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
         let speed = u32::try_from(speed).expect("small");
         Duration::from_secs(offset) + begin.elapsed() * speed / 100
     });
-    let (line, chair) = (
+    let (line, status_sender) = (
         Arc::new(SimulatedLink(Arc::clone(world))),
         LeaderStatusSender::new(clock),
     );
-    let candidate = LeaseCandidate::new(line, name.to_owned(), LeaseTiming::default(), chair);
-    let (seat, stop) = (candidate.chair.seat(), CancellationToken::new());
+    let candidate =
+        LeaseCandidate::new(line, name.to_owned(), LeaseTiming::default(), status_sender);
+    let (leader_status, stop) = (
+        candidate.status_sender.leader_status(),
+        CancellationToken::new(),
+    );
     let (run, world) = (candidate.run(stop.clone()), Arc::clone(world));
     let running = tokio::spawn(async move {
         let mut run = pin!(run);
@@ -137,7 +141,7 @@ fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
         }
     });
     SimulatedCandidate {
-        seat,
+        leader_status,
         stop,
         running,
     }
@@ -151,9 +155,9 @@ fn leader(
 ) -> Option<usize> {
     let leads = |(index, process): (usize, &SimulatedCandidate)| {
         process
-            .seat
+            .leader_status
             .time_left()
-            .map(|_| (index, process.seat.term()))
+            .map(|_| (index, process.leader_status.term()))
     };
     let all: Vec<(usize, u64)> = processes.iter().enumerate().filter_map(leads).collect();
     assert!(

@@ -40,7 +40,7 @@ impl LeaderStatusSender {
         Self { standing, clock }
     }
 
-    pub fn seat(&self) -> LeaderStatus {
+    pub fn leader_status(&self) -> LeaderStatus {
         LeaderStatus {
             standing: self.standing.subscribe(),
             clock: self.clock.clone(),
@@ -95,15 +95,15 @@ impl LeaderStatus {
 
     /// The same as a length of time.
     pub fn time_left(&self) -> Option<Duration> {
-        self.tenure().map(|(left, _)| left)
+        self.lease_state().map(|(left, _)| left)
     }
 
     /// The number of this leadership: higher than that of any before it. 0 while we don't lead, and where nobody else can.
     pub fn term(&self) -> u64 {
-        self.tenure().map_or(0, |(_, term)| term)
+        self.lease_state().map_or(0, |(_, term)| term)
     }
 
-    fn tenure(&self) -> Option<(Duration, u64)> {
+    fn lease_state(&self) -> Option<(Duration, u64)> {
         // Without its election nobody renews anything.
         self.standing.has_changed().ok()?;
         let standing = self.standing.borrow();
@@ -142,7 +142,7 @@ impl LeaderStatus {
     /// Returns as soon as this leadership is over, at once without one. Whatever runs has to be cancelled then.
     pub async fn wait_deposed(&self) {
         let (mut standing, begun) = (self.standing.clone(), self.term());
-        while let Some((left, term)) = self.tenure()
+        while let Some((left, term)) = self.lease_state()
             && term == begun
         {
             tokio::select! {
@@ -161,38 +161,42 @@ mod tests {
 
     #[tokio::test]
     async fn a_leadership_that_nobody_renews_ends_by_itself() {
-        let chair = LeaderStatusSender::new(since_boot());
-        let seat = chair.seat();
-        assert_eq!((seat.leads(), seat.term()), (None, 0));
-        seat.wait_deposed().await;
-        chair.lead(chair.now() + Duration::from_millis(300), 7);
-        assert_eq!(seat.term(), 7);
-        assert!(seat.leads().is_some_and(|until| until > Instant::now()));
-        let early = timeout(Duration::from_millis(100), seat.wait_deposed()).await;
+        let status_sender = LeaderStatusSender::new(since_boot());
+        let leader_status = status_sender.leader_status();
+        assert_eq!((leader_status.leads(), leader_status.term()), (None, 0));
+        leader_status.wait_deposed().await;
+        status_sender.lead(status_sender.now() + Duration::from_millis(300), 7);
+        assert_eq!(leader_status.term(), 7);
+        assert!(
+            leader_status
+                .leads()
+                .is_some_and(|until| until > Instant::now())
+        );
+        let early = timeout(Duration::from_millis(100), leader_status.wait_deposed()).await;
         assert!(early.is_err(), "it still leads");
-        seat.wait_deposed().await;
-        assert_eq!((seat.leads(), seat.term()), (None, 0));
+        leader_status.wait_deposed().await;
+        assert_eq!((leader_status.leads(), leader_status.term()), (None, 0));
     }
 
     #[tokio::test]
     async fn another_leader_or_the_end_of_the_election_ends_it_at_once() {
-        let chair = LeaderStatusSender::new(since_boot());
-        let (seat, hour) = (chair.seat(), Duration::from_secs(3600));
-        chair.lead(chair.now() + hour, 1);
+        let status_sender = LeaderStatusSender::new(since_boot());
+        let (leader_status, hour) = (status_sender.leader_status(), Duration::from_secs(3600));
+        status_sender.lead(status_sender.now() + hour, 1);
         let (waiting, ()) = (
             tokio::spawn({
-                let seat = seat.clone();
-                async move { seat.wait_deposed().await }
+                let leader_status = leader_status.clone();
+                async move { leader_status.wait_deposed().await }
             }),
             tokio::task::yield_now().await,
         );
-        chair.follow(Some("another".to_owned()));
+        status_sender.follow(Some("another".to_owned()));
         waiting.await.expect("it returns");
-        assert_eq!(seat.other().as_deref(), Some("another"));
-        chair.lead(chair.now() + hour, 3);
-        assert!(seat.leads().is_some());
-        drop(chair);
-        seat.wait_deposed().await;
-        assert!(seat.leads().is_none());
+        assert_eq!(leader_status.other().as_deref(), Some("another"));
+        status_sender.lead(status_sender.now() + hour, 3);
+        assert!(leader_status.leads().is_some());
+        drop(status_sender);
+        leader_status.wait_deposed().await;
+        assert!(leader_status.leads().is_none());
     }
 }

@@ -74,26 +74,26 @@ pub fn same(shown: &[u8], token: &[u8]) -> bool {
     std::hint::black_box(different) == 0
 }
 
-async fn metrics(State(door): State<StatusServer>) -> Response {
-    ([(CONTENT_TYPE, KIND)], door.metrics.text()).into_response()
+async fn metrics(State(server): State<StatusServer>) -> Response {
+    ([(CONTENT_TYPE, KIND)], server.metrics.text()).into_response()
 }
 
-async fn ready(State(door): State<StatusServer>) -> Response {
-    match (door.ready)() {
+async fn ready(State(server): State<StatusServer>) -> Response {
+    match (server.ready)() {
         Ok(()) => "ok\n".into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response(),
     }
 }
 
 /// Alertmanager repeats what is answered with 5xx, and gives up what is answered with 4xx.
-async fn alerts(State(door): State<StatusServer>, request: Request) -> StatusCode {
-    if !door.lets_in(&request) {
+async fn alerts(State(server): State<StatusServer>, request: Request) -> StatusCode {
+    if !server.lets_in(&request) {
         return StatusCode::UNAUTHORIZED;
     }
     match timeout(PATIENCE, read(request.into_body())).await {
         Err(_) => StatusCode::REQUEST_TIMEOUT,
         Ok(Err(status)) => status,
-        Ok(Ok(message)) => match door.alerts.take(message) {
+        Ok(Ok(message)) => match server.alerts.take(message) {
             Ok(()) => StatusCode::OK,
             Err(AlertRejection::Version) => StatusCode::BAD_REQUEST,
             Err(AlertRejection::TooMany) => StatusCode::INSUFFICIENT_STORAGE,
@@ -131,7 +131,7 @@ mod tests {
             Arc::new(AtomicBool::new(false)),
         );
         let is_ready = Arc::clone(&ready);
-        let door = StatusServer {
+        let server = StatusServer {
             metrics: Arc::new(HealingMetrics::new(false)),
             alerts: alerts.clone(),
             token: token.map(|token| token.to_owned().into()),
@@ -141,7 +141,7 @@ mod tests {
                 false => Err("no node was looked at yet".to_owned()),
             }),
         };
-        tokio::spawn(door.serve(listener, CancellationToken::new()));
+        tokio::spawn(server.serve(listener, CancellationToken::new()));
         let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         ServedStatus {
             url,

@@ -55,12 +55,15 @@ impl fmt::Display for Diagnosis {
     }
 }
 
-pub fn diagnose(sight: &NodeObservation) -> Diagnosis {
-    if sight.api == ApiStatus::Gone {
+pub fn diagnose(observation: &NodeObservation) -> Diagnosis {
+    if observation.api == ApiStatus::Gone {
         return Diagnosis::Gone;
     }
     let said = |wanted: fn(&CheckResult, bool) -> bool| {
-        let matching = sight.findings.iter().filter(|f| wanted(&f.look, f.ripe));
+        let matching = observation
+            .findings
+            .iter()
+            .filter(|f| wanted(&f.look, f.ripe));
         let words = matching.filter_map(|finding| match &finding.look {
             CheckResult::Bad(why) | CheckResult::Broken(why) => {
                 Some(format!("{}: {why}", finding.check))
@@ -70,9 +73,9 @@ pub fn diagnose(sight: &NodeObservation) -> Diagnosis {
         Some(words.collect::<Vec<_>>().join("; ")).filter(|all| !all.is_empty())
     };
     if let Some(why) = said(|look, ripe| matches!(look, CheckResult::Bad(_)) && ripe) {
-        return match fault(sight) {
+        return match fault(observation) {
             // Its kubelet may only be restarting. Which steps the node needs shows soon.
-            FailureKind::Kubelet | FailureKind::Machine if !sight.unready => {
+            FailureKind::Kubelet | FailureKind::Machine if !observation.unready => {
                 Diagnosis::Suspect(why)
             }
             fault => Diagnosis::Sick { why, fault },
@@ -87,8 +90,8 @@ pub fn diagnose(sight: &NodeObservation) -> Diagnosis {
     }
 }
 
-fn fault(sight: &NodeObservation) -> FailureKind {
-    match (sight.api, &sight.ssh) {
+fn fault(observation: &NodeObservation) -> FailureKind {
+    match (observation.api, &observation.ssh) {
         (ApiStatus::Ready, _) => FailureKind::Service,
         (
             _,

@@ -66,14 +66,14 @@ pub struct Evaluation {
 pub fn evaluate(
     settings: &HealSettings,
     around: &ClusterState,
-    sights: &[NodeObservation],
+    observations: &[NodeObservation],
     records: &BTreeMap<String, NodeIncident>,
-    ledger: &FleetState,
+    fleet_state: &FleetState,
     at_work: &[String],
 ) -> Evaluation {
     let seen: Vec<(&NodeObservation, Diagnosis)> =
-        sights.iter().map(|s| (s, diagnose(s))).collect();
-    let mut flying: Vec<&NodeObservation> = sights
+        observations.iter().map(|s| (s, diagnose(s))).collect();
+    let mut flying: Vec<&NodeObservation> = observations
         .iter()
         .filter(|s| {
             let record = records.get(&s.node);
@@ -84,31 +84,34 @@ pub fn evaluate(
     // What has begun comes first.
     let mut order: Vec<usize> = (0..seen.len()).collect();
     order.sort_by_key(|index| {
-        let (sight, _) = &seen[*index];
-        (!records.contains_key(&sight.node), sight.node.as_str())
+        let (observation, _) = &seen[*index];
+        (
+            !records.contains_key(&observation.node),
+            observation.node.as_str(),
+        )
     });
     let mut decisions = Vec::new();
     for index in order {
-        let (sight, verdict) = &seen[index];
-        let Some(rule) = settings.rules.get(sight.rule) else {
+        let (observation, verdict) = &seen[index];
+        let Some(rule) = settings.rules.get(observation.rule) else {
             continue;
         };
-        if sight.elsewhere || at_work.contains(&sight.node) {
+        if observation.elsewhere || at_work.contains(&observation.node) {
             continue;
         }
-        let record = records.get(&sight.node);
-        let asked = ledger.wishes.get(&sight.node);
+        let record = records.get(&observation.node);
+        let asked = fleet_state.requests.get(&observation.node);
         let asked = asked.filter(|wish| wish.is_valid(around.now));
-        let course = next_action(rule, record, sight, verdict, asked, around.now);
+        let course = next_action(rule, record, observation, verdict, asked, around.now);
         let blocked = match &course {
             NextAction::Do { act, .. } => guards::check_guards(&GuardInput {
                 settings,
                 around,
                 rule,
-                sight,
+                observation,
                 seen: &seen,
                 records,
-                ledger,
+                fleet_state,
                 flying: &flying,
                 act: *act,
                 begins: record.is_none_or(|record| !record.phase.in_flight()),
@@ -118,14 +121,14 @@ pub fn evaluate(
             _ => Vec::new(),
         };
         let decision = NodeDecision {
-            node: sight.node.clone(),
-            rule: sight.rule,
+            node: observation.node.clone(),
+            rule: observation.rule,
             verdict: verdict.clone(),
             course,
             blocked,
         };
-        if decision.act().is_some() && !flying.iter().any(|s| s.node == sight.node) {
-            flying.push(sight);
+        if decision.act().is_some() && !flying.iter().any(|s| s.node == observation.node) {
+            flying.push(observation);
         }
         decisions.push(decision);
     }

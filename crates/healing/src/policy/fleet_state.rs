@@ -22,7 +22,8 @@ pub struct FleetState {
     pub storm: Option<Timestamp>,
     /// Nodes that a person wants to have healed now. (Older versions wrote `asked`, without a time: nobody knows whether it counts.)
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub wishes: BTreeMap<String, HealRequest>,
+    #[serde(rename = "wishes")]
+    pub requests: BTreeMap<String, HealRequest>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub slots: BTreeMap<String, HostHistory>,
 }
@@ -118,7 +119,7 @@ impl FleetState {
 
     /// An incident begins.
     pub fn begin(&mut self, node: &str, rule: &str, now: Timestamp) {
-        self.wishes.remove(node);
+        self.requests.remove(node);
         let slot = self.slots.entry(node.to_owned()).or_default();
         rule.clone_into(&mut slot.rule);
         slot.begun.push(now);
@@ -136,7 +137,7 @@ impl FleetState {
     /// Forget what no longer counts, so that the object stays small. `open`: the incidents.
     pub fn prune(&mut self, open: &BTreeMap<String, NodeIncident>, now: Timestamp) {
         self.pauses.retain(|pause| pause.is_valid(now));
-        self.wishes.retain(|_, wish| wish.is_valid(now));
+        self.requests.retain(|_, wish| wish.is_valid(now));
         for slot in self.slots.values_mut() {
             slot.begun.retain(|at| now.duration_since(*at) < KEPT);
         }

@@ -62,10 +62,10 @@ pub(super) struct GuardInput<'a> {
     pub settings: &'a HealSettings,
     pub around: &'a ClusterState,
     pub rule: &'a HealingRule,
-    pub sight: &'a NodeObservation,
+    pub observation: &'a NodeObservation,
     pub seen: &'a [(&'a NodeObservation, Diagnosis)],
     pub records: &'a BTreeMap<String, NodeIncident>,
-    pub ledger: &'a FleetState,
+    pub fleet_state: &'a FleetState,
     pub flying: &'a [&'a NodeObservation],
     pub act: HealingAction,
     /// It is the first of an incident.
@@ -116,7 +116,9 @@ fn leads(case: &GuardInput<'_>) -> Option<String> {
 
 fn free(case: &GuardInput<'_>) -> Option<String> {
     let now = case.around.now;
-    let pause = case.ledger.pause_of(&case.sight.node, &case.rule.name, now);
+    let pause = case
+        .fleet_state
+        .pause_of(&case.observation.node, &case.rule.name, now);
     if let Some(pause) = pause {
         let until = match &pause.until {
             Some(until) => format!(" until {}", format_moment(*until)),
@@ -155,7 +157,7 @@ fn api(case: &GuardInput<'_>) -> Option<String> {
 
 /// More than half of the hosts are silent: it is this machine's way to them that is broken.
 fn connected(case: &GuardInput<'_>) -> Option<String> {
-    let all = case.seen.iter().map(|(sight, _)| &sight.ssh);
+    let all = case.seen.iter().map(|(observation, _)| &observation.ssh);
     let asked: Vec<&SshStatus> = all.filter(|ssh| **ssh != SshStatus::Unasked).collect();
     let closed = asked
         .iter()
@@ -172,19 +174,20 @@ fn connected(case: &GuardInput<'_>) -> Option<String> {
 /// A check that fails on all nodes of its rule says something about the check
 /// (github.com/kubernetes/node-problem-detector/issues/439).
 fn check_works(case: &GuardInput<'_>) -> Option<String> {
-    let rule = |sight: &&NodeObservation| sight.rule == case.sight.rule;
-    let sights: Vec<&NodeObservation> = case.seen.iter().map(|(s, _)| *s).filter(rule).collect();
-    if sights.len() < 2 {
+    let rule = |observation: &&NodeObservation| observation.rule == case.observation.rule;
+    let observations: Vec<&NodeObservation> =
+        case.seen.iter().map(|(s, _)| *s).filter(rule).collect();
+    if observations.len() < 2 {
         return None;
     }
     let everywhere = |check: &str| {
-        sights.iter().all(|sight| {
-            let mut findings = sight.findings.iter();
+        observations.iter().all(|observation| {
+            let mut findings = observation.findings.iter();
             findings.any(|f| f.check == check && f.look != CheckResult::Fine)
         })
     };
     let ripe: BTreeSet<&str> = case
-        .sight
+        .observation
         .findings
         .iter()
         .filter(|f| f.ripe)
@@ -194,7 +197,7 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
         format!(
             "{} fails on all {} nodes of the rule: the check may be what is broken",
             ripe.into_iter().collect::<Vec<_>>().join(" and "),
-            sights.len()
+            observations.len()
         )
     })
 }
@@ -216,14 +219,18 @@ fn too_many(
     records: &BTreeMap<String, NodeIncident>,
     counts: impl Fn(&Diagnosis) -> bool,
 ) -> Option<String> {
-    let is_sick = |(sight, verdict): &&(&NodeObservation, Diagnosis)| {
-        let under_way = || records.get(&sight.node).is_some_and(|r| r.well.is_none());
+    let is_sick = |(observation, verdict): &&(&NodeObservation, Diagnosis)| {
+        let under_way = || {
+            records
+                .get(&observation.node)
+                .is_some_and(|r| r.well.is_none())
+        };
         counts(verdict) || under_way()
     };
     let sick: Vec<&NodeObservation> = seen
         .iter()
         .filter(is_sick)
-        .map(|(sight, _)| *sight)
+        .map(|(observation, _)| *observation)
         .collect();
     if sick.len() > settings.brake.sick.of(seen.len()) {
         return Some(format!(
@@ -233,13 +240,22 @@ fn too_many(
             settings.brake.sick
         ));
     }
-    let zones: BTreeSet<&str> = sick.iter().map(|sight| sight.zone.as_str()).collect();
+    let zones: BTreeSet<&str> = sick
+        .iter()
+        .map(|observation| observation.zone.as_str())
+        .collect();
     zones
         .into_iter()
         .filter(|zone| !zone.is_empty())
         .find_map(|zone| {
-            let all = seen.iter().filter(|(sight, _)| sight.zone == zone).count();
-            let here = sick.iter().filter(|sight| sight.zone == zone).count();
+            let all = seen
+                .iter()
+                .filter(|(observation, _)| observation.zone == zone)
+                .count();
+            let here = sick
+                .iter()
+                .filter(|observation| observation.zone == zone)
+                .count();
             (all > 2 && here > settings.brake.zone.of(all)).then(|| {
                 format!(
                     "{here} of {all} nodes in {zone} are sick, more than {}",
@@ -263,7 +279,7 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
     }
     // The moment in which the count falls below the limit again isn't calm yet
     // (github.com/medik8s/node-healthcheck-operator/pull/378).
-    let calm = after(case.ledger.storm?, case.settings.brake.cooldown);
+    let calm = after(case.fleet_state.storm?, case.settings.brake.cooldown);
     (case.around.now < calm).then(|| {
         format!(
             "too much was sick at once; it has to be calm until {}",
@@ -273,17 +289,23 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
 }
 
 fn at_once(case: &GuardInput<'_>) -> Option<String> {
-    let others = || case.flying.iter().filter(|s| s.node != case.sight.node);
-    let names = |sights: Vec<&str>| sights.join(" and ");
-    if case.sight.control_plane {
-        let planes = others().filter(|sight| sight.control_plane);
-        let planes: Vec<&str> = planes.map(|sight| sight.node.as_str()).collect();
+    let others = || {
+        case.flying
+            .iter()
+            .filter(|s| s.node != case.observation.node)
+    };
+    let names = |observations: Vec<&str>| observations.join(" and ");
+    if case.observation.control_plane {
+        let planes = others().filter(|observation| observation.control_plane);
+        let planes: Vec<&str> = planes
+            .map(|observation| observation.node.as_str())
+            .collect();
         if !planes.is_empty() {
             return Some(format!("the control plane {} is worked on", names(planes)));
         }
     }
-    let same = others().filter(|sight| sight.rule == case.sight.rule);
-    let same: Vec<&str> = same.map(|sight| sight.node.as_str()).collect();
+    let same = others().filter(|observation| observation.rule == case.observation.rule);
+    let same: Vec<&str> = same.map(|observation| observation.node.as_str()).collect();
     (same.len() >= case.settings.brake.at_once.max(1))
         .then(|| format!("{} is worked on: one after the other", names(same)))
 }
@@ -292,11 +314,13 @@ fn per_hour(case: &GuardInput<'_>) -> Option<String> {
     if !case.begins || case.asked {
         return None;
     }
-    let slots = case.ledger.slots.iter();
+    let slots = case.fleet_state.slots.iter();
     let begun = slots.filter(|(node, slot)| {
         let recent =
             |at: &Timestamp| case.around.now.duration_since(*at) < SignedDuration::from_hours(1);
-        slot.rule == case.rule.name && **node != case.sight.node && slot.begun.iter().any(recent)
+        slot.rule == case.rule.name
+            && **node != case.observation.node
+            && slot.begun.iter().any(recent)
     });
     let begun = begun.count();
     (begun >= case.settings.brake.per_hour.max(1)).then(|| {
@@ -312,7 +336,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     }
     let now = case.around.now;
     let limits = &case.rule.attempts;
-    let slot = case.ledger.slots.get(&case.sight.node)?;
+    let slot = case.fleet_state.slots.get(&case.observation.node)?;
     let is_recent = |at: &&Timestamp| now.duration_since(**at) < limits.within;
     let recent: Vec<&Timestamp> = slot.begun.iter().filter(is_recent).collect();
     let last = **recent.iter().max()?;
@@ -348,7 +372,9 @@ fn format_moment(time: Timestamp) -> String {
 fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     let kind = case.act.kind(case.rule)?;
     let harmless = [StepKind::Notify, StepKind::RestartService];
-    if !(case.sight.control_plane || case.sight.member.is_some()) || harmless.contains(&kind) {
+    if !(case.observation.control_plane || case.observation.member.is_some())
+        || harmless.contains(&kind)
+    {
         return None;
     }
     let planes = case.seen.iter().filter(|(s, _)| s.control_plane);
@@ -356,15 +382,15 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     let well = |s: &NodeObservation, verdict: &Diagnosis| {
         *verdict == Diagnosis::Well && s.api == ApiStatus::Ready
     };
-    let others = planes.filter(|(s, verdict)| s.node != case.sight.node && well(s, verdict));
+    let others = planes.filter(|(s, verdict)| s.node != case.observation.node && well(s, verdict));
     let others = others.count();
-    if case.sight.control_plane && others == 0 {
+    if case.observation.control_plane && others == 0 {
         return Some("it is the last control plane that could work".to_owned());
     }
     if kind == StepKind::Isolate {
         return None;
     }
-    let Some(member) = case.sight.member else {
+    let Some(member) = case.observation.member else {
         // Where nobody knows of etcd, it is mostly on the control planes.
         let may_be_lost = case.around.etcd.is_none() && others < quorum(all);
         return may_be_lost.then(|| {
@@ -399,15 +425,15 @@ fn gate(case: &GuardInput<'_>) -> Option<String> {
 }
 
 fn cordoned_by_others(case: &GuardInput<'_>) -> Option<String> {
-    if let Some(why) = &case.sight.left_to {
+    if let Some(why) = &case.observation.left_to {
         return Some(why.clone());
     }
-    if let CordonStatus::Others(by) = &case.sight.cordon {
+    if let CordonStatus::Others(by) = &case.observation.cordon {
         return Some(format!("{by} has cordoned it"));
     }
     if !case.begins || case.asked {
         return None;
     }
-    let grown = after(case.sight.created?, case.rule.grace);
+    let grown = after(case.observation.created?, case.rule.grace);
     (case.around.now < grown).then(|| format!("it is too young until {}", format_moment(grown)))
 }

@@ -15,9 +15,9 @@ const SETTINGS: &str = r#"{"mode": "act", "brake": {"sick": "30%", "cooldown": "
 struct TestFleet {
     settings: HealSettings,
     around: ClusterState,
-    sights: Vec<NodeObservation>,
+    observations: Vec<NodeObservation>,
     records: BTreeMap<String, NodeIncident>,
-    ledger: FleetState,
+    fleet_state: FleetState,
 }
 
 fn now() -> Timestamp {
@@ -32,7 +32,7 @@ impl TestFleet {
     fn new() -> Self {
         let workers = (0..10).map(|n| (format!("worker{n}"), false));
         let planes = (0..3).map(|n| (format!("plane{n}"), true));
-        let sight = |(node, control_plane): (String, bool)| NodeObservation {
+        let observation = |(node, control_plane): (String, bool)| NodeObservation {
             node,
             rule: usize::from(control_plane),
             zone: String::new(),
@@ -67,32 +67,34 @@ impl TestFleet {
                 }),
                 backup: Ok(()),
             },
-            sights: workers.chain(planes).map(sight).collect(),
+            observations: workers.chain(planes).map(observation).collect(),
             records: BTreeMap::new(),
-            ledger: FleetState::default(),
+            fleet_state: FleetState::default(),
         }
     }
 
-    fn sight(&mut self, node: &str) -> &mut NodeObservation {
-        let mut sights = self.sights.iter_mut();
-        sights.find(|sight| sight.node == node).expect("a node")
+    fn observation(&mut self, node: &str) -> &mut NodeObservation {
+        let mut observations = self.observations.iter_mut();
+        observations
+            .find(|observation| observation.node == node)
+            .expect("a node")
     }
 
     /// Its kubelet is dead.
     fn sick(&mut self, node: &str) -> &mut NodeObservation {
-        let sight = self.sight(node);
-        (sight.api, sight.unready) = (ApiStatus::Silent, true);
-        sight.ssh = SshStatus::Open {
+        let observation = self.observation(node);
+        (observation.api, observation.unready) = (ApiStatus::Silent, true);
+        observation.ssh = SshStatus::Open {
             boot: "1".to_owned(),
             kubelet: false,
             reaches_api: true,
         };
-        sight.findings = vec![CheckStatus {
+        observation.findings = vec![CheckStatus {
             check: "Ready".to_owned(),
             look: CheckResult::Bad("Ready is Unknown".to_owned()),
             ripe: true,
         }];
-        sight
+        observation
     }
 
     fn incident(&mut self, node: &str, phase: IncidentPhase) {
@@ -112,8 +114,8 @@ impl TestFleet {
 
     fn asked(&mut self, node: &str, minutes: i64) {
         let (by, at) = ("alice".to_owned(), ago(minutes));
-        self.ledger
-            .wishes
+        self.fleet_state
+            .requests
             .insert(node.to_owned(), HealRequest { by, at });
     }
 
@@ -121,9 +123,9 @@ impl TestFleet {
         let round = evaluate(
             &self.settings,
             &self.around,
-            &self.sights,
+            &self.observations,
             &self.records,
-            &self.ledger,
+            &self.fleet_state,
             &[],
         );
         let mut decisions = round.decisions.into_iter();
@@ -178,15 +180,15 @@ fn lesson_2_a_broken_load_balancer_is_no_reason_to_touch_a_machine() {
 fn lessons_3_and_8_the_brake_binds_every_check_and_counts_the_whole_inventory() {
     let mut fleet = TestFleet::new();
     for node in ["worker1", "worker2", "worker3", "worker4"] {
-        let sight = fleet.sick(node);
-        sight.api = ApiStatus::Ready;
-        sight.findings[0].check = "some component".to_owned();
+        let observation = fleet.sick(node);
+        observation.api = ApiStatus::Ready;
+        observation.findings[0].check = "some component".to_owned();
     }
     fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are sick");
     // Nodes that have gone from Kubernetes still count as nodes.
     let mut fleet = TestFleet::new();
     for node in ["worker5", "worker6", "worker7"] {
-        fleet.sight(node).api = ApiStatus::Gone;
+        fleet.observation(node).api = ApiStatus::Gone;
     }
     for node in ["worker1", "worker2", "worker3"] {
         fleet.sick(node);
@@ -212,13 +214,13 @@ fn the_first_of_many_waits_for_the_others() {
 fn lesson_6_after_a_storm_it_has_to_be_calm_for_a_while() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1");
-    fleet.ledger.storm = Some(ago(3));
+    fleet.fleet_state.storm = Some(ago(3));
     fleet.blocked(
         "worker1",
         SafetyGuard::G6,
         "it has to be calm until 2026-12-18 03:07:00 UTC",
     );
-    fleet.ledger.storm = Some(ago(11));
+    fleet.fleet_state.storm = Some(ago(11));
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
 }
 
@@ -227,7 +229,7 @@ fn lesson_7_who_reaches_nobody_is_cut_off_himself() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1");
     for index in 0..7 {
-        fleet.sights[index].ssh = SshStatus::Closed("no route".to_owned());
+        fleet.observations[index].ssh = SshStatus::Closed("no route".to_owned());
     }
     fleet.blocked("worker1", SafetyGuard::G4, "7 of 13 hosts can't be entered");
 }
@@ -237,7 +239,7 @@ fn lesson_9_what_counts_is_the_majority_that_would_be_left() {
     let mut fleet = TestFleet::new();
     // The kubelet of plane1 is dead and its member is well; that of plane2 is sick under a healthy node.
     fleet.sick("plane1");
-    fleet.sight("plane2").member = Some(false);
+    fleet.observation("plane2").member = Some(false);
     fleet.around.etcd = Some(EtcdCount {
         total: 3,
         healthy: 2,
@@ -262,7 +264,7 @@ fn lesson_9_what_counts_is_the_majority_that_would_be_left() {
 #[test]
 fn lesson_12_who_comes_after_a_crash_brings_a_replacement_to_its_end() {
     let mut fleet = TestFleet::new();
-    fleet.sight("worker1").api = ApiStatus::Gone;
+    fleet.observation("worker1").api = ApiStatus::Gone;
     fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
 }
@@ -341,14 +343,14 @@ fn lesson_17_a_persons_word_counts_more() {
 fn lesson_19_what_does_not_last_is_not_tried_for_ever() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1");
-    fleet.ledger.begin("worker1", "workers", ago(3));
+    fleet.fleet_state.begin("worker1", "workers", ago(3));
     fleet.blocked(
         "worker1",
         SafetyGuard::G9,
         "the next time is at 2026-12-18 03:02:00 UTC",
     );
     for minutes in [300, 600] {
-        fleet.ledger.begin("worker1", "workers", ago(minutes));
+        fleet.fleet_state.begin("worker1", "workers", ago(minutes));
     }
     fleet.blocked("worker1", SafetyGuard::G9, "it was tried 3 times");
     // A person who asks for it has his reasons.
@@ -376,7 +378,7 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
     let why = "no step is left to try".to_owned();
     for phase in [IncidentPhase::NeedsHuman { why }, IncidentPhase::Vetoed] {
         fleet.incident("worker1", phase);
-        fleet.ledger = FleetState::default();
+        fleet.fleet_state = FleetState::default();
         assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
         fleet.asked("worker1", 1);
         let decision = fleet.decide("worker1");
@@ -418,9 +420,9 @@ fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
     let decision = fleet.decide("worker1");
     assert!(matches!(decision.verdict, Diagnosis::Suspect(_)));
     assert_eq!(decision.course, NextAction::Rest);
-    fleet.sight("worker1").unready = true;
+    fleet.observation("worker1").unready = true;
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
-    fleet.sight("worker1").api = ApiStatus::Ready;
+    fleet.observation("worker1").api = ApiStatus::Ready;
     assert_eq!(fleet.act("worker1"), None);
 }
 
@@ -430,11 +432,11 @@ fn control_planes_count_as_members_of_an_etcd_that_nobody_knows() {
     let mut fleet = TestFleet::new();
     fleet.around.etcd = None;
     for plane in ["plane0", "plane1", "plane2"] {
-        fleet.sight(plane).member = None;
+        fleet.observation(plane).member = None;
     }
     fleet.sick("plane0");
     assert_eq!(fleet.act("plane0"), Some(HealingAction::Step(0)));
-    fleet.sight("plane1").api = ApiStatus::Gone;
+    fleet.observation("plane1").api = ApiStatus::Gone;
     fleet.blocked(
         "plane0",
         SafetyGuard::G10,
@@ -453,7 +455,7 @@ fn a_node_that_is_new_was_not_taken_back_by_a_person() {
     assert!(
         matches!(fleet.decide("worker1").course, NextAction::Keep(record) if record.phase == IncidentPhase::Vetoed)
     );
-    fleet.sight("worker1").created = Some(ago(5));
+    fleet.observation("worker1").created = Some(ago(5));
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
 }
 
@@ -562,9 +564,17 @@ fn lesson_20_what_is_being_done_is_not_done_again() {
     fleet.sick("worker1");
     fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
     let (settings, around) = (&fleet.settings, &fleet.around);
-    let (sights, records, ledger) = (&fleet.sights, &fleet.records, &fleet.ledger);
+    let (observations, records, fleet_state) =
+        (&fleet.observations, &fleet.records, &fleet.fleet_state);
     let at_work = ["worker1".to_owned()];
-    let round = evaluate(settings, around, sights, records, ledger, &at_work);
+    let round = evaluate(
+        settings,
+        around,
+        observations,
+        records,
+        fleet_state,
+        &at_work,
+    );
     let acts = round.decisions.iter().filter_map(NodeDecision::act);
     assert_eq!(acts.count(), 0);
     // After a crash nobody is at work, and what was intended is gone on with.
@@ -604,7 +614,7 @@ fn a_clock_that_was_set_back_keeps_nobody_out_of_service_for_hours() {
     let record = fleet.records.get_mut("worker1").expect("an incident");
     record.well = Some(ago(-90));
     record.ours.cordon = true;
-    fleet.sight("worker1").cordon = CordonStatus::Ours;
+    fleet.observation("worker1").cordon = CordonStatus::Ours;
     match fleet.decide("worker1").course {
         NextAction::Keep(record) => assert_eq!(record.well, Some(now())),
         other => panic!("{other:?}"),

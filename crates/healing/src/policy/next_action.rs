@@ -46,7 +46,7 @@ pub enum NextAction {
 pub fn next_action(
     rule: &HealingRule,
     record: Option<&NodeIncident>,
-    sight: &NodeObservation,
+    observation: &NodeObservation,
     verdict: &Diagnosis,
     asked: Option<&HealRequest>,
     now: Timestamp,
@@ -79,7 +79,7 @@ pub fn next_action(
             well: None,
             asked: asked.is_some(),
         };
-        return begin(rule, new, sight, fault);
+        return begin(rule, new, observation, fault);
     };
     let mut record = before.clone();
     if record.rule != rule.name {
@@ -89,11 +89,13 @@ pub fn next_action(
     let settled = match record.phase {
         IncidentPhase::Isolating | IncidentPhase::Undoing | IncidentPhase::Vetoed => false,
         // Whoever replaced the node was killed before the new one was cordoned.
-        IncidentPhase::Acting { .. } => sight.created.is_none_or(|created| created <= record.since),
+        IncidentPhase::Acting { .. } => observation
+            .created
+            .is_none_or(|created| created <= record.since),
         _ => true,
     };
     if record.ours.cordon
-        && sight.cordon == CordonStatus::None
+        && observation.cordon == CordonStatus::None
         && settled
         && *verdict != Diagnosis::Gone
     {
@@ -106,14 +108,14 @@ pub fn next_action(
         Diagnosis::Well | Diagnosis::Suspect(_) | Diagnosis::Unknown(_)
             if record.asked && record.phase.has_begun() =>
         {
-            sick(rule, record, sight, FailureKind::Kubelet, now)
+            sick(rule, record, observation, FailureKind::Kubelet, now)
         }
         Diagnosis::Well => well(rule, record, now),
         Diagnosis::Suspect(_) | Diagnosis::Unknown(_) => match record.phase {
             IncidentPhase::Undoing => act(record, HealingAction::Undo),
             _ => not_well(record),
         },
-        Diagnosis::Sick { fault, .. } => sick(rule, record, sight, *fault, now),
+        Diagnosis::Sick { fault, .. } => sick(rule, record, observation, *fault, now),
     }
 }
 
@@ -167,12 +169,12 @@ fn well(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAct
 fn begin(
     rule: &HealingRule,
     record: NodeIncident,
-    sight: &NodeObservation,
+    observation: &NodeObservation,
     fault: FailureKind,
 ) -> NextAction {
     match rule.isolate {
         Some(_) => isolate(rule, record),
-        None => climb(rule, record, sight, fault, 0),
+        None => climb(rule, record, observation, fault, 0),
     }
 }
 
@@ -192,7 +194,7 @@ fn isolate(rule: &HealingRule, mut record: NodeIncident) -> NextAction {
 fn sick(
     rule: &HealingRule,
     mut record: NodeIncident,
-    sight: &NodeObservation,
+    observation: &NodeObservation,
     fault: FailureKind,
     now: Timestamp,
 ) -> NextAction {
@@ -206,11 +208,11 @@ fn sick(
     }
     match record.phase {
         IncidentPhase::Isolating => act(record, HealingAction::Isolate),
-        IncidentPhase::Undoing => begin(rule, record, sight, fault),
-        IncidentPhase::Climbing { next } => climb(rule, record, sight, fault, next),
+        IncidentPhase::Undoing => begin(rule, record, observation, fault),
+        IncidentPhase::Climbing { next } => climb(rule, record, observation, fault, next),
         IncidentPhase::Acting { step } => act(record, HealingAction::Step(step)),
         IncidentPhase::Verifying { until, .. } if now < until => rest(record),
-        IncidentPhase::Verifying { step, .. } => climb(rule, record, sight, fault, step + 1),
+        IncidentPhase::Verifying { step, .. } => climb(rule, record, observation, fault, step + 1),
         IncidentPhase::NeedsHuman { .. } | IncidentPhase::Vetoed => rest(record),
     }
 }
@@ -219,14 +221,14 @@ fn sick(
 fn climb(
     rule: &HealingRule,
     mut record: NodeIncident,
-    sight: &NodeObservation,
+    observation: &NodeObservation,
     fault: FailureKind,
     from: usize,
 ) -> NextAction {
     let mut steps = rule.steps.iter().enumerate().skip(from);
-    if let Some((step, _)) = steps.find(|(_, step)| can_help(step, sight, fault)) {
+    if let Some((step, _)) = steps.find(|(_, step)| can_help(step, observation, fault)) {
         record.phase = IncidentPhase::Acting { step };
-        if let SshStatus::Open { boot, .. } = &sight.ssh {
+        if let SshStatus::Open { boot, .. } = &observation.ssh {
             record.boot = Some(boot.clone());
         }
         return act(record, HealingAction::Step(step));
@@ -242,8 +244,8 @@ fn climb(
 }
 
 /// Whether the step can help this node.
-pub fn can_help(step: &RemedyStep, sight: &NodeObservation, fault: FailureKind) -> bool {
-    let open = matches!(sight.ssh, SshStatus::Open { .. });
+pub fn can_help(step: &RemedyStep, observation: &NodeObservation, fault: FailureKind) -> bool {
+    let open = matches!(observation.ssh, SshStatus::Open { .. });
     let needed = fault != FailureKind::Service || step.ready_too;
     match &step.remedy {
         RemedyKind::RestartService(_) | RemedyKind::Playbook(_) => open,

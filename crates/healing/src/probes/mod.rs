@@ -180,7 +180,7 @@ impl NodeProber {
         let readiness = of_condition(watched.node.as_ref(), "Ready", &[], &["True".to_owned()]);
         if !self.is_responsible_for(&watched.name) {
             return NodeReading {
-                sight: self.sight(watched, SshStatus::Unasked, None),
+                observation: self.observation(watched, SshStatus::Unasked, None),
                 ready: readiness,
                 looks: vec![None; rule.checks.len()],
             };
@@ -188,10 +188,10 @@ impl NodeProber {
         let due = rule.checks.iter().enumerate();
         let due = due.map(|(index, check)| !rested || self.is_due(&watched.name, index, check));
         let due: Vec<bool> = due.collect();
-        let hand = match &watched.host {
+        let remote = match &watched.host {
             None => None,
             Some(host) => Some(match timeout(HOST, self.site.host(host)).await {
-                Ok(Ok(hand)) => Ok(hand),
+                Ok(Ok(remote)) => Ok(remote),
                 Ok(Err(why)) => Err(StepFailure::from(why).message),
                 Err(_) => Err(format!("no answer within {} s", HOST.as_secs())),
             }),
@@ -202,13 +202,13 @@ impl NodeProber {
             .is_some_and(|node| ready(node) == "True");
         let member = self.member(watched, etcd);
         let glance = async {
-            match &hand {
+            match &remote {
                 None => (SshStatus::Unasked, ssh::HostReadings::default()),
                 Some(Err(why)) => (SshStatus::Closed(why.clone()), ssh::HostReadings::default()),
-                Some(Ok(hand)) => ssh::probe_host(hand, rule, !node_is_ready).await,
+                Some(Ok(remote)) => ssh::probe_host(remote, rule, !node_is_ready).await,
             }
         };
-        let open = hand.as_ref().and_then(|hand| hand.as_ref().ok());
+        let open = remote.as_ref().and_then(|remote| remote.as_ref().ok());
         let programs = join_all(rule.checks.iter().zip(&due).map(|(check, due)| async move {
             match (due, &check.probe) {
                 (false, _) => None,
@@ -243,13 +243,13 @@ impl NodeProber {
                 }),
             });
         }
-        let mut sight = self.sight(watched, ssh, member);
+        let mut observation = self.observation(watched, ssh, member);
         if etcd.is_none() && self.has_member(watched) {
             // Nobody knows, so it counts as one that is needed.
-            sight.member = Some(true);
+            observation.member = Some(true);
         }
         NodeReading {
-            sight,
+            observation,
             ready: readiness,
             looks,
         }
@@ -286,7 +286,7 @@ impl NodeProber {
         members::of_host(&self.site, etcd?, host)
     }
 
-    fn sight(
+    fn observation(
         &self,
         watched: &WatchedNode,
         ssh: SshStatus,
@@ -394,11 +394,15 @@ fn of_member(member: Option<&Member>) -> CheckResult {
     }
 }
 
-async fn certificate(hand: Option<&RemoteHost>, port: u16, within: SignedDuration) -> CheckResult {
-    let Some(hand) = hand else {
+async fn certificate(
+    remote: Option<&RemoteHost>,
+    port: u16,
+    within: SignedDuration,
+) -> CheckResult {
+    let Some(remote) = remote else {
         return CheckResult::Broken("the host can't be entered".to_owned());
     };
-    let Some(shown) = port_certificate::server_certificate(hand, "127.0.0.1", port).await else {
+    let Some(shown) = port_certificate::server_certificate(remote, "127.0.0.1", port).await else {
         return CheckResult::Broken(format!("nobody shows a certificate at port {port}"));
     };
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&shown) else {

@@ -40,7 +40,7 @@ pub(super) struct HostReadings {
 }
 
 pub(super) async fn probe_host(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     rule: &HealingRule,
     suspicious: bool,
 ) -> (SshStatus, HostReadings) {
@@ -72,7 +72,7 @@ pub(super) async fn probe_host(
         script.push_str(REACHES);
     }
     let asked = Timestamp::now();
-    let said = match timeout(GLANCE, hand.script(&script)).await {
+    let said = match timeout(GLANCE, remote.script(&script)).await {
         Ok(Ok(said)) => said,
         Ok(Err(error)) => return (SshStatus::Closed(error.message), HostReadings::default()),
         Err(_) => {
@@ -141,7 +141,7 @@ impl HostReadings {
 }
 
 /// A program of the user's. What hangs is ended there, and what it prints is bounded: a check must not harm the node.
-pub(super) async fn script(hand: Option<&RemoteHost>, check: &HealthCheck) -> CheckResult {
+pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> CheckResult {
     let ProbeKind::Script {
         run,
         ok_codes,
@@ -150,7 +150,7 @@ pub(super) async fn script(hand: Option<&RemoteHost>, check: &HealthCheck) -> Ch
     else {
         return CheckResult::Fine;
     };
-    let Some(hand) = hand else {
+    let Some(remote) = remote else {
         return CheckResult::Broken("the host can't be entered".to_owned());
     };
     let seconds = check.timeout.as_secs_f64().max(0.1);
@@ -158,9 +158,9 @@ pub(super) async fn script(hand: Option<&RemoteHost>, check: &HealthCheck) -> Ch
         "exec 3>&1; e=$({{ timeout -k 1 {seconds} sh -c {} >/dev/null 3>&- </dev/null; echo $? >&3; }} 2>&1 | head -c {WORDS}); printf %s \"$e\"",
         quote(run)
     );
-    let task = hand.task("shell", json!({ "_raw_params": script }));
+    let task = remote.task("shell", json!({ "_raw_params": script }));
     let limit = Duration::from_secs_f64(seconds + 3.0);
-    let outcome = match timeout(limit, hand.link.run(task, ())).await {
+    let outcome = match timeout(limit, remote.link.run(task, ())).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(error)) => return CheckResult::Broken(error.to_string()),
         Err(_) => return CheckResult::Broken(format!("it didn't end within {seconds} s")),

@@ -149,7 +149,7 @@ impl<W: Environment> Reconciler<W> {
         };
         let now = self.world.now();
         self.reset_after_blackout(now);
-        let sights = self.judge_looks(&view, now);
+        let observations = self.observe_nodes(&view, now);
         let around = ClusterState {
             now,
             leads: self.world.leadership_left(),
@@ -164,15 +164,15 @@ impl<W: Environment> Reconciler<W> {
         let round = evaluate(
             &self.settings,
             &around,
-            &sights,
+            &observations,
             &view.records,
-            &view.ledger,
+            &view.fleet_state,
             &at_work,
         );
         self.world.report(HealingEvent::Round {
             round: &round,
             records: &view.records,
-            sights: &sights,
+            observations: &observations,
             leads: around.leads.is_some(),
         });
         if self.settings.mode == HealMode::Act && around.leads.is_some() {
@@ -199,20 +199,20 @@ impl<W: Environment> Reconciler<W> {
         self.seen = Some((now, steady));
     }
 
-    fn judge_looks(&mut self, view: &ClusterReading, now: Timestamp) -> Vec<NodeObservation> {
+    fn observe_nodes(&mut self, view: &ClusterReading, now: Timestamp) -> Vec<NodeObservation> {
         self.counts
-            .retain(|node, _| view.nodes.iter().any(|seen| seen.sight.node == *node));
+            .retain(|node, _| view.nodes.iter().any(|seen| seen.observation.node == *node));
         let nodes = view.nodes.iter();
-        nodes.map(|seen| self.judge_look(seen, now)).collect()
+        nodes.map(|seen| self.observe_node(seen, now)).collect()
     }
 
     /// What this look says together with those before it.
-    fn judge_look(&mut self, seen: &NodeReading, now: Timestamp) -> NodeObservation {
-        let mut sight = seen.sight.clone();
-        let Some(rule) = self.settings.rules.get(sight.rule) else {
-            return sight;
+    fn observe_node(&mut self, seen: &NodeReading, now: Timestamp) -> NodeObservation {
+        let mut observation = seen.observation.clone();
+        let Some(rule) = self.settings.rules.get(observation.rule) else {
+            return observation;
         };
-        let counts = self.counts.entry(sight.node.clone()).or_default();
+        let counts = self.counts.entry(observation.node.clone()).or_default();
         counts
             .checks
             .resize(rule.checks.len(), FailureCounter::default());
@@ -225,15 +225,15 @@ impl<W: Environment> Reconciler<W> {
         counts.unready.add(ready.clone(), *since, now);
         let all = counts.checks.iter().zip(&rule.checks);
         let all = all.map(|(tally, check)| tally.finding(check, now));
-        sight.findings = all.collect();
+        observation.findings = all.collect();
         // The rule may say that less is long enough.
         let says_so = |(check, finding): (&HealthCheck, &CheckStatus)| {
             let is_ready = matches!(&check.probe, ProbeKind::Condition { condition, .. } if condition == "Ready");
             is_ready && finding.ripe
         };
-        sight.unready = counts.unready.failing_for(now) >= MOMENT
-            || rule.checks.iter().zip(&sight.findings).any(says_so);
-        sight
+        observation.unready = counts.unready.failing_for(now) >= MOMENT
+            || rule.checks.iter().zip(&observation.findings).any(says_so);
+        observation
     }
 
     async fn follow(&mut self, round: &Evaluation, view: &ClusterReading, now: Timestamp) {
@@ -241,7 +241,7 @@ impl<W: Environment> Reconciler<W> {
             // When it can't be written, the storm itself still holds everything back.
             let _told_next_round = self
                 .world
-                .update_fleet_state(|ledger| ledger.storm = Some(now))
+                .update_fleet_state(|fleet_state| fleet_state.storm = Some(now))
                 .await;
         }
         for decision in &round.decisions {
@@ -264,10 +264,11 @@ impl<W: Environment> Reconciler<W> {
     /// The settings have changed, or labels, and no rule is about these nodes any more: what was done to them is taken back.
     async fn release(&mut self, view: &ClusterReading, now: Timestamp) {
         for (node, before) in &view.records {
-            let is_watched = view.nodes.iter().any(|seen| seen.sight.node == *node);
+            let is_watched = view.nodes.iter().any(|seen| seen.observation.node == *node);
             // Daemons with rules of their own have a ledger of their own, too.
-            let is_ours = view.ledger.slots.contains_key(node) && !self.work.contains_key(node);
-            let is_paused = view.ledger.pause_of(node, &before.rule, now).is_some();
+            let is_ours =
+                view.fleet_state.slots.contains_key(node) && !self.work.contains_key(node);
+            let is_paused = view.fleet_state.pause_of(node, &before.rule, now).is_some();
             if is_watched || !is_ours || is_paused || view.busy.is_some() {
                 continue;
             }
@@ -294,13 +295,13 @@ impl<W: Environment> Reconciler<W> {
         }
         if act != HealingAction::Undo && before.is_none_or(|before| !before.phase.in_flight()) {
             // Who has begun something else in the meantime has changed what the guards have judged by.
-            let seen = view.ledger.last_begun();
+            let seen = view.fleet_state.last_begun();
             let begun = AtomicBool::new(false);
-            let amended = self.world.update_fleet_state(|ledger| {
-                let same = ledger.last_begun() == seen;
+            let amended = self.world.update_fleet_state(|fleet_state| {
+                let same = fleet_state.last_begun() == seen;
                 if same {
-                    ledger.prune(&view.records, now);
-                    ledger.begin(node, &record.rule, now);
+                    fleet_state.prune(&view.records, now);
+                    fleet_state.begin(node, &record.rule, now);
                 }
                 begun.store(same, Ordering::Relaxed);
             });
@@ -362,15 +363,15 @@ impl<W: Environment> Reconciler<W> {
             Err(_) => Err(blocked("it couldn't be looked at once more")),
             Ok(None) => Err(blocked("it has gone in the meantime")),
             Ok(Some(seen)) => {
-                let sight = self.judge_look(&seen, self.world.now());
+                let observation = self.observe_node(&seen, self.world.now());
                 let chosen = self.chosen(decision, before);
-                match diagnose(&sight) {
+                match diagnose(&observation) {
                     Diagnosis::Sick {
                         fault: FailureKind::Network,
                         ..
                     } => Err(blocked("it can't reach the API server now")),
                     Diagnosis::Sick { fault, .. }
-                        if chosen.is_some_and(|step| !can_help(step, &sight, fault)) =>
+                        if chosen.is_some_and(|step| !can_help(step, &observation, fault)) =>
                     {
                         Err(blocked("something else is wrong with it now"))
                     }

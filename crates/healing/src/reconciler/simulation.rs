@@ -50,7 +50,7 @@ struct SimulatedNode {
 #[derive(Debug, Default)]
 struct SimulatedCluster {
     nodes: BTreeMap<String, SimulatedNode>,
-    ledger: FleetState,
+    fleet_state: FleetState,
     api_down: bool,
     /// The kubelets can't reach the API server; everybody else can.
     balancer_down: bool,
@@ -94,7 +94,7 @@ struct SimulatedEnvironment {
     rng: Mutex<StdRng>,
     begin: Instant,
     daemon: usize,
-    seat: LeaderStatus,
+    leader_status: LeaderStatus,
 }
 
 /// A daemon's line to the lease.
@@ -194,7 +194,7 @@ impl SimulatedEnvironment {
         }
         Some(NodeReading {
             ready: (condition, None),
-            sight: NodeObservation {
+            observation: NodeObservation {
                 node: name.to_owned(),
                 rule: usize::from(is_plane(name)),
                 zone: String::new(),
@@ -300,11 +300,11 @@ impl Environment for SimulatedEnvironment {
     }
 
     fn leadership_left(&self) -> Option<SignedDuration> {
-        SignedDuration::try_from(self.seat.time_left()?).ok()
+        SignedDuration::try_from(self.leader_status.time_left()?).ok()
     }
 
     async fn leadership_lost(&self) {
-        self.seat.wait_deposed().await;
+        self.leader_status.wait_deposed().await;
     }
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
@@ -320,7 +320,7 @@ impl Environment for SimulatedEnvironment {
             records: records
                 .filter_map(|(n, node)| Some((n.clone(), node.record.clone()?)))
                 .collect(),
-            ledger: cluster.ledger.clone(),
+            fleet_state: cluster.fleet_state.clone(),
             busy: None,
             unsure: None,
             gate: Ok(()),
@@ -358,7 +358,7 @@ impl Environment for SimulatedEnvironment {
         change: impl Fn(&mut FleetState) + Send + Sync,
     ) -> Result<(), String> {
         let mut cluster = self.api()?;
-        change(&mut cluster.ledger);
+        change(&mut cluster.fleet_state);
         Ok(())
     }
 
@@ -483,7 +483,7 @@ async fn life(
         rng: Mutex::new(StdRng::seed_from_u64(rng.random())),
         begin,
         daemon,
-        seat: election.seat(),
+        leader_status: election.leader_status(),
     };
     let mut healer = Reconciler::new(Arc::clone(settings), Arc::new(world));
     let stop = CancellationToken::new();
@@ -547,7 +547,7 @@ async fn history(seed: u64) -> (usize, Vec<String>) {
 #[test]
 fn whatever_happens_the_rules_hold() {
     let acts = AtomicUsize::new(0);
-    hostile::histories("healing", |seed| {
+    fuzz_support::histories("healing", |seed| {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)

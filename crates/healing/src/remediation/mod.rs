@@ -44,7 +44,7 @@ const COMPAT: &str = "node-svc-checker-drain-state";
 pub struct Remediator {
     pub site: ClusterSite,
     pub settings: Arc<HealSettings>,
-    pub keeper: HealingStateStore,
+    pub healing_store: HealingStateStore,
     pub clouds: BTreeMap<String, Arc<dyn CloudProvider>>,
     pub launch: Arc<SpawnCommand>,
     /// What the clouds were last told of unhealthy nodes.
@@ -64,23 +64,23 @@ pub struct RemediationTarget<'a> {
 impl Remediator {
     pub async fn remediate(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         act: HealingAction,
     ) -> ActionResult {
         let done = async {
             match act {
-                HealingAction::Isolate => self.isolate(patient).await,
+                HealingAction::Isolate => self.isolate(sick_node).await,
                 HealingAction::Undo => {
-                    let undone = self.undo(patient.name, &patient.record.ours).await;
+                    let undone = self.undo(sick_node.name, &sick_node.record.ours).await;
                     undone.map(|()| ActionResult::Done)
                 }
-                HealingAction::Step(step) => match patient.rule.steps.get(step) {
-                    Some(step) => self.step(patient, step).await,
+                HealingAction::Step(step) => match sick_node.rule.steps.get(step) {
+                    Some(step) => self.step(sick_node, step).await,
                     None => Err(StepFailure::new("the rule has no such step any more")),
                 },
             }
         };
-        let limit = limit(patient.rule, act);
+        let limit = limit(sick_node.rule, act);
         match timeout(limit, done).await {
             Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(words(&why))),
             Err(_) => ActionResult::Failed(format!("it didn't end within {} s", limit.as_secs())),
@@ -96,44 +96,50 @@ impl Remediator {
     }
 
     async fn node(&self, name: &str) -> Result<Node, StepFailure> {
-        let node = self.keeper.kube.node(name).await?;
+        let node = self.healing_store.kube.node(name).await?;
         node.ok_or_else(|| StepFailure::new(format!("the node {name} has gone")))
     }
 
-    async fn isolate(&self, patient: &RemediationTarget<'_>) -> Result<ActionResult, StepFailure> {
-        let Some(isolate) = &patient.rule.isolate else {
+    async fn isolate(
+        &self,
+        sick_node: &RemediationTarget<'_>,
+    ) -> Result<ActionResult, StepFailure> {
+        let Some(isolate) = &sick_node.rule.isolate else {
             return Ok(ActionResult::Done);
         };
-        let node = self.keep_off(patient).await?;
+        let node = self.keep_off(sick_node).await?;
         // The pods of a dead node end with its object: waiting for them would take for ever.
         match &isolate.drain {
-            Some(settings) if is_ready(&node) => self.drain(patient, isolate, settings).await,
+            Some(settings) if is_ready(&node) => self.drain(sick_node, isolate, settings).await,
             _ => Ok(ActionResult::Done),
         }
     }
 
     /// New pods stay off the node, in the way that is written down.
-    async fn keep_off(&self, patient: &RemediationTarget<'_>) -> Result<Node, StepFailure> {
-        let (kube, node) = (&self.keeper.kube, self.node(patient.name).await?);
-        let ours = &patient.record.ours;
+    async fn keep_off(&self, sick_node: &RemediationTarget<'_>) -> Result<Node, StepFailure> {
+        let (kube, node) = (&self.healing_store.kube, self.node(sick_node.name).await?);
+        let ours = &sick_node.record.ours;
         if ours.cordon && cordoned_by(&node).is_none() {
-            let note = format!("{MARK}, rule {}: {}", patient.rule.name, patient.record.why);
-            kube.cordon(patient.name, &note).await?;
+            let note = format!(
+                "{MARK}, rule {}: {}",
+                sick_node.rule.name, sick_node.record.why
+            );
+            kube.cordon(sick_node.name, &note).await?;
         }
         if let Some(taint) = &ours.taint {
             let taint = [taint.clone()];
-            node::retaint(kube, patient.name, |now| written::taints(now, &taint)).await?;
+            node::retaint(kube, sick_node.name, |now| written::taints(now, &taint)).await?;
         }
         Ok(node)
     }
 
     async fn drain(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         isolate: &IsolateSettings,
         wanted: &HealDrainSettings,
     ) -> Result<ActionResult, StepFailure> {
-        let kube = &self.keeper.kube;
+        let kube = &self.healing_store.kube;
         let settings = drain::DrainSettings {
             emptydir: wanted.delete_emptydir_data,
             unmanaged: wanted.force,
@@ -142,19 +148,19 @@ impl Remediator {
         };
         let never = CancellationToken::new();
         let drained = tokio::select! {
-            drained = drain::drain(kube, patient.name, &settings, &NullSink, &never) => drained,
-            () = self.uncordoned(patient.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
+            drained = drain::drain(kube, sick_node.name, &settings, &NullSink, &never) => drained,
+            () = self.uncordoned(sick_node.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
         };
         let Err(why) = drained else {
             if self.settings.compat {
-                self.note_drained(patient.name, true).await?;
+                self.note_drained(sick_node.name, true).await?;
             }
             return Ok(ActionResult::Done);
         };
         match wanted.on_blocked {
             WhenDrainBlocked::GoOn => Ok(ActionResult::Done),
             WhenDrainBlocked::Undo => {
-                self.undo(patient.name, &patient.record.ours).await?;
+                self.undo(sick_node.name, &sick_node.record.ours).await?;
                 Ok(ActionResult::GivenUp(words(&why)))
             }
         }
@@ -164,7 +170,7 @@ impl Remediator {
     async fn uncordoned(&self, name: &str) {
         loop {
             sleep(PAUSE).await;
-            if let Ok(Some(node)) = self.keeper.kube.node(name).await
+            if let Ok(Some(node)) = self.healing_store.kube.node(name).await
                 && cordoned_by(&node).is_none()
             {
                 return;
@@ -180,7 +186,7 @@ impl Remediator {
         };
         let node = self.node(name).await?;
         // Other programs only read it: one that was written in between is written again with the next change.
-        self.keeper
+        self.healing_store
             .kube
             .annotate(&node, COMPAT, Some(state))
             .await?;
@@ -189,13 +195,13 @@ impl Remediator {
 
     /// Only what is ours: a person may have cordoned the node in the meantime.
     async fn undo(&self, name: &str, ours: &AppliedChanges) -> Result<(), StepFailure> {
-        let Some(node) = self.keeper.kube.node(name).await? else {
+        let Some(node) = self.healing_store.kube.node(name).await? else {
             return Ok(());
         };
         self.untaint(name, ours).await?;
         let is_ours = |cordon: &NodeCordon| cordon.ours && cordon.by.starts_with(MARK);
         if cordoned_by(&node).as_ref().is_some_and(is_ours) {
-            self.keeper.kube.uncordon(name).await?;
+            self.healing_store.kube.uncordon(name).await?;
             // Kubernetes' controller writes all taints after that, as it remembers them.
             for _ in 0..2 {
                 sleep(PAUSE).await;
@@ -216,31 +222,31 @@ impl Remediator {
             let others = now.iter().filter(|one| one.to_string() != *taint);
             Ok(others.cloned().collect())
         };
-        let left = node::retaint(&self.keeper.kube, name, others).await;
+        let left = node::retaint(&self.healing_store.kube, name, others).await;
         left.map(drop)
     }
 
     async fn step(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         step: &RemedyStep,
     ) -> Result<ActionResult, StepFailure> {
         match &step.remedy {
             RemedyKind::Notify => Ok(ActionResult::Done),
-            RemedyKind::RestartService(unit) => self.restart(patient, unit).await,
-            RemedyKind::Reboot(cloud) => self.reboot(patient, cloud.as_deref()).await,
+            RemedyKind::RestartService(unit) => self.restart(sick_node, unit).await,
+            RemedyKind::Reboot(cloud) => self.reboot(sick_node, cloud.as_deref()).await,
             RemedyKind::Replace(cloud) => {
-                let ended = self.replace(patient, cloud, step.wait).await;
-                self.forget(patient).await;
+                let ended = self.replace(sick_node, cloud, step.wait).await;
+                self.forget(sick_node).await;
                 ended
             }
             RemedyKind::Playbook(file) => {
                 let words = ["play".to_owned(), file.display().to_string()];
-                let limit = format!("--limit={}", host(patient)?);
+                let limit = format!("--limit={}", host(sick_node)?);
                 self.launch(words.into_iter().chain([limit]).collect())
                     .await
             }
-            RemedyKind::Reprovision => self.reprovision(patient).await,
+            RemedyKind::Reprovision => self.reprovision(sick_node).await,
         }
     }
 
@@ -248,23 +254,37 @@ impl Remediator {
     /// has. So the incident is copied into the ledger, and our taint goes before.
     async fn reprovision(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
     ) -> Result<ActionResult, StepFailure> {
-        let words = ["replace-node", host(patient)?, "--yes", "--despite-others"];
-        let hours = patient.rule.backup_age.as_hours().max(1);
+        let words = [
+            "replace-node",
+            host(sick_node)?,
+            "--yes",
+            "--despite-others",
+        ];
+        let hours = sick_node.rule.backup_age.as_hours().max(1);
         let age = format!("--backup-age={hours}h");
         let words = words.into_iter().map(str::to_owned).chain([age]).collect();
-        let copy = |ledger: &mut FleetState| {
-            let slot = ledger.slots.entry(patient.name.to_owned()).or_default();
-            slot.record = Some(patient.record.clone());
+        let copy = |fleet_state: &mut FleetState| {
+            let slot = fleet_state
+                .slots
+                .entry(sick_node.name.to_owned())
+                .or_default();
+            slot.record = Some(sick_node.record.clone());
         };
-        retry_until_stored(|| self.keeper.update(copy)).await;
-        if self.keeper.kube.node(patient.name).await?.is_some() {
-            self.untaint(patient.name, &patient.record.ours).await?;
+        retry_until_stored(|| self.healing_store.update(copy)).await;
+        if self
+            .healing_store
+            .kube
+            .node(sick_node.name)
+            .await?
+            .is_some()
+        {
+            self.untaint(sick_node.name, &sick_node.record.ours).await?;
         }
         let ended = self.launch(words).await;
         // The node, be it new or not, stays out of service until it is well.
-        let kept_off = self.keep_off(patient).await;
+        let kept_off = self.keep_off(sick_node).await;
         let ended = ended?;
         kept_off.map(|_| ended)
     }
@@ -274,24 +294,24 @@ impl Remediator {
         Ok(ActionResult::Done)
     }
 
-    async fn enter(&self, patient: &RemediationTarget<'_>) -> Result<RemoteHost, StepFailure> {
-        Ok(self.site.host(host(patient)?).await?)
+    async fn enter(&self, sick_node: &RemediationTarget<'_>) -> Result<RemoteHost, StepFailure> {
+        Ok(self.site.host(host(sick_node)?).await?)
     }
 
     /// `systemctl kill` leaves a unit dead that restarts only after failures
     /// (github.com/kubernetes/node-problem-detector/issues/861).
     async fn restart(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         unit: &str,
     ) -> Result<ActionResult, StepFailure> {
-        let hand = self.enter(patient).await?;
+        let remote = self.enter(sick_node).await?;
         let unit = quote(unit);
         let script = format!("systemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}");
-        hand.script(&script).await?;
+        remote.script(&script).await?;
         sleep(PAUSE).await;
         let script = format!("systemctl is-active {unit} || true");
-        let state = hand.script(&script).await?;
+        let state = remote.script(&script).await?;
         match state.trim() {
             "active" => Ok(ActionResult::Done),
             state => Ok(ActionResult::Failed(format!(
@@ -303,15 +323,15 @@ impl Remediator {
     /// Another boot id shows that it restarted, whoever told it to.
     async fn reboot(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         cloud: Option<&str>,
     ) -> Result<ActionResult, StepFailure> {
-        self.hand_over(patient).await;
-        let Ok(hand) = self.enter(patient).await else {
+        self.hand_over(sick_node).await;
+        let Ok(remote) = self.enter(sick_node).await else {
             let Some(cloud) = cloud else {
                 return Ok(ActionResult::Failed("the host can't be entered".to_owned()));
             };
-            let node = self.node(patient.name).await?;
+            let node = self.node(sick_node.name).await?;
             let cloud = self.cloud(cloud)?;
             cloud
                 .reboot(&machine(&node))
@@ -319,8 +339,8 @@ impl Remediator {
                 .map_err(|e| StepFailure::new(e.to_string()))?;
             return Ok(ActionResult::Done);
         };
-        let boot = hand.script(BOOT).await?.trim().to_owned();
-        if patient
+        let boot = remote.script(BOOT).await?.trim().to_owned();
+        if sick_node
             .record
             .boot
             .as_ref()
@@ -329,12 +349,13 @@ impl Remediator {
             return Ok(ActionResult::Done);
         }
         // The answer is quicker than the restart that way.
-        hand.script("nohup sh -c 'sleep 1; systemctl reboot' >/dev/null 2>&1 &")
+        remote
+            .script("nohup sh -c 'sleep 1; systemctl reboot' >/dev/null 2>&1 &")
             .await?;
         let begin = Instant::now();
         while begin.elapsed() < DOWN {
             sleep(PAUSE).await;
-            match timeout(PAUSE * 3, hand.script(BOOT)).await {
+            match timeout(PAUSE * 3, remote.script(BOOT)).await {
                 Ok(Ok(now)) if now.trim() == boot => {}
                 _ => return Ok(ActionResult::Done),
             }
@@ -347,8 +368,8 @@ impl Remediator {
 
     /// A leader of etcd that goes away costs an election; one that hands over costs nothing
     /// (github.com/kubernetes-sigs/cluster-api/issues/12711).
-    async fn hand_over(&self, patient: &RemediationTarget<'_>) {
-        let Some(host) = patient.host else { return };
+    async fn hand_over(&self, sick_node: &RemediationTarget<'_>) {
+        let Some(host) = sick_node.host else { return };
         let Ok((etcd, _)) = status::open(&self.site).await else {
             return;
         };
@@ -419,9 +440,9 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
     SHORT.saturating_add(own.try_into().unwrap_or_default())
 }
 
-fn host<'a>(patient: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
-    let why = || StepFailure::new(format!("the inventory doesn't know {}", patient.name));
-    patient.host.ok_or_else(why)
+fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
+    let why = || StepFailure::new(format!("the inventory doesn't know {}", sick_node.name));
+    sick_node.host.ok_or_else(why)
 }
 
 fn machine(node: &Node) -> CloudMachine {

@@ -62,18 +62,18 @@ impl ReplacementRequest {
 impl Remediator {
     pub(super) async fn replace(
         &self,
-        patient: &RemediationTarget<'_>,
+        sick_node: &RemediationTarget<'_>,
         cloud: &str,
         limit: SignedDuration,
     ) -> Result<ActionResult, StepFailure> {
-        let (cloud, kube) = (self.cloud(cloud)?, &self.keeper.kube);
-        let ledger = retry_until_stored(|| self.keeper.ledger()).await;
-        let slot = ledger.slots.get(patient.name);
-        let node = retry_until_stored(|| kube.node(patient.name)).await;
+        let (cloud, kube) = (self.cloud(cloud)?, &self.healing_store.kube);
+        let fleet_state = retry_until_stored(|| self.healing_store.fleet_state()).await;
+        let slot = fleet_state.slots.get(sick_node.name);
+        let node = retry_until_stored(|| kube.node(sick_node.name)).await;
         let was_ready = node.as_ref().is_some_and(is_ready);
         let uid = node.as_ref().and_then(|node| node.metadata.uid.clone());
         let without_node = || CloudMachine {
-            node: patient.name.to_owned(),
+            node: sick_node.name.to_owned(),
             ..CloudMachine::default()
         };
         let mut order = ReplacementRequest {
@@ -86,7 +86,7 @@ impl Remediator {
         loop {
             // The cloud may have been away for long: a node that came back keeps its machine.
             if !was_ready
-                && let Ok(Some(now)) = kube.node(patient.name).await
+                && let Ok(Some(now)) = kube.node(sick_node.name).await
                 && is_ready(&now)
             {
                 return Ok(ActionResult::Done);
@@ -95,7 +95,7 @@ impl Remediator {
                 Some(ReplacementStage::Done(_)) => break,
                 Some(ReplacementStage::Failed(why)) => return Ok(ActionResult::Failed(why)),
                 Some(ReplacementStage::Going(_)) | None => {
-                    self.store_ticket(patient, &mut order).await;
+                    self.store_ticket(sick_node, &mut order).await;
                 }
             }
             if Timestamp::now().duration_since(begin) > limit {
@@ -109,38 +109,45 @@ impl Remediator {
             sleep(pause.clamp(SOON, CLOUD)).await;
         }
         // Only now: before, nobody could have said that the machine is off. A new machine may have taken the old name, and its object.
-        let now = retry_until_stored(|| kube.node(patient.name)).await;
+        let now = retry_until_stored(|| kube.node(sick_node.name)).await;
         let is_old = now.is_some_and(|now| {
             now.metadata.uid == uid && machine_id(&now) == order.machine.machine_id.as_deref()
         });
         let power = cloud.power(&order.machine);
         if is_old && matches!(power.await, Ok(PowerState::Missing | PowerState::Stopped)) {
-            retry_until_stored(|| kube.delete_node(patient.name)).await;
+            retry_until_stored(|| kube.delete_node(sick_node.name)).await;
         }
         Ok(ActionResult::Replaced)
     }
 
     /// The next try is another order: with the old ticket the cloud would say that all is done.
-    pub(super) async fn forget(&self, patient: &RemediationTarget<'_>) {
-        let change = |ledger: &mut FleetState| {
-            if let Some(slot) = ledger.slots.get_mut(patient.name) {
+    pub(super) async fn forget(&self, sick_node: &RemediationTarget<'_>) {
+        let change = |fleet_state: &mut FleetState| {
+            if let Some(slot) = fleet_state.slots.get_mut(sick_node.name) {
                 slot.ticket = None;
             }
         };
-        retry_until_stored(|| self.keeper.update(change)).await;
+        retry_until_stored(|| self.healing_store.update(change)).await;
     }
 
     /// Writes the ticket down. The API server may be away: then later.
-    async fn store_ticket(&self, patient: &RemediationTarget<'_>, order: &mut ReplacementRequest) {
+    async fn store_ticket(
+        &self,
+        sick_node: &RemediationTarget<'_>,
+        order: &mut ReplacementRequest,
+    ) {
         let (false, Some(ticket)) = (order.is_kept, &order.ticket) else {
             return;
         };
-        let change = |ledger: &mut FleetState| {
-            let slot = ledger.slots.entry(patient.name.to_owned()).or_default();
+        let change = |fleet_state: &mut FleetState| {
+            let slot = fleet_state
+                .slots
+                .entry(sick_node.name.to_owned())
+                .or_default();
             slot.ticket = Some(ticket.clone());
-            slot.record = Some(patient.record.clone());
+            slot.record = Some(sick_node.record.clone());
         };
-        match self.keeper.update(change).await {
+        match self.healing_store.update(change).await {
             Ok(()) => order.is_kept = true,
             Err(why) => tracing::warn!("a ticket can't be kept yet: {why}"),
         }

@@ -258,7 +258,7 @@ fn every_module_reads_the_arguments_that_it_specifies() {
 #[test]
 fn hostile_arguments_are_taken_or_refused() {
     let sample = br#"{"path": "/a", "state": "present", "mode": "u=rwX,g-w", "items": "a,b", "env": "a=1 b='2 3'", "count": "07", "force": "Yes"}"#;
-    hostile::feed("arguments", &[sample], |input| {
+    fuzz_support::feed("arguments", &[sample], |input| {
         let Ok(args) = serde_json::from_slice::<Map<String, Value>>(input) else {
             return;
         };

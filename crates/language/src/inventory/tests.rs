@@ -415,7 +415,7 @@ fn hostile_inventories_are_read_or_refused() {
         b"[a]\nn[01:20:3]x ansible_host=10.0.0.1 l=\"[1, {'a': 2}]\"\n[a:vars]\nx=1\n[b:children]\na\n",
     ];
     let dir = tempfile::tempdir().expect("a directory");
-    hostile::feed("inventory", &samples, |input| {
+    fuzz_support::feed("inventory", &samples, |input| {
         for name in ["hosts.yml", "hosts"] {
             let path = dir.path().join(name);
             fs::write(&path, input).expect("written");

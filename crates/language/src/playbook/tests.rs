@@ -451,7 +451,7 @@ fn hostile_playbooks_are_read_or_refused() {
         include_bytes!("../../../../roles/etcd_member/tasks/main.yml"),
     ];
     let dir = tempfile::tempdir().expect("a directory");
-    hostile::feed("playbook", &samples, |input| {
+    fuzz_support::feed("playbook", &samples, |input| {
         let text = String::from_utf8_lossy(input);
         drop(loader(false).plays(&text, Path::new("site.yml"), dir.path()));
     });

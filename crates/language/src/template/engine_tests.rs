@@ -460,7 +460,7 @@ fn hostile_templates_end() {
         "items": [1, 2, 3], "hosts": [{"name": "a"}, {"name": "b"}], "text": "aaaaaaaaaaaaaaaaaaaaaaaaaaaaab",
         "self_made": "{{ self_made }}",
     });
-    hostile::feed("template", &samples, |input| {
+    fuzz_support::feed("template", &samples, |input| {
         drop(templar(&vars).render_text(&String::from_utf8_lossy(input)));
     });
 }

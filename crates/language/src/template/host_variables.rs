@@ -167,7 +167,7 @@ fn hostile_text_stays_data() {
         .filter(|tail| !slow.iter().any(|name| tail.starts_with(name)))
         .collect();
     let (tried, valued) = (AtomicU64::new(0), AtomicU64::new(0));
-    hostile::histories("marks", |seed| {
+    fuzz_support::histories("marks", |seed| {
         let templar = templar();
         let mut dice = StdRng::seed_from_u64(seed);
         for _ in 0..50 {

@@ -195,7 +195,7 @@ fn sealed_values_are_listed_as_ansible_inventory_lists_them() {
 
 #[test]
 fn hostile_vaults_are_read_or_refused() {
-    hostile::feed("vault", &[BY_ANSIBLE.as_bytes()], |input| {
+    fuzz_support::feed("vault", &[BY_ANSIBLE.as_bytes()], |input| {
         if let Ok(envelope) = VaultEnvelope::parse(input) {
             drop(envelope.to_text());
         }

@@ -335,7 +335,7 @@ fn hostile_files_are_parsed_or_refused() {
         include_bytes!("../../../../inventory.example/hosts.yml"),
         b"a: &a [1, 0644, ~, yes]\nb: {<<: &c {x: 1}, y: *a}\n? k\n: |2-\n   text\n...\n--- !!set {a}\n",
     ];
-    hostile::feed("yaml", &samples, |input| {
+    fuzz_support::feed("yaml", &samples, |input| {
         let documents = parse(&String::from_utf8_lossy(input), &file());
         for document in documents.into_iter().flatten() {
             drop(document.value());

@@ -41,7 +41,7 @@ impl LocationListing {
 pub async fn list_locations(
     places: &BackupLocations,
 ) -> Result<(Vec<LocationListing>, Vec<StepFailure>), StepFailure> {
-    let mut shelves = vec![LocationListing {
+    let mut listings = vec![LocationListing {
         store: None,
         found: kopsrun_backup::list(&places.here)?,
         _scratch: None,
@@ -56,13 +56,13 @@ pub async fn list_locations(
         })
     }));
     let mut closed = Vec::new();
-    for shelf in looked.await {
-        match shelf {
-            Ok(shelf) => shelves.push(shelf),
+    for location_listing in looked.await {
+        match location_listing {
+            Ok(location_listing) => listings.push(location_listing),
             Err(why) => closed.push(why.into()),
         }
     }
-    Ok((shelves, closed))
+    Ok((listings, closed))
 }
 
 /// Copy a set into all stores at the same time; one that fails doesn't stop the others.
@@ -175,8 +175,10 @@ pub async fn newest(
     if let Some(set) = here.into_iter().rev().find(|set| wanted(set)) {
         return Ok(Some(set));
     }
-    let (shelves, closed) = list_locations(places).await?;
-    let sets = shelves.iter().flat_map(|shelf| &shelf.found.sets);
+    let (listings, closed) = list_locations(places).await?;
+    let sets = listings
+        .iter()
+        .flat_map(|location_listing| &location_listing.found.sets);
     let found = sets
         .filter(|set| wanted(set))
         .max_by_key(|set| set.manifest.taken);

@@ -8,7 +8,7 @@ use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{BackupSet, DrillVerification, UnpackDirectory};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::{
-    EtcdBinaries, EtcdVersion, NodeEtcd, TemporaryEtcdHost, ThrowawayError, TrialResult,
+    EtcdBinaries, EtcdVersion, NodeEtcd, TemporaryEtcdError, TemporaryEtcdHost, TrialResult,
 };
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::path::PathBuf;
@@ -137,7 +137,7 @@ async fn compare(
     told: &SnapshotManifest,
     version: EtcdVersion,
 ) -> Result<bool, StepFailure> {
-    let asked = |error: ThrowawayError| StepFailure::new(error.to_string());
+    let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
     // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
     if (revision, keys) != (told.summary.revision.max(1), told.summary.keys) {
@@ -220,19 +220,19 @@ async fn on_node(
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
 ) -> Option<NodeEtcd> {
-    let hands = match node {
-        Some(hand) => vec![hand.clone()],
-        None => status::hands(site).await,
+    let remotes = match node {
+        Some(remote) => vec![remote.clone()],
+        None => status::remotes(site).await,
     };
-    for hand in hands {
-        match NodeEtcd::prepare(&hand).await {
+    for remote in remotes {
+        match NodeEtcd::prepare(&remote).await {
             Ok(Some(node)) if node.version.takes(of) => return Some(node),
             Ok(Some(node)) => node.stop().await,
             Ok(None) => {}
             Err(error) => note(
                 sink,
                 MessageLevel::Info,
-                format!("no etcd on {}: {}", hand.name, error.message),
+                format!("no etcd on {}: {}", remote.name, error.message),
             ),
         }
     }

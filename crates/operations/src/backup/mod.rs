@@ -12,7 +12,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::{checks::cluster_identity, etcd::snapshot};
 use futures::future::join_all;
 use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
-use kopsrun_cluster::{HandError, etcd::kube_object};
+use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
 /// What a complete set holds of each node, beside the certificates: settings of etcd and its service, manifests of static
@@ -82,7 +82,7 @@ pub(crate) async fn of(
         .zip(connected.into_iter().map(|result| {
             result.map_err(|why| {
                 let StepFailure { message, hints } = why.into();
-                HandError { message, hints }
+                RemoteHostError { message, hints }
             })
         }))
         .collect();

@@ -11,7 +11,7 @@ use kopsrun_journal::{FileLock, LockHolder};
 
 /// What becomes of each set of a place that has a snapshot, the oldest first.
 pub struct PrunePlan {
-    pub shelf: LocationListing,
+    pub location_listing: LocationListing,
     /// One for each set of the shelf; None: it isn't considered.
     pub fates: Vec<Option<RetentionDecision>>,
     /// Why some aren't this cluster's.
@@ -21,7 +21,7 @@ pub struct PrunePlan {
 impl PrunePlan {
     /// The sets that are considered.
     pub fn sets(&self) -> impl Iterator<Item = (&BackupSet, &RetentionDecision)> {
-        let sets = self.shelf.found.sets.iter().zip(&self.fates);
+        let sets = self.location_listing.found.sets.iter().zip(&self.fates);
         sets.filter_map(|(set, fate)| Some((set, fate.as_ref()?)))
     }
 
@@ -51,17 +51,21 @@ pub async fn plan_prune(
         StepFailure::new("the cluster of this inventory can't be reached and was never seen from here: nobody knows which sets are its own")
             .hint("a set that is taken from it notes whose it is: kopsrun backup create")
     })?;
-    let (shelves, closed) = backup_locations::list_locations(&site.places()).await?;
-    let decided = shelves
+    let (listings, closed) = backup_locations::list_locations(&site.places()).await?;
+    let decided = listings
         .into_iter()
-        .map(|shelf| decide(shelf, policy, &meant));
+        .map(|location_listing| decide(location_listing, policy, &meant));
     Ok((decided.collect(), closed))
 }
 
-fn decide(shelf: LocationListing, policy: &RetentionPolicy, meant: &KnownCluster) -> PrunePlan {
+fn decide(
+    location_listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> PrunePlan {
     let mut foreign = Vec::new();
     let considered = |set: &&BackupSet| set.manifest.snapshot.is_some();
-    let candidates: Vec<PruneCandidate> = shelf
+    let candidates: Vec<PruneCandidate> = location_listing
         .found
         .sets
         .iter()
@@ -80,14 +84,18 @@ fn decide(shelf: LocationListing, policy: &RetentionPolicy, meant: &KnownCluster
         })
         .collect();
     let mut fates = plan(&candidates, policy).into_iter();
-    let fates = shelf.found.sets.iter().map(|set| match considered(&set) {
-        true => fates.next(),
-        false => None,
-    });
+    let fates = location_listing
+        .found
+        .sets
+        .iter()
+        .map(|set| match considered(&set) {
+            true => fates.next(),
+            false => None,
+        });
     PrunePlan {
         fates: fates.collect(),
         foreign,
-        shelf,
+        location_listing,
     }
 }
 
@@ -112,12 +120,12 @@ pub async fn remove(
     let mut result = Vec::new();
     for pruning in all {
         let mut removed = PruneResult {
-            place: pruning.shelf.place().to_owned(),
+            place: pruning.location_listing.place().to_owned(),
             ..PruneResult::default()
         };
         for set in pruning.going() {
             let name = &set.manifest.set;
-            let gone = match &pruning.shelf.store {
+            let gone = match &pruning.location_listing.store {
                 None => set.remove(),
                 Some(store) => store::remove(store.as_ref(), name, &site.backups).await,
             };

@@ -6,7 +6,7 @@ use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions};
-use kopsrun_cluster::HandError;
+use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, NullSink};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ impl From<BackupError> for StepFailure {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Refused { message, hints } => Self { message, hints },
-            BackupError::Hand(error) => error.into(),
+            BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
                 let hint = match sets.is_empty() {
                     true => "take one while nodes are well: kopsrun backup certs".to_owned(),
@@ -47,7 +47,7 @@ pub async fn take(
         .zip(connected.into_iter().map(|result| {
             result.map_err(|why| {
                 let StepFailure { message, hints } = why.into();
-                HandError { message, hints }
+                RemoteHostError { message, hints }
             })
         }))
         .collect();
@@ -134,7 +134,7 @@ pub async fn restore(
             .await
             .map_err(refused)?,
     };
-    let hand = site.host(&what.node).await.map_err(|error| match error {
+    let remote = site.host(&what.node).await.map_err(|error| match error {
         LinkFailure::Config(failure) => RestoreFailure::Refused(failure),
         LinkFailure::Link(error) => RestoreFailure::Unreachable(error.into()),
     })?;
@@ -143,7 +143,7 @@ pub async fn restore(
         ..options.clone()
     };
     let shown: &dyn EventSink = if what.options.check { sink } else { &NullSink };
-    let changed = kopsrun_backup::restore(&set, &hand, &live, &look, shown)
+    let changed = kopsrun_backup::restore(&set, &remote, &live, &look, shown)
         .await
         .map_err(|halfway| refused(halfway.error.into()))?;
     let restored = |declined| RestoredCerts {
@@ -164,7 +164,7 @@ pub async fn restore(
             return Ok(restored(true));
         }
     }
-    kopsrun_backup::restore(&set, &hand, &live, &options, sink)
+    kopsrun_backup::restore(&set, &remote, &live, &options, sink)
         .await
         .map_err(|halfway| stopped(halfway, changed.len()))?;
     Ok(restored(false))
@@ -212,11 +212,11 @@ async fn live_authorities(
         if wanted.iter().all(|path| live.contains_key(*path)) {
             break;
         }
-        let Ok(hand) = site.host(other).await else {
+        let Ok(remote) = site.host(other).await else {
             continue;
         };
         for path in &wanted {
-            if let Ok(Some(content)) = hand.read(path).await
+            if let Ok(Some(content)) = remote.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())
             {
                 live.entry((*path).to_owned()).or_insert(info.spki_sha256);

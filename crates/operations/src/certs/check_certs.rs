@@ -49,12 +49,12 @@ pub async fn check(
     node: &str,
     set: Option<&str>,
 ) -> Result<NodeCertificateCheck, StepFailure> {
-    let hand = match set {
+    let remote = match set {
         Some(_) => None,
         None => site.host(node).await.ok(),
     };
-    let (door, from): (Box<dyn HostAccess>, String) = match hand {
-        Some(hand) => (Box::new(hand), "the node itself".to_owned()),
+    let (host_access, from): (Box<dyn HostAccess>, String) = match remote {
+        Some(remote) => (Box::new(remote), "the node itself".to_owned()),
         None => {
             let set = newest(site, node, set)?;
             let (tar, _) = set.verified(node, &site.backup_keys)?;
@@ -66,7 +66,7 @@ pub async fn check(
         }
     };
     let failed = |error: std::io::Error| StepFailure::new(format!("{node}: {error}"));
-    let settings = etcd_settings::settings(door.as_ref())
+    let settings = etcd_settings::settings(host_access.as_ref())
         .await
         .map_err(failed)?;
     let addresses = etcd_member_certs::addresses(site, node);
@@ -77,9 +77,9 @@ pub async fn check(
     let mut certificates = Vec::new();
     if let Some(settings) = settings {
         let live = etcd_member_certs::live_authority(site, node).await;
-        let door = door.as_ref();
+        let host_access = host_access.as_ref();
         certificates = etcd_member_certs::check_member_certificates(
-            door,
+            host_access,
             &settings,
             &addresses,
             live.as_ref(),
@@ -89,7 +89,7 @@ pub async fn check(
     let names = API_NAMES.iter().map(|&name| name.to_owned());
     let names = names.chain(addresses).collect();
     for &path in API_SERVER {
-        let content = door.read(path).await.map_err(failed)?;
+        let content = host_access.read(path).await.map_err(failed)?;
         if let Some(info) = content.and_then(|c| CertificateInfo::read(c.expose())) {
             certificates.push(FileVerdict {
                 path: path.to_owned(),
@@ -184,8 +184,8 @@ async fn check_host(
     let archive = set.manifest.node(host).ok_or_else(|| {
         StepFailure::new(format!("{host} is not in the backup {}", set.manifest.set))
     })?;
-    let hand = site.host(host).await?;
-    let now: BTreeMap<String, CurrentFiles> = files(&hand, PATHS)
+    let remote = site.host(host).await?;
+    let now: BTreeMap<String, CurrentFiles> = files(&remote, PATHS)
         .await?
         .iter()
         .map(|(path, content)| {

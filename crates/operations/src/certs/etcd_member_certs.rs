@@ -68,10 +68,10 @@ pub(crate) fn addresses(site: &ClusterSite, node: &str) -> BTreeSet<String> {
 pub(crate) async fn live_authority(site: &ClusterSite, node: &str) -> Option<CertificateInfo> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     for other in group.iter().filter(|host| host.as_ref() != node) {
-        if let Ok(hand) = site.host(other).await
-            && let Ok(Some(settings)) = etcd_settings::settings(&hand).await
+        if let Ok(remote) = site.host(other).await
+            && let Ok(Some(settings)) = etcd_settings::settings(&remote).await
             && let Some(path) = settings.get("TRUSTED_CA_FILE")
-            && let Ok(Some(content)) = hand.read(path).await
+            && let Ok(Some(content)) = remote.read(path).await
         {
             return CertificateInfo::read(content.expose());
         }
@@ -79,30 +79,30 @@ pub(crate) async fn live_authority(site: &ClusterSite, node: &str) -> Option<Cer
     None
 }
 
-/// Judge the certificates that these settings name, as they are behind `door`. `live` is the authority that the cluster has now.
+/// Judge the certificates that these settings name, as they are behind `host_access`. `live` is the authority that the cluster has now.
 pub(crate) async fn check_member_certificates(
-    door: &dyn HostAccess,
+    host_access: &dyn HostAccess,
     settings: &EtcdSettings,
     addresses: &BTreeSet<String>,
     live: Option<&CertificateInfo>,
 ) -> Result<Vec<FileVerdict>, StepFailure> {
     let mut verdicts = Vec::new();
     for wanted in required_certificates(settings, addresses) {
-        let there = read_certificate(door, &wanted).await?;
+        let there = read_certificate(host_access, &wanted).await?;
         verdicts.push(verdict(&wanted, &there, live, Timestamp::now()));
     }
     Ok(verdicts)
 }
 
 async fn read_certificate(
-    door: &dyn HostAccess,
+    host_access: &dyn HostAccess,
     wanted: &WantedCertificate,
 ) -> Result<CertificateFiles, StepFailure> {
     let read = async |path: Option<&String>| match path {
-        Some(path) => door
+        Some(path) => host_access
             .read(path)
             .await
-            .map_err(|error| StepFailure::new(format!("{}: {error}", door.host()))),
+            .map_err(|error| StepFailure::new(format!("{}: {error}", host_access.host()))),
         None => Ok(None),
     };
     let Some(certificate) = read(Some(&wanted.path)).await? else {

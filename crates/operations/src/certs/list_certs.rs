@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::PATHS;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{self, FoundCertificate, HostFile, KeyState, certificates};
-use kopsrun_cluster::{HandError, RemoteHost, etcd::etcd_settings, pki::port_certificate};
+use kopsrun_cluster::{RemoteHost, RemoteHostError, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
 use serde::Serialize;
 use serde_json::json;
@@ -112,30 +112,30 @@ pub async fn list(
 
 /// The files at and below these paths of a host, as a tar in memory.
 pub(crate) async fn fetch(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<Secret<Vec<u8>>, StepFailure> {
     let mut tar = Vec::new();
-    let task = hand.task("_archive", json!({ "paths": paths }));
-    let outcome = hand
+    let task = remote.task("_archive", json!({ "paths": paths }));
+    let outcome = remote
         .link
         .fetch(task, &mut LimitedCertificate(&mut tar))
         .await
-        .map_err(HandError::from)?;
+        .map_err(RemoteHostError::from)?;
     let tar = Secret::new(tar);
     match outcome.failed {
-        true => Err(hand.module_error("_archive", &outcome).into()),
+        true => Err(remote.module_error("_archive", &outcome).into()),
         false => Ok(tar),
     }
 }
 
 /// The same, by their paths.
 pub(crate) async fn files(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
-    find_certificates::files(fetch(hand, paths).await?.expose()).map_err(|error| {
-        StepFailure::new(format!("what {} sent can't be read: {error}", hand.name))
+    find_certificates::files(fetch(remote, paths).await?.expose()).map_err(|error| {
+        StepFailure::new(format!("what {} sent can't be read: {error}", remote.name))
     })
 }
 
@@ -144,14 +144,14 @@ async fn list_host_certificates(
     host: &str,
     more: &[String],
 ) -> Result<Vec<FoundCertificate>, StepFailure> {
-    let hand = site.host(host).await?;
+    let remote = site.host(host).await?;
     let paths: Vec<&str> = PATHS
         .iter()
         .chain(MORE)
         .copied()
         .chain(more.iter().map(String::as_str))
         .collect();
-    let tar = fetch(&hand, &paths).await?;
+    let tar = fetch(&remote, &paths).await?;
     let mut found = certificates(tar.expose())
         .map_err(|error| StepFailure::new(format!("what {host} sent can't be read: {error}")))?;
     // Kubelets keep every certificate that they ever had: the last one counts.
@@ -162,13 +162,13 @@ async fn list_host_certificates(
     let ends = |one: &FoundCertificate| one.certificate.not_after;
     let last = found.iter().filter(|one| rotated(one)).map(ends).max();
     found.retain(|one| !rotated(one) || Some(ends(one)) == last);
-    found.extend(live(&hand, &found).await);
+    found.extend(live(&remote, &found).await);
     Ok(found)
 }
 
 /// What ports show, and whether it is one of the certificates on the disk.
-async fn live(hand: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCertificate> {
-    let settings = etcd_settings::settings(hand).await.ok().flatten();
+async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCertificate> {
+    let settings = etcd_settings::settings(remote).await.ok().flatten();
     let urls = settings.map_or_else(Vec::new, |s| [s.client_urls(), s.peer_urls()].concat());
     let mut places: Vec<(String, u16)> = urls
         .iter()
@@ -188,7 +188,7 @@ async fn live(hand: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCerti
     let shown = join_all(
         places
             .iter()
-            .map(|(address, port)| port_certificate::server_certificate(hand, address, *port)),
+            .map(|(address, port)| port_certificate::server_certificate(remote, address, *port)),
     )
     .await;
     places

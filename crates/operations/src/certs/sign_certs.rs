@@ -7,21 +7,21 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::{IssuedCertificate, UnsignedCertificate};
 use kopsrun_cluster::quote;
 
-/// The certificate, signed on `hand` with the key of `authority` that lies there at `key`.
+/// The certificate, signed on `remote` with the key of `authority` that lies there at `key`.
 pub(crate) async fn sign(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     key: &str,
     renewal: &UnsignedCertificate,
     authority: &IssuedCertificate,
 ) -> Result<IssuedCertificate, StepFailure> {
-    let host = &hand.name;
+    let host = &remote.name;
     let script = format!(
         "command -v openssl >/dev/null || {{ echo 'no openssl'; exit 0; }}\n\
          echo {} | openssl base64 -d -A | openssl dgst -sha256 -sign {} -passin pass: | openssl base64 -A\nexit 0",
         quote(&STANDARD.encode(&renewal.to_sign)),
         quote(key)
     );
-    let answer = hand.script(&script).await?;
+    let answer = remote.script(&script).await?;
     if answer.trim() == "no openssl" {
         return Err(StepFailure::new(format!(
             "{host} holds the key of '{}', but has no openssl to sign with it",

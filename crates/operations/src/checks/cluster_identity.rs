@@ -27,7 +27,7 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
     };
     for path in AUTHORITIES {
         for gate in etcd.gates() {
-            if let Ok(Some(content)) = gate.door.read(path).await
+            if let Ok(Some(content)) = gate.host_access.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())
             {
                 print

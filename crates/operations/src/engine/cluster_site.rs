@@ -5,7 +5,7 @@ use crate::engine::StepFailure;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::SetSigner;
 use kopsrun_backup::store::BackupStore;
-use kopsrun_cluster::{HandError, RemoteHost};
+use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
 use std::path::PathBuf;
@@ -64,8 +64,8 @@ impl ConfirmPlan for NoConfirmation {
     }
 }
 
-impl From<HandError> for StepFailure {
-    fn from(error: HandError) -> Self {
+impl From<RemoteHostError> for StepFailure {
+    fn from(error: RemoteHostError) -> Self {
         Self {
             message: error.message,
             hints: error.hints,

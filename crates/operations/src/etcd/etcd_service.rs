@@ -26,14 +26,14 @@ pub(crate) struct EtcdService {
 impl EtcdService {
     /// What runs the member that has these settings.
     pub(crate) async fn read(
-        door: &dyn HostAccess,
+        host_access: &dyn HostAccess,
         settings: &EtcdSettings,
     ) -> Result<Self, StepFailure> {
         let pod = settings.file.starts_with(KUBERNETES);
         let file = if pod { settings.file.as_str() } else { UNIT };
-        let content = door.read(file).await;
-        let content =
-            content.map_err(|error| StepFailure::new(format!("{}: {error}", door.host())))?;
+        let content = host_access.read(file).await;
+        let content = content
+            .map_err(|error| StepFailure::new(format!("{}: {error}", host_access.host())))?;
         let text = content.map(|text| String::from_utf8_lossy(text.expose()).into_owned());
         Ok(Self {
             pod,

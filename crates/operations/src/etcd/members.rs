@@ -47,7 +47,7 @@ pub enum MemberChange {
 pub struct CheckedChange {
     etcd: Arc<EtcdCluster>,
     view: ClusterView,
-    deed: MemberChange,
+    member_change: MemberChange,
     /// One line each, for the person who is asked.
     pub plan: Vec<String>,
 }
@@ -58,7 +58,7 @@ pub struct CheckedChange {
 /// The change would cost the quorum or data, or there is no such member.
 pub async fn prepare(
     site: &ClusterSite,
-    deed: MemberChange,
+    member_change: MemberChange,
     sink: &dyn EventSink,
 ) -> Result<CheckedChange, StepFailure> {
     let (etcd, closed) = status::open(site).await?;
@@ -70,17 +70,20 @@ pub async fn prepare(
         });
     }
     let view = etcd.cluster_view().await?;
-    let plan = check_rules(&view, &deed)?;
+    let plan = check_rules(&view, &member_change)?;
     Ok(CheckedChange {
         etcd: Arc::new(etcd),
         view,
-        deed,
+        member_change,
         plan,
     })
 }
 
 /// The rules, from what is seen. Pure.
-fn check_rules(view: &ClusterView, deed: &MemberChange) -> Result<Vec<String>, StepFailure> {
+fn check_rules(
+    view: &ClusterView,
+    member_change: &MemberChange,
+) -> Result<Vec<String>, StepFailure> {
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
         return Err(StepFailure::new(format!(
@@ -91,7 +94,7 @@ fn check_rules(view: &ClusterView, deed: &MemberChange) -> Result<Vec<String>, S
         ))
         .hint("kopsrun restore etcd brings it back from a backup"));
     }
-    match deed {
+    match member_change {
         MemberChange::Add(url) => add(view, voters, url),
         MemberChange::Remove(name) => remove(view, voters, name),
         MemberChange::Promote(name) => promote(view, voters, name),
@@ -403,7 +406,7 @@ impl CheckedChange {
             Err(LeaseError::Etcd(_)) if self.makes_room() => None,
             Err(LeaseError::Etcd(error)) => return Err(error.into()),
         };
-        let done = match self.judge_again().await {
+        let done = match self.check_again().await {
             Ok(()) => self.act(sink).await,
             Err(why) => Err(why),
         };
@@ -414,14 +417,14 @@ impl CheckedChange {
     }
 
     /// Others may have changed the cluster until the lock was held.
-    async fn judge_again(&mut self) -> Result<(), StepFailure> {
+    async fn check_again(&mut self) -> Result<(), StepFailure> {
         self.view = self.etcd.cluster_view().await?;
-        check_rules(&self.view, &self.deed).map(drop)
+        check_rules(&self.view, &self.member_change).map(drop)
     }
 
     fn makes_room(&self) -> bool {
         matches!(
-            self.deed,
+            self.member_change,
             MemberChange::Compact { .. }
                 | MemberChange::Defragment { .. }
                 | MemberChange::Disarm { .. }
@@ -430,7 +433,7 @@ impl CheckedChange {
 
     async fn act(&self, sink: &dyn EventSink) -> Result<String, StepFailure> {
         let (etcd, view) = (&self.etcd, &self.view);
-        match &self.deed {
+        match &self.member_change {
             MemberChange::Add(url) => {
                 let id = etcd.add_learner(std::slice::from_ref(url)).await?;
                 Ok(format!(

@@ -42,8 +42,8 @@ fn cluster(voters: u64, healthy: u64) -> ClusterView {
     }
 }
 
-fn refused(view: &ClusterView, deed: &MemberChange, words: &str) {
-    let why = check_rules(view, deed).expect_err("refused");
+fn refused(view: &ClusterView, member_change: &MemberChange, words: &str) {
+    let why = check_rules(view, member_change).expect_err("refused");
     let text = format!("{} {}", why.message, why.hints.join(" "));
     assert!(text.contains(words), "no '{words}' in: {text}");
 }
@@ -55,12 +55,12 @@ fn remove_member(id: u64) -> MemberChange {
 #[test]
 fn nothing_changes_without_a_quorum() {
     let lost = cluster(3, 1);
-    for deed in [
+    for member_change in [
         remove_member(3),
         MemberChange::Compact { keep: 0 },
         MemberChange::Add("https://x:2380".into()),
     ] {
-        refused(&lost, &deed, "quorum is lost: 1 of 3");
+        refused(&lost, &member_change, "quorum is lost: 1 of 3");
     }
 }
 

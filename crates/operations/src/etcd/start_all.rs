@@ -47,7 +47,7 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let (hosts, mut notes) = hosts_with_data(site).await?;
-    let names: Vec<String> = hosts.iter().map(|host| host.hand.name.clone()).collect();
+    let names: Vec<String> = hosts.iter().map(|host| host.remote.name.clone()).collect();
     notes.insert(
         0,
         format!("data of one cluster are on {}", names.join(", ")),
@@ -111,8 +111,8 @@ async fn hosts_with_data(
     let connected = join_all(group.iter().map(|name| site.host(name))).await;
     let (mut hosts, mut notes) = (Vec::new(), Vec::new());
     for (name, result) in group.iter().zip(connected) {
-        let hand = match result {
-            Ok(hand) => hand,
+        let remote = match result {
+            Ok(remote) => remote,
             Err(why) => {
                 notes.push(format!(
                     "{name} can't be reached, and is left out: {}",
@@ -122,12 +122,12 @@ async fn hosts_with_data(
             }
         };
         let failed = |error: std::io::Error| StepFailure::new(format!("{name}: {error}"));
-        let Some(settings) = etcd_settings::settings(&hand).await.map_err(failed)? else {
+        let Some(settings) = etcd_settings::settings(&remote).await.map_err(failed)? else {
             notes.push(format!("{name} has no settings of etcd, and is left out"));
             continue;
         };
-        let service = EtcdService::read(&hand, &settings).await?;
-        let host = member_host::read_member_host(&hand, settings, service, false).await?;
+        let service = EtcdService::read(&remote, &settings).await?;
+        let host = member_host::read_member_host(&remote, settings, service, false).await?;
         match host.data {
             Some(DataDirState::Of(_)) if !host.machine.can_run => return Err(no_kubelet(name)),
             Some(DataDirState::Of(_)) => hosts.push(host),
@@ -144,7 +144,7 @@ fn check_hosts(hosts: &[RestoreHost], all: usize) -> Result<(), StepFailure> {
     let clusters: Vec<(String, u64)> = hosts
         .iter()
         .filter_map(|host| match host.data {
-            Some(DataDirState::Of(identity)) => Some((host.hand.name.clone(), identity.cluster)),
+            Some(DataDirState::Of(identity)) => Some((host.remote.name.clone(), identity.cluster)),
             _ => None,
         })
         .collect();
@@ -246,7 +246,7 @@ impl ColdstartContext {
             file: STEP_FILE,
         };
         let all = self.hosts.iter();
-        let all = all.map(|host| parts.run(&host.hand.name, part, host.service.vars()));
+        let all = all.map(|host| parts.run(&host.remote.name, part, host.service.vars()));
         join_all(all).await.into_iter().collect()
     }
 
@@ -277,7 +277,7 @@ impl ColdstartContext {
             .hosts
             .iter()
             .find(|host| !started(host.settings.peer_urls()))?;
-        Some(format!("{} doesn't serve yet", late.hand.name))
+        Some(format!("{} doesn't serve yet", late.remote.name))
     }
 
     async fn check_started(&self) -> Result<StepCheck, StepFailure> {

@@ -41,7 +41,7 @@ pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
 }
 
 /// Hands on the hosts of the group `etcd` that can be entered.
-pub(crate) async fn hands(site: &ClusterSite) -> Vec<RemoteHost> {
+pub(crate) async fn remotes(site: &ClusterSite) -> Vec<RemoteHost> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let connected = join_all(group.iter().map(|name| site.host(name))).await;
     connected.into_iter().filter_map(Result::ok).collect()
@@ -72,15 +72,15 @@ pub async fn open_within(
         )));
     }
     let connected = join_all(group.iter().map(|name| timeout(each, site.host(name)))).await;
-    let (mut doors, mut closed) = (Vec::new(), Vec::new());
+    let (mut accesses, mut closed) = (Vec::new(), Vec::new());
     for (name, result) in group.iter().zip(connected) {
         match result {
-            Ok(Ok(hand)) => doors.push(Arc::new(hand) as Arc<dyn HostAccess>),
+            Ok(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
             Ok(Err(why)) => closed.push((name.to_string(), StepFailure::from(why).message)),
             Err(_) => closed.push((name.to_string(), "it doesn't answer in time".to_owned())),
         }
     }
-    let etcd = EtcdCluster::open(doors).await.map_err(|error| {
+    let etcd = EtcdCluster::open(accesses).await.map_err(|error| {
         let failure = StepFailure::from(error);
         closed
             .iter()

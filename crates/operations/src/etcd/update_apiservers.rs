@@ -87,17 +87,17 @@ impl UpdateApiServers {
         host: &str,
         members: &BTreeSet<String>,
     ) -> Result<Option<(RemoteHost, String, HostFile, String)>, StepFailure> {
-        let hand = self.site.host(host).await?;
-        let files = list_certs::files(&hand, PLACES).await?;
+        let remote = self.site.host(host).await?;
+        let files = list_certs::files(&remote, PLACES).await?;
         // A run that was killed may have written the file and not seen the new one start.
-        let old = is_behind(&hand.script(RUNNING).await?, members);
+        let old = is_behind(&remote.script(RUNNING).await?, members);
         Ok(files.into_iter().find_map(|(path, content)| {
             let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
             let text = match pointed(&text, members) {
                 None if old && text.contains(FLAG) => text,
                 changed => changed?,
             };
-            Some((hand.clone(), path, content, text))
+            Some((remote.clone(), path, content, text))
         }))
     }
 
@@ -118,19 +118,21 @@ impl UpdateApiServers {
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
         for host in self.planes() {
-            let Ok(Some((hand, path, content, text))) = self.behind(&host, &members).await else {
+            let Ok(Some((remote, path, content, text))) = self.behind(&host, &members).await else {
                 continue;
             };
             let [mode, owner, group] = &content.rights();
-            hand.write(&path, text.as_bytes(), [mode, owner, group], false)
+            remote
+                .write(&path, text.as_bytes(), [mode, owner, group], false)
                 .await?;
             // A kubelet sees by itself that a manifest has changed.
             if !path.contains("/manifests/") {
                 let args = json!({ "name": "kube-apiserver.service", "state": "restarted", "daemon_reload": true });
-                hand.run(hand.task("systemd", args), IndexMap::new())
+                remote
+                    .run(remote.task("systemd", args), IndexMap::new())
                     .await?;
             }
-            self.restarted(&hand, &members).await?;
+            self.restarted(&remote, &members).await?;
             api::serves(&self.site, &host, SERVES, &self.stop).await?;
         }
         Ok(())
@@ -139,18 +141,18 @@ impl UpdateApiServers {
     /// Until then the old one answers that it is ready.
     async fn restarted(
         &self,
-        hand: &RemoteHost,
+        remote: &RemoteHost,
         members: &BTreeSet<String>,
     ) -> Result<(), StepFailure> {
         let look = async || {
-            let running = hand.script(RUNNING).await?;
+            let running = remote.script(RUNNING).await?;
             let new = !running.trim().is_empty() && !is_behind(&running, members);
             Ok(new.then_some(()).ok_or(running))
         };
         let late = |_| {
             StepFailure::new(format!(
                 "the API server of {} hasn't started with its new --etcd-servers after {} s",
-                hand.name,
+                remote.name,
                 SERVES.as_secs()
             ))
             .hint("see what its kubelet or systemd says: journalctl -u kubelet -u kube-apiserver")

@@ -13,8 +13,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// The API server that runs on this host.
 pub async fn plane(site: &ClusterSite, host: &str) -> Result<KubeClient, StepFailure> {
-    let hand = site.host(host).await?;
-    Ok(KubeClient::open(vec![Arc::new(hand) as Arc<dyn HostAccess>]).await?)
+    let remote = site.host(host).await?;
+    Ok(KubeClient::open(vec![Arc::new(remote) as Arc<dyn HostAccess>]).await?)
 }
 
 /// The API server of the host says that it is ready.

@@ -172,12 +172,12 @@ impl UpdateBalancers {
         hosts.dedup();
         hosts.retain(|host| Some(host) != self.without.as_ref());
         let look = hosts.iter().map(async |host| {
-            let hand = self.site.host(host).await.map_err(StepFailure::from)?;
-            let files = list_certs::files(&hand, FILES).await?;
+            let remote = self.site.host(host).await.map_err(StepFailure::from)?;
+            let files = list_certs::files(&remote, FILES).await?;
             let changed = files.into_iter().filter_map(|(path, content)| {
                 let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
                 let text = pointed(&text, &known, &wanted)?;
-                Some((hand.clone(), path, content, text))
+                Some((remote.clone(), path, content, text))
             });
             Ok::<_, StepFailure>(changed.collect::<Vec<_>>())
         });
@@ -211,16 +211,16 @@ impl UpdateBalancers {
             });
         }
         // One after the other: a mistake costs one node its way, and the others keep theirs.
-        for (hand, path, content, text) in behind {
-            let before = answers(&hand).await?;
-            put(&hand, &path, &content, text.as_bytes()).await?;
+        for (remote, path, content, text) in behind {
+            let before = answers(&remote).await?;
+            put(&remote, &path, &content, text.as_bytes()).await?;
             let begin = Instant::now();
-            while before && !answers(&hand).await? {
+            while before && !answers(&remote).await? {
                 if begin.elapsed() > ANSWERS {
-                    put(&hand, &path, &content, content.bytes.expose()).await?;
+                    put(&remote, &path, &content, content.bytes.expose()).await?;
                     return Err(StepFailure::new(format!(
                         "{}: no API server answers its kubelet with the new {path}, so the old one is back",
-                        hand.name
+                        remote.name
                     ))
                     .hint("see what the balancer says in its log"));
                 }
@@ -233,28 +233,30 @@ impl UpdateBalancers {
 
 /// New settings, which the balancer reads at once.
 async fn put(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     path: &str,
     like: &HostFile,
     text: &[u8],
 ) -> Result<(), StepFailure> {
     let new = format!("{path}.kopsrun");
     let [mode, owner, group] = &like.rights();
-    hand.write(&new, text, [mode, owner, group], false).await?;
+    remote
+        .write(&new, text, [mode, owner, group], false)
+        .await?;
     let script = format!("file={}; new={}; {RELOAD}", quote(path), quote(&new));
-    Ok(hand.script(&script).await.map(drop)?)
+    Ok(remote.script(&script).await.map(drop)?)
 }
 
 /// Whether an API server answers where the kubelet of this host asks.
-async fn answers(hand: &RemoteHost) -> Result<bool, StepFailure> {
-    let server = hand.script(SERVER).await?;
+async fn answers(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let server = remote.script(SERVER).await?;
     let uri: Option<http::Uri> = server.trim().parse().ok();
     let Some((host, uri)) = uri.as_ref().and_then(|uri| Some((uri.host()?, uri))) else {
         return Ok(false);
     };
     let host = host.trim_matches(['[', ']']);
     let status =
-        port_certificate::status(hand, host, uri.port_u16().unwrap_or(443), "/readyz").await;
+        port_certificate::status(remote, host, uri.port_u16().unwrap_or(443), "/readyz").await;
     Ok(status.is_some())
 }
 

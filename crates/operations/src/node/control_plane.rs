@@ -44,8 +44,8 @@ else case $(systemctl is-enabled "$u" 2>/dev/null) in enabled*) echo "ended $n $
 exit 0"#;
 
 impl ControlPlane {
-    pub(crate) async fn of(hand: &RemoteHost) -> Result<Self, StepFailure> {
-        Ok(Self::read(&hand.script(LOOK).await?))
+    pub(crate) async fn of(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        Ok(Self::read(&remote.script(LOOK).await?))
     }
 
     fn read(text: &str) -> Self {
@@ -70,21 +70,21 @@ impl ControlPlane {
     }
 
     /// Start what systemd runs; static pods are the kubelet's.
-    pub(crate) async fn start(&self, hand: &RemoteHost) -> Result<(), StepFailure> {
+    pub(crate) async fn start(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
         for unit in self.ended.iter().filter_map(|(_, unit)| unit.as_ref()) {
             let start = format!("systemctl start -- {}", quote(unit));
-            hand.script(&start).await?;
+            remote.script(&start).await?;
         }
         Ok(())
     }
 
     /// Why it isn't at work; none: it is, or there is none.
-    pub(crate) async fn lacks(&self, hand: &RemoteHost) -> Option<String> {
+    pub(crate) async fn lacks(&self, remote: &RemoteHost) -> Option<String> {
         if let Some((name, _)) = self.ended.first() {
             return Some(format!("{name} doesn't run"));
         }
         let (address, port) = self.api.as_ref()?;
-        match port_certificate::status(hand, address, *port, "/readyz").await {
+        match port_certificate::status(remote, address, *port, "/readyz").await {
             // Where nobody may ask without a name, an answer is all there is.
             Some(200 | 401 | 403) => None,
             Some(status) => Some(format!(
@@ -95,25 +95,31 @@ impl ControlPlane {
     }
 
     /// The certificate that its API server shows.
-    pub(crate) async fn served_certificate(&self, hand: &RemoteHost) -> Option<IssuedCertificate> {
+    pub(crate) async fn served_certificate(
+        &self,
+        remote: &RemoteHost,
+    ) -> Option<IssuedCertificate> {
         let (address, port) = self.api.as_ref()?;
-        IssuedCertificate::der(&port_certificate::server_certificate(hand, address, *port).await?)
+        IssuedCertificate::der(&port_certificate::server_certificate(remote, address, *port).await?)
     }
 }
 
 /// Why the control plane of this host isn't at work; none: it is, or there is none.
-pub(crate) async fn lacks(hand: &RemoteHost) -> Result<Option<String>, StepFailure> {
-    Ok(ControlPlane::of(hand).await?.lacks(hand).await)
+pub(crate) async fn lacks(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+    Ok(ControlPlane::of(remote).await?.lacks(remote).await)
 }
 
 /// Start what should run and doesn't, and wait until it is at work.
-pub(crate) async fn serves(hand: &RemoteHost, stop: &CancellationToken) -> Result<(), StepFailure> {
-    ControlPlane::of(hand).await?.start(hand).await?;
-    let look = async || Ok(lacks(hand).await?.map_or(Ok(()), Err));
+pub(crate) async fn serves(
+    remote: &RemoteHost,
+    stop: &CancellationToken,
+) -> Result<(), StepFailure> {
+    ControlPlane::of(remote).await?.start(remote).await?;
+    let look = async || Ok(lacks(remote).await?.map_or(Ok(()), Err));
     let late = |why| {
         StepFailure::new(format!(
             "{}: {why}, after {} s",
-            hand.name,
+            remote.name,
             AGAIN.as_secs()
         ))
         .hint("see why, on the node: journalctl -u kubelet, or -u and the name of the part's own unit")

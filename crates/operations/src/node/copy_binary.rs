@@ -28,9 +28,9 @@ pub(crate) fn clear(site: &ClusterSite, run: &RecordedRun) {
         .iter()
         .filter(|one| one.state != RunState::Running && one.meta.is_try(&[&this.command], this));
     let tries = tries.map(|one| site.runs.join(&one.meta.id).join(PROGRAMS));
-    for shelf in tries.chain([binary_cache_dir(run)]) {
+    for cache_dir in tries.chain([binary_cache_dir(run)]) {
         // Most runs had none.
-        fs::remove_dir_all(shelf).ok();
+        fs::remove_dir_all(cache_dir).ok();
     }
 }
 
@@ -69,13 +69,13 @@ impl EtcdPrograms {
     }
 
     /// Copies of a host's programs in `into`; None where it lacks one.
-    pub(crate) async fn of(hand: &RemoteHost, into: &Path) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn of(remote: &RemoteHost, into: &Path) -> Result<Option<Self>, StepFailure> {
         let script = format!(
             "{FIND_PROGRAMS} r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
              $found/etcd --version | sed -n 1p; \
              ETCDCTL_API=3 $found/$r snapshot restore --help 2>&1 | grep -c bump-revision; exit 0"
         );
-        let told = hand.script(&script).await?;
+        let told = remote.script(&script).await?;
         let lines: Vec<&str> = told.lines().map(str::trim).collect();
         let [dir, restorer, version, bumps] = lines[..] else {
             return Ok(None);
@@ -84,7 +84,7 @@ impl EtcdPrograms {
             return Ok(None);
         }
         for name in ["etcd", restorer] {
-            download_binary(hand, &format!("{dir}/{name}"), &into.join(name)).await?;
+            download_binary(remote, &format!("{dir}/{name}"), &into.join(name)).await?;
         }
         let told = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
         let path = into.join(TOLD);
@@ -94,9 +94,9 @@ impl EtcdPrograms {
     }
 }
 
-/// Bring the file at `path` on `hand` to `to`, which appears when it is whole.
+/// Bring the file at `path` on `remote` to `to`, which appears when it is whole.
 pub(crate) async fn download_binary(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     path: &str,
     to: &Path,
 ) -> Result<(), StepFailure> {
@@ -113,10 +113,10 @@ pub(crate) async fn download_binary(
         .open(&part)
         .map_err(failed)?;
     let mut file = tokio::fs::File::from_std(file);
-    let task = hand.task("fetch", json!({ "src": path }));
-    let outcome = hand.link.fetch(task, &mut file).await?;
+    let task = remote.task("fetch", json!({ "src": path }));
+    let outcome = remote.link.fetch(task, &mut file).await?;
     if outcome.failed {
-        return Err(hand.module_error("fetch", &outcome).into());
+        return Err(remote.module_error("fetch", &outcome).into());
     }
     file.sync_all().await.map_err(failed)?;
     fs::rename(&part, to).map_err(failed)

@@ -63,7 +63,7 @@ fn hosts_of(site: &ClusterSite, groups: [&str; 2]) -> Vec<String> {
 }
 
 /// Hands on the control plane's hosts that can be entered, and why the others can't.
-pub async fn doors(
+pub async fn accesses(
     site: &ClusterSite,
 ) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, String)>), StepFailure> {
     let planes = planes(site);
@@ -75,14 +75,14 @@ pub async fn doors(
         .hint("or name a kubeconfig of this machine: --kubeconfig FILE"));
     }
     let connected = join_all(planes.iter().map(|name| site.host(name))).await;
-    let (mut doors, mut closed) = (Vec::new(), Vec::new());
+    let (mut accesses, mut closed) = (Vec::new(), Vec::new());
     for (name, result) in planes.into_iter().zip(connected) {
         match result {
-            Ok(hand) => doors.push(Arc::new(hand) as Arc<dyn HostAccess>),
+            Ok(remote) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
             Err(why) => closed.push((name, StepFailure::from(why).message)),
         }
     }
-    Ok((doors, closed))
+    Ok((accesses, closed))
 }
 
 /// Any API server that lives.
@@ -90,8 +90,8 @@ pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
     if let Some(path) = &site.kubeconfig {
         return Ok(KubeClient::direct(path).await?);
     }
-    let (doors, closed) = doors(site).await?;
-    KubeClient::open(doors).await.map_err(|error| {
+    let (accesses, closed) = accesses(site).await?;
+    KubeClient::open(accesses).await.map_err(|error| {
         let failure = StepFailure::from(error);
         closed
             .iter()
@@ -107,7 +107,7 @@ pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, Ste
     if planes(site).is_empty() {
         return Ok(None);
     }
-    match KubeClient::open(doors(site).await?.0).await {
+    match KubeClient::open(accesses(site).await?.0).await {
         Ok(kube) => Ok(Some(kube)),
         Err(KubeError::NoWayIn { .. }) => Ok(None),
         Err(error) => Err(error.into()),

@@ -7,29 +7,32 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use std::sync::Arc;
 
-fn latest_snapshot(desk: &ClusterService) -> Result<Arc<ClusterSnapshot>, ApiError> {
+fn latest_snapshot(cluster_service: &ClusterService) -> Result<Arc<ClusterSnapshot>, ApiError> {
     let why = "the cluster is being looked at for the first time: ask again in some seconds";
-    desk.sight
+    cluster_service
+        .cluster_cache
         .latest()
         .ok_or_else(|| ApiError(StatusCode::SERVICE_UNAVAILABLE, why.to_owned()))
 }
 
-pub async fn status(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(raw(latest_snapshot(&desk)?.json.clone()))
+pub async fn status(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(raw(latest_snapshot(&cluster_service)?.json.clone()))
 }
 
-pub async fn nodes(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(&latest_snapshot(&desk)?.overview.kubernetes))
+pub async fn nodes(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(
+        &latest_snapshot(&cluster_service)?.overview.kubernetes,
+    ))
 }
 
-pub async fn etcd(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(&latest_snapshot(&desk)?.overview.etcd))
+pub async fn etcd(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(&latest_snapshot(&cluster_service)?.overview.etcd))
 }
 
-pub async fn certificates(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(&latest_snapshot(&desk)?.certificates))
+pub async fn certificates(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(&latest_snapshot(&cluster_service)?.certificates))
 }
 
-pub async fn backups(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(desk.backups().await?.as_ref()))
+pub async fn backups(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(cluster_service.backups().await?.as_ref()))
 }

@@ -13,8 +13,8 @@ use kopsrun_healing::policy::{HealingPause, PauseScope};
 use serde::Deserialize;
 use std::sync::Arc;
 
-pub async fn show(State(desk): State<Arc<ClusterService>>) -> Response {
-    let seen = desk.sight.latest();
+pub async fn show(State(cluster_service): State<Arc<ClusterService>>) -> Response {
+    let seen = cluster_service.cluster_cache.latest();
     answer(&seen.as_ref().and_then(|seen| seen.healing.as_ref()))
 }
 
@@ -54,13 +54,13 @@ impl PauseBody {
 }
 
 pub async fn pause(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     body: Bytes,
 ) -> ApiResult {
     let wanted: PauseBody = sent(&body)?;
     let pause = wanted.pause(&guest);
-    desk.pause_healing(&pause).await?;
+    cluster_service.pause_healing(&pause).await?;
     Ok(with(StatusCode::ACCEPTED, &pause))
 }
 
@@ -71,10 +71,10 @@ struct NodeSelector {
     node: Option<String>,
 }
 
-pub async fn resume(State(desk): State<Arc<ClusterService>>, body: Bytes) -> ApiResult {
+pub async fn resume(State(cluster_service): State<Arc<ClusterService>>, body: Bytes) -> ApiResult {
     let NodeSelector { node } = sent(&body)?;
     let scope = node.clone().map(PauseScope::Node);
-    desk.resume_healing(scope.as_ref()).await?;
+    cluster_service.resume_healing(scope.as_ref()).await?;
     Ok(with(
         StatusCode::ACCEPTED,
         &serde_json::json!({ "node": node }),

@@ -25,16 +25,16 @@ fn hundred() -> u16 {
     100
 }
 
-pub async fn operations(State(desk): State<Arc<ClusterService>>) -> Response {
-    answer(&desk.offers)
+pub async fn operations(State(cluster_service): State<Arc<ClusterService>>) -> Response {
+    answer(&cluster_service.offers)
 }
 
 pub async fn list(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     most: Result<Query<PageLimit>, QueryRejection>,
 ) -> ApiResult {
     match most {
-        Ok(Query(most)) => Ok(answer(&desk.runs(most.limit.into()).await?)),
+        Ok(Query(most)) => Ok(answer(&cluster_service.runs(most.limit.into()).await?)),
         Err(why) => Ok(refused(StatusCode::BAD_REQUEST, &why.body_text())),
     }
 }
@@ -51,29 +51,32 @@ struct StartRunBody {
 }
 
 pub async fn start(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     body: Bytes,
 ) -> ApiResult {
     let wanted: StartRunBody = sent(&body)?;
-    let started = desk
+    let started = cluster_service
         .start(&wanted.operation, &wanted.values, wanted.plan, &guest)
         .await?;
     Ok(with(StatusCode::ACCEPTED, &started))
 }
 
-pub async fn show(State(desk): State<Arc<ClusterService>>, Path(id): Path<String>) -> ApiResult {
-    Ok(answer(&desk.run(&id).await?))
+pub async fn show(
+    State(cluster_service): State<Arc<ClusterService>>,
+    Path(id): Path<String>,
+) -> ApiResult {
+    Ok(answer(&cluster_service.run(&id).await?))
 }
 
 /// Events as they are recorded, from the first, or from behind the one that a browser has seen last.
 pub async fn events(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> ApiResult {
-    let file = desk.events(&id).await?;
+    let file = cluster_service.events(&id).await?;
     let seen = headers
         .get("last-event-id")
         .and_then(|id| id.to_str().ok()?.parse().ok());
@@ -83,8 +86,11 @@ pub async fn events(
         .into_response())
 }
 
-pub async fn cancel(State(desk): State<Arc<ClusterService>>, Path(id): Path<String>) -> ApiResult {
-    desk.cancel(&id).await?;
+pub async fn cancel(
+    State(cluster_service): State<Arc<ClusterService>>,
+    Path(id): Path<String>,
+) -> ApiResult {
+    cluster_service.cancel(&id).await?;
     Ok(with(
         StatusCode::ACCEPTED,
         &serde_json::json!({ "run": id }),
@@ -92,11 +98,14 @@ pub async fn cancel(State(desk): State<Arc<ClusterService>>, Path(id): Path<Stri
 }
 
 pub async fn resume(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     Path(id): Path<String>,
 ) -> ApiResult {
-    Ok(with(StatusCode::ACCEPTED, &desk.resume(&id, &guest).await?))
+    Ok(with(
+        StatusCode::ACCEPTED,
+        &cluster_service.resume(&id, &guest).await?,
+    ))
 }
 
 #[cfg(test)]
@@ -113,7 +122,7 @@ mod tests {
             br#"{"operation": "play-site", "values": {"limit": "all"}, "plan": false}"#,
         ];
         let all = catalog(&["/srv/site.yml".into()]);
-        hostile::feed("bodies", &samples, |input| {
+        fuzz_support::feed("bodies", &samples, |input| {
             let Ok(wanted) = sent::<StartRunBody>(&Bytes::copy_from_slice(input)) else {
                 return;
             };

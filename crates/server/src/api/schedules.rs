@@ -11,8 +11,8 @@ use axum::response::Response;
 use serde::Deserialize;
 use std::sync::Arc;
 
-pub async fn list(State(desk): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(&desk.schedules().await?))
+pub async fn list(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(&cluster_service.schedules().await?))
 }
 
 fn schedule_response(name: &str) -> Response {
@@ -24,11 +24,12 @@ fn schedule_response(name: &str) -> Response {
 
 /// Once more, now, beside its times.
 pub async fn run(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     Path(name): Path<String>,
 ) -> ApiResult {
-    desk.update_schedule(&name, |memory| memory.asked = Some(guest.name.clone()))
+    cluster_service
+        .update_schedule(&name, |memory| memory.asked = Some(guest.name.clone()))
         .await?;
     Ok(schedule_response(&name))
 }
@@ -41,7 +42,7 @@ struct SkipReason {
 }
 
 pub async fn pause(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): Extension<AuthenticatedUser>,
     Path(name): Path<String>,
     body: Bytes,
@@ -51,16 +52,18 @@ pub async fn pause(
         "" => guest.name,
         why => format!("{}: {why}", guest.name),
     };
-    desk.update_schedule(&name, |memory| memory.paused = Some(by.clone()))
+    cluster_service
+        .update_schedule(&name, |memory| memory.paused = Some(by.clone()))
         .await?;
     Ok(schedule_response(&name))
 }
 
 pub async fn resume(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Path(name): Path<String>,
 ) -> ApiResult {
-    desk.update_schedule(&name, |memory| memory.paused = None)
+    cluster_service
+        .update_schedule(&name, |memory| memory.paused = None)
         .await?;
     Ok(schedule_response(&name))
 }

@@ -43,7 +43,7 @@ fn show_result(
 }
 
 pub(super) async fn start(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     Path(name): Path<String>,
     uri: Uri,
@@ -51,7 +51,10 @@ pub(super) async fn start(
 ) -> Response {
     let plan_only = values.remove("do").is_some_and(|what| what == "plan");
     values.retain(|_, value| !value.trim().is_empty());
-    match desk.start(&name, &values, plan_only, &guest).await {
+    match cluster_service
+        .start(&name, &values, plan_only, &guest)
+        .await
+    {
         Ok(started) => {
             let mut query = String::new();
             if plan_only {
@@ -67,18 +70,18 @@ pub(super) async fn start(
 }
 
 pub(super) async fn run(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     Path((id, verb)): Path<(String, String)>,
     uri: Uri,
 ) -> Response {
     let done = match verb.as_str() {
-        "cancel" => desk.cancel(&id).await.map(|()| StartedRun {
+        "cancel" => cluster_service.cancel(&id).await.map(|()| StartedRun {
             run: Some(id),
             exit_code: None,
             said: None,
         }),
-        "resume" => desk.resume(&id, &guest).await,
+        "resume" => cluster_service.resume(&id, &guest).await,
         _ => Err(unknown()),
     };
     match done {
@@ -88,7 +91,7 @@ pub(super) async fn run(
 }
 
 pub(super) async fn schedule(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     Path((name, verb)): Path<(String, String)>,
     uri: Uri,
@@ -96,15 +99,18 @@ pub(super) async fn schedule(
     let by = guest.name.clone();
     let done = match verb.as_str() {
         "run" => {
-            desk.update_schedule(&name, |memory| memory.asked = Some(by.clone()))
+            cluster_service
+                .update_schedule(&name, |memory| memory.asked = Some(by.clone()))
                 .await
         }
         "pause" => {
-            desk.update_schedule(&name, |memory| memory.paused = Some(by.clone()))
+            cluster_service
+                .update_schedule(&name, |memory| memory.paused = Some(by.clone()))
                 .await
         }
         "resume" => {
-            desk.update_schedule(&name, |memory| memory.paused = None)
+            cluster_service
+                .update_schedule(&name, |memory| memory.paused = None)
                 .await
         }
         _ => Err(unknown()),
@@ -116,7 +122,7 @@ pub(super) async fn schedule(
 }
 
 pub(super) async fn healing(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     Path(verb): Path<String>,
     uri: Uri,
@@ -134,7 +140,7 @@ pub(super) async fn healing(
                 Ok(minutes) => {
                     let why = typed.remove("why").unwrap_or_default();
                     let pause = PauseBody::new(node, minutes, why).pause(&guest);
-                    desk.pause_healing(&pause).await
+                    cluster_service.pause_healing(&pause).await
                 }
                 Err(_) => Err(ApiError(
                     StatusCode::UNPROCESSABLE_ENTITY,
@@ -143,7 +149,8 @@ pub(super) async fn healing(
             }
         }
         "resume" => {
-            desk.resume_healing(node.map(PauseScope::Node).as_ref())
+            cluster_service
+                .resume_healing(node.map(PauseScope::Node).as_ref())
                 .await
         }
         _ => Err(unknown()),

@@ -17,11 +17,11 @@ pub fn report(
     records: &[EventRecord],
     form: WrittenReport,
 ) -> Result<String, Error> {
-    let mut story = from_events(run, records);
-    let plan = story.plan.as_ref();
+    let mut details = from_events(run, records);
+    let plan = details.plan.as_ref();
     let curve = plan.and_then(|plan| charts::curve(&plan.steps));
-    story.run.line = format::plain(&story.run.line);
-    let plays = std::mem::take(&mut story.plays);
+    details.run.line = format::plain(&details.run.line);
+    let plays = std::mem::take(&mut details.plays);
     let name = match form {
         WrittenReport::Html => "run.html",
         WrittenReport::Markdown => "report.md",
@@ -29,7 +29,7 @@ pub fn report(
     TEMPLATES.get_template(name)?.render(context! {
         layout => "alone.html",
         style => include_str!("style.css"),
-        run => Serde(&story),
+        run => Serde(&details),
         plays => Serde(&plays),
         curve => Serde(&curve),
     })

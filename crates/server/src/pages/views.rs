@@ -29,14 +29,14 @@ fn wants_all(asked: &PageQuery) -> bool {
 }
 
 pub(super) async fn cluster(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     asked: PageQuery,
     uri: Uri,
 ) -> Response {
-    let seen = desk.sight.latest();
+    let seen = cluster_service.cluster_cache.latest();
     // The runs are no reason not to see the cluster.
-    let runs: Vec<RunRow> = desk.runs(5).await.unwrap_or_default();
+    let runs: Vec<RunRow> = cluster_service.runs(5).await.unwrap_or_default();
     let more = seen
         .as_ref()
         .map_or_else(|| context! {}, |seen| overview(seen, wants_all(&asked)));
@@ -85,46 +85,51 @@ fn overview(seen: &ClusterSnapshot, all: bool) -> Value {
 }
 
 pub(super) async fn runs(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    match desk.runs(200).await {
+    match cluster_service.runs(200).await {
         Ok(runs) => show("runs.html", &uri, &guest, context! { runs => Serde(&runs) }),
         Err(why) => trouble(&uri, &guest, why),
     }
 }
 
 pub(super) async fn run(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     Path(id): Path<String>,
     asked: PageQuery,
     uri: Uri,
 ) -> Response {
-    let mut story = match desk.run(&id).await {
-        Ok(story) => story,
+    let mut details = match cluster_service.run(&id).await {
+        Ok(details) => details,
         Err(why) => return trouble(&uri, &guest, why),
     };
     let mut earlier = 0;
     if !wants_all(&asked) {
         let mut room = SHORT;
-        for play in story.plays.iter_mut().rev() {
+        for play in details.plays.iter_mut().rev() {
             let over = play.tasks.len().saturating_sub(room);
             play.tasks.drain(..over);
             earlier += over;
             room -= play.tasks.len();
         }
     }
-    let curve = story
+    let curve = details
         .plan
         .as_ref()
         .and_then(|plan| charts::curve(&plan.steps));
-    let again = apply_plan_form(&desk, &story.run.line, story.exit_code, &asked);
-    story.run.line = format::plain(&story.run.line);
-    let plays = std::mem::take(&mut story.plays);
+    let again = apply_plan_form(
+        &cluster_service,
+        &details.run.line,
+        details.exit_code,
+        &asked,
+    );
+    details.run.line = format::plain(&details.run.line);
+    let plays = std::mem::take(&mut details.plays);
     let more = context! {
-        run => Serde(&story),
+        run => Serde(&details),
         plays => Serde(&plays),
         curve => Serde(&curve),
         earlier => earlier,
@@ -135,27 +140,32 @@ pub(super) async fn run(
 
 /// What carries out the plan that this run has shown: the values are in the address, and have to be those of the plan.
 fn apply_plan_form(
-    desk: &ClusterService,
+    cluster_service: &ClusterService,
     line: &str,
     exit_code: Option<u8>,
     asked: &PageQuery,
 ) -> Option<Value> {
     let mut values = asked.0.clone();
     let name = values.remove("operation")?;
-    let offer = desk.offers.iter().find(|offer| offer.name == name)?;
+    let offer = cluster_service
+        .offers
+        .iter()
+        .find(|offer| offer.name == name)?;
     let planned = offer
-        .command_line(&values, true, |host| desk.site.inventory.has_host(host))
+        .command_line(&values, true, |host| {
+            cluster_service.site.inventory.has_host(host)
+        })
         .ok()?;
     let same = format!("{line} ").starts_with(&format!("{} ", planned.join(" ")));
     (same && exit_code == Some(0)).then(|| context! { name => name, values => values })
 }
 
 pub(super) async fn operations(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    let hosts: Vec<String> = desk
+    let hosts: Vec<String> = cluster_service
         .site
         .inventory
         .hosts()
@@ -166,16 +176,16 @@ pub(super) async fn operations(
         "operations.html",
         &uri,
         &guest,
-        context! { offers => Serde(&desk.offers), hosts => hosts },
+        context! { offers => Serde(&cluster_service.offers), hosts => hosts },
     )
 }
 
 pub(super) async fn backups(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    match desk.backups().await {
+    match cluster_service.backups().await {
         Ok(backups) => show(
             "backups.html",
             &uri,
@@ -217,11 +227,11 @@ fn together(lines: &[Certificate]) -> Vec<CertificateCopies<'_>> {
 }
 
 pub(super) async fn certificates(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    let seen = desk.sight.latest();
+    let seen = cluster_service.cluster_cache.latest();
     let more = seen.as_ref().map_or_else(
         || context! {},
         |seen| {
@@ -237,17 +247,17 @@ pub(super) async fn certificates(
 }
 
 pub(super) async fn schedules(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
     // Without their memory they are shown as the settings have them.
-    let (schedules, unknown) = match desk.schedules().await {
+    let (schedules, unknown) = match cluster_service.schedules().await {
         Ok(schedules) => (schedules, None),
-        Err(ApiError(_, why)) => (desk.plans(), Some(why)),
+        Err(ApiError(_, why)) => (cluster_service.plans(), Some(why)),
     };
-    let leader = desk.seat.leads().is_some();
-    let other = desk.seat.other();
+    let leader = cluster_service.leader_status.leads().is_some();
+    let other = cluster_service.leader_status.other();
     let more = context! {
         schedules => Serde(&schedules), unknown => unknown, leader => leader, other => other,
     };
@@ -255,11 +265,11 @@ pub(super) async fn schedules(
 }
 
 pub(super) async fn healing(
-    State(desk): State<Arc<ClusterService>>,
+    State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    let seen = desk.sight.latest();
+    let seen = cluster_service.cluster_cache.latest();
     let hidden = seen.as_ref().and_then(|seen| seen.healing_hidden.as_ref());
     let healing = seen.as_ref().and_then(|seen| seen.healing.as_ref());
     let healing = healing.map(|fleet| {

@@ -8,7 +8,7 @@ mod node;
 pub use node::{FIND_PROGRAMS, NodeEtcd};
 
 use crate::error::EtcdError;
-use crate::remote_host::HandError;
+use crate::remote_host::RemoteHostError;
 use etcd_client::{Channel, Client, CompactionOptions, GetOptions};
 use hyper_util::rt::TokioIo;
 use std::fmt;
@@ -122,7 +122,7 @@ pub struct TemporaryEtcd {
 
 /// Why a snapshot can't be served.
 #[derive(Debug, thiserror::Error)]
-pub enum ThrowawayError {
+pub enum TemporaryEtcdError {
     #[error("{0}: {1}")]
     Io(String, io::Error),
     /// The program said this.
@@ -131,7 +131,7 @@ pub enum ThrowawayError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
     #[error(transparent)]
-    Node(#[from] HandError),
+    Node(#[from] RemoteHostError),
 }
 
 /// Where a throwaway etcd can be started.
@@ -150,7 +150,11 @@ impl TemporaryEtcdHost {
     }
 
     /// Start etcd from a snapshot of this machine; `dir` is an empty private directory here.
-    pub async fn start(self, snapshot: &Path, dir: &Path) -> Result<TrialResult, ThrowawayError> {
+    pub async fn start(
+        self,
+        snapshot: &Path,
+        dir: &Path,
+    ) -> Result<TrialResult, TemporaryEtcdError> {
         match self {
             Self::Here(programs) => TemporaryEtcd::start(&programs, snapshot, dir)
                 .await
@@ -170,7 +174,7 @@ impl fmt::Display for TemporaryEtcdHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Here(programs) => write!(f, "{} on this machine", programs.etcd.display()),
-            Self::Node(node) => write!(f, "{}, on that node", node.hand.name),
+            Self::Node(node) => write!(f, "{}, on that node", node.remote.name),
         }
     }
 }
@@ -183,7 +187,7 @@ pub enum TrialResult {
 
 impl TrialResult {
     /// The revision, and how many keys there are at it; read linearizably.
-    pub async fn count(&mut self) -> Result<(i64, u64), ThrowawayError> {
+    pub async fn count(&mut self) -> Result<(i64, u64), TemporaryEtcdError> {
         Ok(match self {
             Self::Here(etcd) => etcd.count().await?,
             Self::Node(etcd) => etcd.count().await?,
@@ -191,7 +195,7 @@ impl TrialResult {
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
-    pub async fn hash_kv(&mut self, revision: i64) -> Result<(u32, i64), ThrowawayError> {
+    pub async fn hash_kv(&mut self, revision: i64) -> Result<(u32, i64), TemporaryEtcdError> {
         Ok(match self {
             Self::Here(etcd) => etcd.hash_kv(revision).await?,
             Self::Node(etcd) => etcd.hash_kv(revision).await?,
@@ -199,7 +203,7 @@ impl TrialResult {
     }
 
     /// Forget the history before `revision`, as the member that is compared with has done since.
-    pub async fn compact(&mut self, revision: i64) -> Result<(), ThrowawayError> {
+    pub async fn compact(&mut self, revision: i64) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.compact(revision).await?,
             Self::Node(etcd) => etcd.compact(revision).await?,
@@ -208,7 +212,7 @@ impl TrialResult {
     }
 
     /// Write its database to `into` on this machine, a checksum behind it, as `etcdctl snapshot save` does.
-    pub async fn snapshot(&mut self, into: &Path) -> Result<(), ThrowawayError> {
+    pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.snapshot(into).await,
             Self::Node(etcd) => Ok(etcd.snapshot(into).await?),
@@ -231,7 +235,7 @@ impl TemporaryEtcd {
         programs: &EtcdBinaries,
         snapshot: &Path,
         dir: &Path,
-    ) -> Result<Self, ThrowawayError> {
+    ) -> Result<Self, TemporaryEtcdError> {
         restore(programs, snapshot, dir).await?;
         Self::launch(programs, dir, &[]).await
     }
@@ -241,7 +245,7 @@ impl TemporaryEtcd {
     pub async fn start_from_data_dir(
         programs: &EtcdBinaries,
         dir: &Path,
-    ) -> Result<Self, ThrowawayError> {
+    ) -> Result<Self, TemporaryEtcdError> {
         Self::launch(programs, dir, &["--force-new-cluster"]).await
     }
 
@@ -249,10 +253,10 @@ impl TemporaryEtcd {
         programs: &EtcdBinaries,
         dir: &Path,
         more: &[&str],
-    ) -> Result<Self, ThrowawayError> {
+    ) -> Result<Self, TemporaryEtcdError> {
         let io = |what: &Path| {
             let what = what.display().to_string();
-            move |error| ThrowawayError::Io(what, error)
+            move |error| TemporaryEtcdError::Io(what, error)
         };
         let log = dir.join("log");
         let out = File::create(&log).map_err(io(&log))?;
@@ -278,7 +282,7 @@ impl TemporaryEtcd {
         loop {
             if let Some(status) = child.try_wait().map_err(io(&programs.etcd))? {
                 let text = fs::read_to_string(&log).unwrap_or_default();
-                return Err(ThrowawayError::Failed {
+                return Err(TemporaryEtcdError::Failed {
                     program: format!("etcd ({status})"),
                     said: last_lines(&text),
                 });
@@ -328,9 +332,9 @@ impl TemporaryEtcd {
     }
 
     /// Write its database to `into`, a checksum behind it, as `etcdctl snapshot save` does.
-    pub async fn snapshot(&mut self, into: &Path) -> Result<(), ThrowawayError> {
+    pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
         const WHAT: &str = "take a snapshot";
-        let failed = |error| ThrowawayError::Io(into.display().to_string(), error);
+        let failed = |error| TemporaryEtcdError::Io(into.display().to_string(), error);
         let mut file = tokio::fs::OpenOptions::new()
             .write(true)
             .create_new(true)
@@ -364,7 +368,7 @@ async fn restore(
     programs: &EtcdBinaries,
     snapshot: &Path,
     dir: &Path,
-) -> Result<(), ThrowawayError> {
+) -> Result<(), TemporaryEtcdError> {
     let name = programs.restorer.display().to_string();
     let mut command = Command::new(&programs.restorer);
     command
@@ -382,12 +386,12 @@ async fn restore(
     let output = timeout(RESTORE, command.output())
         .await
         .map_err(|_| EtcdError::timeout("restore the snapshot", RESTORE))?
-        .map_err(|error| ThrowawayError::Io(name.clone(), error))?;
+        .map_err(|error| TemporaryEtcdError::Io(name.clone(), error))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(ThrowawayError::Failed {
+    Err(TemporaryEtcdError::Failed {
         program: name,
         said: last_lines(&said),
     })

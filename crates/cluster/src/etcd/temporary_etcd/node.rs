@@ -4,7 +4,7 @@
 //! serves. The directory goes with it; where that came to nothing, with the next one.
 
 use super::{EtcdVersion, PEER, SOCKET};
-use crate::{HandError, RemoteHost, quote};
+use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::path::Path;
@@ -25,7 +25,7 @@ pub const FIND_PROGRAMS: &str = "for c in /proc/[0-9]*; do n=; read -r n 2>/dev/
 
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
 pub struct NodeEtcd {
-    pub hand: RemoteHost,
+    pub remote: RemoteHost,
     pub version: EtcdVersion,
     dir: String,
     /// Bytes that are free where the directory is.
@@ -42,16 +42,16 @@ fn prefix() -> String {
 
 impl NodeEtcd {
     /// None where the node has no etcd with etcdctl.
-    pub async fn prepare(hand: &RemoteHost) -> Result<Option<Self>, HandError> {
+    pub async fn prepare(remote: &RemoteHost) -> Result<Option<Self>, RemoteHostError> {
         let (prefix, me) = (prefix(), std::process::id());
-        Self::sweep(hand, &prefix).await?;
+        Self::sweep(remote, &prefix).await?;
         let script = format!(
             "{FIND_PROGRAMS} [ -x $found/etcdctl ] || exit 0; umask 077; \
              t=$(mktemp -d {prefix}.{me}.XXXXXXXX) || exit 1; \
              for p in etcd etcdctl etcdutl; do [ ! -x $found/$p ] || cp -L $found/$p $t/ || {{ rm -rf $t; exit 1; }}; done; \
              echo $t; df -Pk $t | awk 'NR == 2 {{ print $4 }}'; $t/etcd --version | sed -n 1p"
         );
-        let told = hand.script(&script).await?;
+        let told = remote.script(&script).await?;
         let mut lines = told.lines().map(str::trim);
         let (Some(dir), Some(free), Some(version)) = (lines.next(), lines.next(), lines.next())
         else {
@@ -62,7 +62,7 @@ impl NodeEtcd {
             return Ok(None);
         }
         let found = Self {
-            hand: hand.clone(),
+            remote: remote.clone(),
             dir: dir.to_owned(),
             free: free.parse::<u64>().unwrap_or(0).saturating_mul(1024),
             version: EtcdVersion::parse(version).unwrap_or_default(),
@@ -75,9 +75,9 @@ impl NodeEtcd {
     }
 
     /// Ends what runs of this machine have left there that were killed.
-    async fn sweep(hand: &RemoteHost, prefix: &str) -> Result<(), HandError> {
+    async fn sweep(remote: &RemoteHost, prefix: &str) -> Result<(), RemoteHostError> {
         let script = format!("for d in {prefix}.*; do [ ! -d $d ] || echo $d; done");
-        for dir in hand.script(&script).await?.lines().map(str::trim) {
+        for dir in remote.script(&script).await?.lines().map(str::trim) {
             let Some(rest) = dir.strip_prefix(prefix) else {
                 continue;
             };
@@ -86,7 +86,7 @@ impl NodeEtcd {
                 continue;
             }
             let left = Self {
-                hand: hand.clone(),
+                remote: remote.clone(),
                 version: EtcdVersion::default(),
                 dir: dir.to_owned(),
                 free: 0,
@@ -97,11 +97,11 @@ impl NodeEtcd {
     }
 
     /// Restore a snapshot of this machine there and start etcd from it.
-    pub async fn start(&mut self, snapshot: &Path) -> Result<(), HandError> {
+    pub async fn start(&mut self, snapshot: &Path) -> Result<(), RemoteHostError> {
         let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
         self.has_room(size.saturating_mul(ROOM))?;
         let to = format!("{}/snapshot.db", self.dir);
-        self.hand.send(&to, snapshot, "0600").await?;
+        self.remote.send(&to, snapshot, "0600").await?;
         let restore = format!(
             "r=./etcdutl; [ -x $r ] || r=./etcdctl; \
              ETCDCTL_API=3 nice -n 19 $r snapshot restore snapshot.db --data-dir data --name drill \
@@ -113,7 +113,7 @@ impl NodeEtcd {
     }
 
     /// Start etcd as the only member of a copy of the data in this directory of the node.
-    pub async fn start_from_data_dir(&mut self, data_dir: &str) -> Result<(), HandError> {
+    pub async fn start_from_data_dir(&mut self, data_dir: &str) -> Result<(), RemoteHostError> {
         let from = quote(&format!("{data_dir}/member"));
         let size = self.inside(&format!("du -sk {from} | cut -f1")).await?;
         let size = size.trim().parse::<u64>().unwrap_or(u64::MAX / 1024);
@@ -123,15 +123,15 @@ impl NodeEtcd {
         self.launch("--force-new-cluster").await
     }
 
-    fn has_room(&self, needed: u64) -> Result<(), HandError> {
+    fn has_room(&self, needed: u64) -> Result<(), RemoteHostError> {
         let needed = needed.saturating_add(LOG);
         if self.free > needed {
             return Ok(());
         }
-        Err(HandError {
+        Err(RemoteHostError {
             message: format!(
                 "{} has {} MiB free in /var/lib, and {} MiB are needed to start etcd there",
-                self.hand.name,
+                self.remote.name,
                 self.free >> 20,
                 needed >> 20
             ),
@@ -143,7 +143,7 @@ impl NodeEtcd {
     }
 
     /// Whatever becomes of this machine, it ends after three hours.
-    async fn launch(&self, more: &str) -> Result<(), HandError> {
+    async fn launch(&self, more: &str) -> Result<(), RemoteHostError> {
         let script = format!(
             "setsid nice -n 19 timeout 10800 ./etcd --name drill --data-dir data \
              --listen-client-urls unix://{SOCKET} --advertise-client-urls unix://{SOCKET} \
@@ -157,7 +157,7 @@ impl NodeEtcd {
     }
 
     /// The revision, and how many keys there are at it; read linearizably.
-    pub async fn count(&self) -> Result<(i64, u64), HandError> {
+    pub async fn count(&self) -> Result<(i64, u64), RemoteHostError> {
         // etcdctl 3.4 has no --count-only; the count is of all keys, whatever the limit.
         let script = format!("{CTL} get '' --from-key --keys-only --limit=1 --write-out=fields");
         let told = self.inside(&script).await?;
@@ -172,7 +172,7 @@ impl NodeEtcd {
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
-    pub async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), HandError> {
+    pub async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), RemoteHostError> {
         let script = format!("{CTL} endpoint hashkv --rev={revision} --write-out=json");
         let told = self.inside(&script).await?;
         let found: Json = serde_json::from_str(&told).unwrap_or_default();
@@ -187,16 +187,16 @@ impl NodeEtcd {
     }
 
     /// Forget the history before `revision`.
-    pub async fn compact(&self, revision: i64) -> Result<(), HandError> {
+    pub async fn compact(&self, revision: i64) -> Result<(), RemoteHostError> {
         let script = format!("{CTL} compact {revision} --physical");
         self.inside(&script).await.map(drop)
     }
 
     /// Bring a snapshot of it to `into` on this machine.
-    pub async fn snapshot(&self, into: &Path) -> Result<(), HandError> {
+    pub async fn snapshot(&self, into: &Path) -> Result<(), RemoteHostError> {
         self.inside(&format!("{CTL} snapshot save saved.db >/dev/null"))
             .await?;
-        let failed = |error: std::io::Error| HandError {
+        let failed = |error: std::io::Error| RemoteHostError {
             message: format!("{}: {error}", into.display()),
             hints: Vec::new(),
         };
@@ -204,10 +204,12 @@ impl NodeEtcd {
         let file = file.write(true).create_new(true).mode(0o600).open(into);
         let mut file = file.await.map_err(failed)?;
         let from = format!("{}/saved.db", self.dir);
-        let task = self.hand.task("fetch", serde_json::json!({ "src": from }));
-        let outcome = self.hand.link.fetch(task, &mut file).await?;
+        let task = self
+            .remote
+            .task("fetch", serde_json::json!({ "src": from }));
+        let outcome = self.remote.link.fetch(task, &mut file).await?;
         if outcome.failed {
-            return Err(self.hand.module_error("fetch", &outcome));
+            return Err(self.remote.module_error("fetch", &outcome));
         }
         file.flush().await.map_err(failed)?;
         file.sync_all().await.map_err(failed)
@@ -220,20 +222,20 @@ impl NodeEtcd {
              [ \"$(readlink $p/cwd)\" != \"$d\" ] || kill -KILL ${{p#/proc/}}; done; rm -rf \"$d\"",
             quote(&self.dir)
         );
-        let _swept_later = self.hand.script(&script).await;
+        let _swept_later = self.remote.script(&script).await;
     }
 
-    async fn inside(&self, script: &str) -> Result<String, HandError> {
+    async fn inside(&self, script: &str) -> Result<String, RemoteHostError> {
         let dir = quote(&self.dir);
         let script = format!("cd {dir} || exit 1; umask 077; export ETCDCTL_API=3; {script}");
-        self.hand.script(&script).await
+        self.remote.script(&script).await
     }
 
-    fn strange(&self, told: &str) -> HandError {
-        HandError {
+    fn strange(&self, told: &str) -> RemoteHostError {
+        RemoteHostError {
             message: format!(
                 "{}: etcdctl gave no answer that can be read: {told:.200?}",
-                self.hand.name
+                self.remote.name
             ),
             hints: Vec::new(),
         }

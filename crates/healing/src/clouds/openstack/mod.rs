@@ -7,7 +7,7 @@ mod magnum;
 mod nova;
 mod replace;
 
-use super::{CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, patient};
+use super::{CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, sick_node};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use keystone::{KeystoneAuth, KeystoneClient};
@@ -197,7 +197,7 @@ impl CloudProvider for MagnumCloud {
             let (server, control_plane) = (server_id(machine), machine.control_plane);
             let came =
                 replace::replace(&self.keystone, &self.cluster, server, control_plane, ticket);
-            patient(ticket, came.await)
+            sick_node(ticket, came.await)
         })
     }
 

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use std::path::Path;
 
 #[derive(Deserialize)]
-pub struct KnownHosts {
+pub struct KnownHostsModule {
     name: String,
     key: Option<String>,
     path: String,
@@ -22,7 +22,7 @@ pub struct KnownHosts {
     state: String,
 }
 
-impl Module for KnownHosts {
+impl Module for KnownHostsModule {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "known_hosts",
         "Adds and removes keys of hosts in a known_hosts file.",
@@ -125,7 +125,7 @@ fn requested_entry(name: &str, key: &str) -> Result<KnownHostsEntry, ModuleFailu
     Ok(line)
 }
 
-impl KnownHosts {
+impl KnownHostsModule {
     /// The file with the key; `None` when it has it already. A line of the host with another key of the same type goes.
     fn added(&self, before: &str, name: &str, new: &KnownHostsEntry) -> Option<String> {
         let fits = |known: &KnownHostsEntry| known.is_about(name) && known.same_kind(new);

@@ -121,14 +121,14 @@ impl Module for RequestInfo {
 }
 
 #[derive(Deserialize)]
-pub struct CertificateInfo {
+pub struct CertificateInfoModule {
     path: Option<String>,
     content: Option<String>,
     #[serde(default)]
     valid_at: Map<String, Value>,
 }
 
-impl Module for CertificateInfo {
+impl Module for CertificateInfoModule {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "x509_certificate_info",
         "Tells what a certificate says.",

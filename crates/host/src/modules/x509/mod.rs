@@ -26,6 +26,6 @@ mod time;
 pub use certificate::{CertificateArgs, CertificatePipe};
 pub use csr::{CsrArgs, RequestPipe};
 pub use expiry::CertInfo;
-pub use info::{CertificateInfo, RequestInfo};
+pub use info::{CertificateInfoModule, RequestInfo};
 pub use port::GetCertificate;
 pub use privatekey::{PrivateKey, PrivateKeyInfo, PrivateKeyPipe};

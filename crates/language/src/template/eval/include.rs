@@ -4,7 +4,7 @@ use super::objects::{BlockCall, TemplateModule};
 use super::scope::BlockScope;
 use super::{ControlFlow, EvalResult, Stmt, TemplateInterpreter};
 use crate::template::TemplateError;
-use crate::template::syntax::ast::{Block, Expr, StatementBody, Template, TemplateName};
+use crate::template::syntax::ast::{Expr, StatementBody, Template, TemplateBlock, TemplateName};
 use crate::template::syntax::{self, SyntaxOptions};
 use crate::value::{Key, Value};
 use indexmap::IndexMap;
@@ -59,7 +59,7 @@ impl TemplateInterpreter<'_> {
         Ok(ControlFlow::Next)
     }
 
-    fn add_block(&mut self, block: &Arc<Block>) {
+    fn add_block(&mut self, block: &Arc<TemplateBlock>) {
         let known = self.blocks.entry(Arc::clone(&block.name)).or_default();
         if !known.iter().any(|found| Arc::ptr_eq(found, block)) {
             known.push(Arc::clone(block));
@@ -218,7 +218,7 @@ impl TemplateInterpreter<'_> {
         Ok(())
     }
 
-    fn collect_blocks(&mut self, block: &Arc<Block>) {
+    fn collect_blocks(&mut self, block: &Arc<TemplateBlock>) {
         self.add_block(block);
         for statement in &block.body {
             if let Stmt::Block(inner) = statement {

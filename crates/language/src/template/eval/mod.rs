@@ -23,8 +23,8 @@ pub use methods::{capitalize, lines, pairs, parts, sort};
 use super::templar::RenderTrail;
 use super::{Templar, TemplateError};
 use crate::template::syntax::ast::{
-    AssignTarget, Block, Expr, ExprKind, For, Macro, StatementBody, Stmt, Template, TemplateName,
-    TemplateSpan,
+    AssignTarget, Expr, ExprKind, For, Macro, StatementBody, Stmt, Template, TemplateBlock,
+    TemplateName, TemplateSpan,
 };
 use crate::value::{Value, ValueError};
 use args::truth;
@@ -61,7 +61,7 @@ pub struct TemplateInterpreter<'a> {
     /// Variables that were copied because the template may change them.
     copies: HashMap<TemplateName, Value>,
     /// Blocks of templates that extend others, nearest first.
-    blocks: IndexMap<TemplateName, Vec<Arc<Block>>>,
+    blocks: IndexMap<TemplateName, Vec<Arc<TemplateBlock>>>,
     /// Frames that hold macros, which hold the frame.
     knots: Vec<Arc<BlockScope>>,
     /// Templates that are being included, for cycles.

@@ -131,7 +131,7 @@ pub enum Stmt {
         with_context: bool,
     },
     Extends(Expr),
-    Block(Arc<Block>),
+    Block(Arc<TemplateBlock>),
     Do(Expr),
     Break(TemplateSpan),
     Continue(TemplateSpan),
@@ -161,7 +161,7 @@ pub struct Macro {
 }
 
 #[derive(Debug)]
-pub struct Block {
+pub struct TemplateBlock {
     pub name: TemplateName,
     pub scoped: bool,
     pub required: bool,

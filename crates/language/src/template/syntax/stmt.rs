@@ -1,7 +1,7 @@
 //! Statements: what stands between `{%` and `%}`, and the text around it.
 
 use super::ast::{
-    AssignTarget, Block, Expr, ExprKind, For, Macro, StatementBody, Stmt, TemplateName,
+    AssignTarget, Expr, ExprKind, For, Macro, StatementBody, Stmt, TemplateBlock, TemplateName,
 };
 use super::expr::{Parser, SeenArguments};
 use super::lex::Token;
@@ -447,7 +447,7 @@ impl Parser {
         if self.is_name(&name) {
             self.next();
         }
-        Ok(Stmt::Block(Arc::new(Block {
+        Ok(Stmt::Block(Arc::new(TemplateBlock {
             name,
             scoped,
             required,

@@ -30,7 +30,7 @@ const CLIENT: &str = "client-certificate-data:";
 const STALE: SignedDuration = SignedDuration::from_hours(24);
 
 pub(super) struct RenewAccess {
-    pub(super) hands: BTreeMap<String, RemoteHost>,
+    pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) leaves: Vec<LeafCertificate>,
     pub(super) authorities: Vec<SigningAuthority>,
 }
@@ -41,27 +41,27 @@ pub(super) async fn gather(
 ) -> Result<RenewAccess, StepFailure> {
     let all = site.inventory.hosts();
     let read = join_all(all.iter().map(|host| async move {
-        let hand = site.host(host).await?;
+        let remote = site.host(host).await?;
         let paths: Vec<&str> = PATHS
             .iter()
             .chain(KUBECONFIGS)
             .copied()
             .chain(options.paths.iter().map(String::as_str))
             .collect();
-        let files = list_certs::files(&hand, &paths).await?;
-        Ok::<_, StepFailure>((hand, files))
+        let files = list_certs::files(&remote, &paths).await?;
+        Ok::<_, StepFailure>((remote, files))
     }))
     .await;
     let mut ground = RenewAccess {
-        hands: BTreeMap::new(),
+        remotes: BTreeMap::new(),
         leaves: Vec::new(),
         authorities: Vec::new(),
     };
     for (host, result) in all.iter().map(ToString::to_string).zip(read) {
         match result {
-            Ok((hand, files)) => {
+            Ok((remote, files)) => {
                 ground.sort(&host, &files);
-                ground.hands.insert(host, hand);
+                ground.remotes.insert(host, remote);
             }
             // The key of an authority may lie there, but who signs is found without it, or not at all.
             Err(_) if !options.hosts.contains(&host) => {}

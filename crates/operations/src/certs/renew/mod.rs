@@ -66,11 +66,11 @@ pub async fn run(
         INTENT,
         &serde_json::to_vec_pretty(&intent).unwrap_or_default(),
     )?;
-    let unwell = node::unwell(&ground.hands, &plan.targets, now).await?;
+    let unwell = node::unwell(&ground.remotes, &plan.targets, now).await?;
     let work = Arc::new(renew_context::RenewContext {
         unwell,
         run: Arc::clone(run),
-        hands: ground.hands,
+        remotes: ground.remotes,
         signed: tokio::sync::Mutex::default(),
         targets: plan.targets,
         intent,

@@ -24,17 +24,17 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 /// Hosts whose control plane isn't at work now, although all of its certificates are good.
 pub(super) async fn unwell(
-    hands: &BTreeMap<String, RemoteHost>,
+    remotes: &BTreeMap<String, RemoteHost>,
     targets: &[RenewTarget],
     now: Timestamp,
 ) -> Result<BTreeSet<String>, StepFailure> {
     let mut unwell = BTreeSet::new();
     let has_ended = targets.iter().any(|target| target.issued.not_after <= now);
-    for (host, hand) in hands.iter().filter(|_| !has_ended) {
+    for (host, remote) in remotes.iter().filter(|_| !has_ended) {
         let mut places = targets.iter().flat_map(|target| &target.places);
         let reads =
             places.any(|place| place.host == *host && processes::reader(&place.path).is_some());
-        if reads && control_plane::lacks(hand).await?.is_some() {
+        if reads && control_plane::lacks(remote).await?.is_some() {
             unwell.insert(host.clone());
         }
     }
@@ -59,8 +59,8 @@ impl RenewContext {
     }
 
     async fn content(&self, place: &CertificateLocation) -> Result<Secret<Vec<u8>>, StepFailure> {
-        let hand = self.hand(&place.host)?;
-        let content = hand.read(&place.path).await;
+        let remote = self.remote(&place.host)?;
+        let content = remote.read(&place.path).await;
         content
             .map_err(|error| StepFailure::new(format!("{}: {error}", place.host)))?
             .ok_or_else(|| {
@@ -71,31 +71,31 @@ impl RenewContext {
 
     /// What isn't as it should be on a node yet; none: nothing.
     pub(super) async fn unfinished_on(&self, host: &str) -> Result<Option<String>, StepFailure> {
-        let hand = self.hand(host)?;
+        let remote = self.remote(host)?;
         for (_, place) in self.places(host) {
             let content = self.content(place).await?;
             if !certificate(content.expose()).is_some_and(|issued| self.is_new(&issued)) {
                 return Ok(Some(format!("{} is the old one", place.path)));
             }
         }
-        if let Some(url) = self.behind(hand).await? {
+        if let Some(url) = self.behind(remote).await? {
             return Ok(Some(format!("{url} shows an old certificate")));
         }
-        let old = processes::old(hand, &self.paths(host)).await?;
+        let old = processes::old(remote, &self.paths(host)).await?;
         if let Some(old) = old.first() {
             return Ok(Some(format!("{} has read the old certificate", old.name)));
         }
         if !self.has_control_plane(host) {
             return Ok(None);
         }
-        let there = ControlPlane::of(hand).await?;
+        let there = ControlPlane::of(remote).await?;
         // Without etcd no API server gets ready: then all are looked at in the end.
         if !self.health.comes_later()
-            && let Some(why) = there.lacks(hand).await
+            && let Some(why) = there.lacks(remote).await
         {
             return Ok(Some(why));
         }
-        let shown = there.served_certificate(hand).await;
+        let shown = there.served_certificate(remote).await;
         let is_old = |shown: &IssuedCertificate| {
             let renewed = |(target, _): (&RenewTarget, _)| target.issued.identity == shown.identity;
             !self.is_new(shown) && self.places(host).any(renewed)
@@ -114,16 +114,16 @@ impl RenewContext {
     /// Wait until the control plane of this node is at work with its new certificates.
     pub(super) async fn serves(&self, host: &str) -> Result<(), StepFailure> {
         match self.has_control_plane(host) {
-            true => control_plane::serves(self.hand(host)?, &self.stop).await,
+            true => control_plane::serves(self.remote(host)?, &self.stop).await,
             false => Ok(()),
         }
     }
 
     /// An address at which the etcd of this node shows another certificate than that of its file, although its file is one
     /// of those that were made anew. Where nobody answers, nothing is shown.
-    async fn behind(&self, hand: &RemoteHost) -> Result<Option<String>, StepFailure> {
-        let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", hand.name));
-        let Some(settings) = etcd_settings::settings(hand).await.map_err(failed)? else {
+    async fn behind(&self, remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+        let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+        let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
         };
         for (file, urls) in [
@@ -133,10 +133,10 @@ impl RenewContext {
             let Some(path) = settings.get(file) else {
                 continue;
             };
-            if !self.paths(&hand.name).contains(&path) {
+            if !self.paths(&remote.name).contains(&path) {
                 continue;
             }
-            let content = hand.read(path).await.map_err(failed)?;
+            let content = remote.read(path).await.map_err(failed)?;
             let wanted = content.and_then(|content| IssuedCertificate::read(content.expose()));
             for url in urls {
                 let Some((address, port)) = url
@@ -147,7 +147,7 @@ impl RenewContext {
                 };
                 let Ok(port) = port.parse() else { continue };
                 let shown = port_certificate::server_certificate(
-                    hand,
+                    remote,
                     address.trim_matches(['[', ']']),
                     port,
                 )
@@ -174,7 +174,7 @@ impl RenewContext {
     }
 
     pub(super) async fn renew(&self, host: &str) -> Result<(), StepFailure> {
-        let hand = self.hand(host)?;
+        let remote = self.remote(host)?;
         // All of them before the first is written: what can't be signed changes nothing.
         let mut new = Vec::new();
         for (target, place) in self.places(host) {
@@ -183,10 +183,10 @@ impl RenewContext {
         self.health.gate(false).await?;
         self.go_on()?;
         for (place, new) in &new {
-            self.put(hand, place, new).await?;
+            self.put(remote, place, new).await?;
         }
         let begin = Instant::now();
-        while let Some(url) = self.behind(hand).await? {
+        while let Some(url) = self.behind(remote).await? {
             if begin.elapsed() > SHOWN {
                 return Err(StepFailure::new(format!(
                     "{host}: {url} still shows the old certificate, {} s after the new one was put in place",
@@ -204,21 +204,21 @@ impl RenewContext {
     }
 
     async fn reload(&self, host: &str) -> Result<(), StepFailure> {
-        let hand = self.hand(host)?;
+        let remote = self.remote(host)?;
         let paths = self.paths(host);
-        let old = processes::old(hand, &paths).await?;
+        let old = processes::old(remote, &paths).await?;
         if old.is_empty() {
             return Ok(());
         }
         let names: Vec<&str> = old.iter().map(|old| old.name.as_str()).collect();
         self.note(host, format!("restarting {}", names.join(", ")));
-        processes::restart(hand, &paths).await
+        processes::restart(remote, &paths).await
     }
 
     /// One file: the old one is kept beside, the new one takes its place by a rename.
     async fn put(
         &self,
-        hand: &RemoteHost,
+        remote: &RemoteHost,
         place: &CertificateLocation,
         new: &IssuedCertificate,
     ) -> Result<(), StepFailure> {
@@ -232,16 +232,18 @@ impl RenewContext {
         let (true, Some(text)) = (of_it, text) else {
             return Err(StepFailure::new(format!(
                 "{}: {} was changed meanwhile",
-                hand.name, place.path
+                remote.name, place.path
             ))
             .hint("find out who else renews certificates here, then run this again"));
         };
         let before = self.before(place);
         let args = json!({ "argv": ["cp", "-p", "--", place.path, before], "creates": before });
-        hand.run(hand.task("command", args), IndexMap::new())
+        remote
+            .run(remote.task("command", args), IndexMap::new())
             .await?;
         let [mode, owner, group] = &place.rights;
-        hand.write(&place.path, text.expose(), [mode, owner, group], false)
+        remote
+            .write(&place.path, text.expose(), [mode, owner, group], false)
             .await?;
         Ok(())
     }
@@ -255,14 +257,16 @@ impl RenewContext {
         if let Ok(StepCheck::Done(_)) = self.check_node(host).await {
             return Ok("its new certificates are in order and stay".to_owned());
         }
-        let hand = self.hand(host)?;
+        let remote = self.remote(host)?;
         let mut count = 0;
         for (_, place) in self.places(host) {
             let (path, before) = (quote(&place.path), quote(&self.before(place)));
             let args = json!({ "_raw_params":
                 format!("cmp -s {before} {path} || {{ cp -p -- {before} {path}.back && mv -fT -- {path}.back {path}; }}"),
                 "removes": self.before(place) });
-            let outcome = hand.run(hand.task("shell", args), IndexMap::new()).await?;
+            let outcome = remote
+                .run(remote.task("shell", args), IndexMap::new())
+                .await?;
             count += usize::from(outcome.changed);
         }
         if count == 0 {

@@ -47,7 +47,7 @@ impl StaleProcess {
 
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
 pub(super) async fn old(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<Vec<StaleProcess>, StepFailure> {
     let read: Vec<(&str, &str)> = paths
@@ -72,7 +72,7 @@ for f in {}; do [ -e "$f" ] && echo "file $(stat -c %Y "$f") $f"; done
 exit 0"#,
         files.join(" ")
     );
-    let text = hand.script(&script).await?;
+    let text = remote.script(&script).await?;
     Ok(stale_processes(&text, &read))
 }
 
@@ -113,13 +113,13 @@ fn stale_processes(text: &str, read: &[(&str, &str)]) -> Vec<StaleProcess> {
 }
 
 /// Have them start again, and with them what should run and doesn't. Returns without waiting until they serve.
-pub(super) async fn restart(hand: &RemoteHost, paths: &[&str]) -> Result<(), StepFailure> {
+pub(super) async fn restart(remote: &RemoteHost, paths: &[&str]) -> Result<(), StepFailure> {
     // A process that starts now would look older than the files.
     tokio::time::sleep(Duration::from_secs(BLUR.unsigned_abs() + 2)).await;
-    for process in old(hand, paths).await? {
-        hand.script(&process.restart()).await?;
+    for process in old(remote, paths).await? {
+        remote.script(&process.restart()).await?;
     }
-    ControlPlane::of(hand).await?.start(hand).await
+    ControlPlane::of(remote).await?.start(remote).await
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) struct RenewContext {
     pub(super) run: Arc<RecordedRun>,
-    pub(super) hands: BTreeMap<String, RemoteHost>,
+    pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) targets: Vec<RenewTarget>,
     /// New certificates by identity.
     pub(super) signed: tokio::sync::Mutex<BTreeMap<String, IssuedCertificate>>,
@@ -27,8 +27,8 @@ pub(super) struct RenewContext {
 }
 
 impl RenewContext {
-    pub(super) fn hand(&self, host: &str) -> Result<&RemoteHost, StepFailure> {
-        self.hands
+    pub(super) fn remote(&self, host: &str) -> Result<&RemoteHost, StepFailure> {
+        self.remotes
             .get(host)
             .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))
     }
@@ -73,12 +73,12 @@ impl RenewContext {
     /// By the openssl of the host that holds the authority's key, which stays there.
     async fn sign(&self, target: &RenewTarget) -> Result<IssuedCertificate, StepFailure> {
         let authority = &target.authority;
-        let hand = self.hand(&authority.host)?;
+        let remote = self.remote(&authority.host)?;
         let renewal = target
             .issued
             .renewal(&authority.issued, self.intent.begin, target.not_after)
             .map_err(StepFailure::new)?;
-        sign_certs::sign(hand, &authority.key, &renewal, &authority.issued).await
+        sign_certs::sign(remote, &authority.key, &renewal, &authority.issued).await
     }
 
     // --- verify

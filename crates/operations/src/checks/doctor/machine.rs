@@ -60,9 +60,9 @@ pub(super) struct MachineReadings {
 }
 
 impl MachineReadings {
-    pub(super) async fn read_machine(hand: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(super) async fn read_machine(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let told = hand.script(SCRIPT).await?;
+        let told = remote.script(SCRIPT).await?;
         Ok(Self::read(&told, before, Timestamp::now()))
     }
 

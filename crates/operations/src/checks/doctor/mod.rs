@@ -113,19 +113,19 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
 }
 
 async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, DoctorFinding> {
-    let hand = match site.host(host).await {
-        Ok(hand) => hand,
+    let remote = match site.host(host).await {
+        Ok(remote) => remote,
         Err(LinkFailure::Config(why)) => return Err(DoctorFinding::failed(host, "inventory", why)),
         Err(why) => return Err(DoctorFinding::failed(host, "ssh", why.into())),
     };
     // The first task brings the agent: the way of the second is short, and tells the time.
-    if let Err(why) = hand.link.run(hand.task("ping", json!({})), ()).await {
+    if let Err(why) = remote.link.run(remote.task("ping", json!({})), ()).await {
         let what = match why {
             LinkError::NoSudo { .. } | LinkError::SudoPassword { .. } => "root",
             _ => "ssh",
         };
         return Err(DoctorFinding::failed(host, what, why.into()));
     }
-    let seen = MachineReadings::read_machine(&hand).await;
+    let seen = MachineReadings::read_machine(&remote).await;
     seen.map_err(|why| DoctorFinding::failed(host, "ssh", why))
 }

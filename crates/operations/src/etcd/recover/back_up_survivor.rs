@@ -10,7 +10,7 @@ use crate::engine::tagged_playbook::StepFileRun;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
 use kopsrun_backup::snapshot::{FILE, check};
 use kopsrun_backup::{SnapshotSource, UnpackDirectory};
-use kopsrun_cluster::HandError;
+use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::etcd::temporary_etcd::{
     EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
 };
@@ -34,7 +34,7 @@ pub(super) async fn rescue(
     options: &RecoverOptions,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
-    let name = &survivor.host.hand.name;
+    let name = &survivor.host.remote.name;
     let version = survivor.host.version.ok_or_else(|| {
         StepFailure::new(format!(
             "it isn't known which version of etcd the data of {name} are of"
@@ -50,7 +50,7 @@ pub(super) async fn rescue(
         site,
         version,
         &wanted,
-        Some(&survivor.host.hand),
+        Some(&survivor.host.remote),
         run.as_ref(),
     )
     .await?;
@@ -123,7 +123,7 @@ pub(super) async fn start_again(
     run: &Arc<RecordedRun>,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
-    let name = &survivor.host.hand.name;
+    let name = &survivor.host.remote.name;
     part(site, run, survivor, "start").await?;
     part(site, run, survivor, "control-plane").await?;
     Ok(format!("etcd of {name} runs again, as before"))
@@ -141,16 +141,18 @@ async fn part(
         file: STEP_FILE,
     };
     let host = &survivor.host;
-    parts.run(&host.hand.name, part, host.service.vars()).await
+    parts
+        .run(&host.remote.name, part, host.service.vars())
+        .await
 }
 
 /// The member's directory below `dir/data`, which nobody else can read.
 async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
-    let hand = &survivor.host.hand;
+    let remote = &survivor.host.remote;
     let io = |error: std::io::Error| {
         StepFailure::new(format!(
             "the data of {} can't be copied: {error}",
-            hand.name
+            remote.name
         ))
     };
     let tar = dir.join("data.tar");
@@ -162,14 +164,14 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
         .map_err(io)?;
     let mut file = tokio::fs::File::from_std(file);
     let below = format!("{}/member", survivor.host.data_dir);
-    let task = hand.task("_archive", json!({ "paths": [below] }));
-    let outcome = hand
+    let task = remote.task("_archive", json!({ "paths": [below] }));
+    let outcome = remote
         .link
         .fetch(task, &mut file)
         .await
-        .map_err(HandError::from)?;
+        .map_err(RemoteHostError::from)?;
     if outcome.failed {
-        return Err(hand.module_error("_archive", &outcome).into());
+        return Err(remote.module_error("_archive", &outcome).into());
     }
     file.sync_all().await.map_err(io)?;
     let (tar, data) = (tar, dir.join("data"));

@@ -69,7 +69,7 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let mut restore = restore_etcd::RestoreEtcdOptions {
         set: String::new(),
-        wishes: RestoreOverrides {
+        overrides: RestoreOverrides {
             fenced: options.fenced.clone(),
             ..RestoreOverrides::default()
         },
@@ -124,17 +124,17 @@ async fn rescued(
     let (survivor, notes) = select_survivor::select_survivor(site, options).await?;
     // Nothing is stopped for a set that couldn't be restored.
     let data = (survivor.host.version, survivor.size);
-    collect_facts::check(site, restore, run, &status::hands(site).await, data).await?;
+    collect_facts::check(site, restore, run, &status::remotes(site).await, data).await?;
     run.emit_synced(RunEvent::Plan {
-        title: format!("Recover etcd from the data of {}", survivor.host.hand.name),
+        title: format!("Recover etcd from the data of {}", survivor.host.remote.name),
         notes: notes.clone(),
         steps: vec![kopsrun_journal::PlannedStep {
             id: STEP.to_owned(),
-            title: title(&survivor.host.hand.name),
+            title: title(&survivor.host.remote.name),
             sentence: format!(
                 "stop etcd on {}, copy its data here, make a proven backup set of them; then restore that set on all hosts of \
                  the group {GROUP}",
-                survivor.host.hand.name
+                survivor.host.remote.name
             ),
             done: false,
             point_of_no_return: false,
@@ -145,7 +145,10 @@ async fn rescued(
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let question = format!("Recover etcd from the data of {}?", survivor.host.hand.name);
+    let question = format!(
+        "Recover etcd from the data of {}?",
+        survivor.host.remote.name
+    );
     manner.confirm(site, question, notes).await?;
     let rescue: Box<dyn OperationStep> = Box::new(RescueStep {
         site: site.clone(),
@@ -225,7 +228,7 @@ impl RescueStep {
     fn rescued(&self, set: String) -> RescuedSet {
         RescuedSet {
             set,
-            host: self.survivor.host.hand.name.clone(),
+            host: self.survivor.host.remote.name.clone(),
             cluster: self.survivor.identity.cluster,
             index: self.survivor.position.index,
         }
@@ -238,7 +241,7 @@ impl OperationStep for RescueStep {
     }
 
     fn title(&self) -> String {
-        title(&self.survivor.host.hand.name)
+        title(&self.survivor.host.remote.name)
     }
 
     fn sentence(&self) -> String {

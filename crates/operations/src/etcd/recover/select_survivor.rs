@@ -46,10 +46,10 @@ pub(super) async fn select_survivor(
         )));
     }
     let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    let mut hands: Vec<RemoteHost> = Vec::new();
+    let mut remotes: Vec<RemoteHost> = Vec::new();
     for (name, result) in group.iter().zip(connected) {
         match result {
-            Ok(hand) => hands.push(hand),
+            Ok(remote) => remotes.push(remote),
             Err(_) if options.fenced.iter().any(|fenced| fenced == name.as_ref()) => {}
             Err(why) => {
                 return Err(StepFailure::new(format!(
@@ -63,7 +63,7 @@ pub(super) async fn select_survivor(
             }
         }
     }
-    let roll = majority(&hands).await;
+    let roll = majority(&remotes).await;
     if let Some(quorum) = roll.quorum {
         return Err(StepFailure::new(format!(
             "the cluster has its quorum: {} of {} voters are healthy, so nothing has to be recovered",
@@ -72,8 +72,8 @@ pub(super) async fn select_survivor(
         .hint("replace what is broken instead: kopsrun replace-node NODE"));
     }
     let mut found = Vec::new();
-    for hand in &hands {
-        if let Some((host, identity)) = data(hand).await? {
+    for remote in &remotes {
+        if let Some((host, identity)) = data(remote).await? {
             let position = position(&host).await?;
             found.push((host, identity, position));
         }
@@ -83,13 +83,13 @@ pub(super) async fn select_survivor(
         .map(|(host, _, at)| {
             format!(
                 "{}: its log goes to entry {} of term {}, of which it knew {} to be agreed on",
-                host.hand.name, at.index, at.term, at.commit
+                host.remote.name, at.index, at.term, at.commit
             )
         })
         .collect();
     let all: Vec<(String, WalIdentity, WalPosition)> = found
         .iter()
-        .map(|(host, identity, at)| (host.hand.name.clone(), *identity, *at))
+        .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
         .collect();
     let index = furthest(&all, options.from.as_deref())?;
     if all.len() >= quorum(group.len()) && options.from.is_none() {
@@ -131,7 +131,7 @@ pub(super) async fn select_survivor(
     let mut told = notes;
     told.push(format!(
         "all that is in the log of {} counts as agreed on from then on; what the others may have had beyond it is lost",
-        host.hand.name
+        host.remote.name
     ));
     let survivor = SurvivingData {
         size: size(&host).await?,
@@ -139,7 +139,7 @@ pub(super) async fn select_survivor(
         identity,
         position,
         members,
-        hosts: hands.into_iter().map(|hand| hand.name).collect(),
+        hosts: remotes.into_iter().map(|remote| remote.name).collect(),
     };
     Ok((survivor, told))
 }
@@ -151,8 +151,8 @@ pub(super) async fn is_all(
     run: &RecordedRun,
     rescued: &RescuedSet,
 ) -> Result<bool, StepFailure> {
-    let hand = site.host(&rescued.host).await?;
-    Ok(match data(&hand).await? {
+    let remote = site.host(&rescued.host).await?;
+    Ok(match data(&remote).await? {
         Some((host, identity)) if identity.cluster == rescued.cluster => {
             position(&host).await?.index <= rescued.index
         }
@@ -162,12 +162,15 @@ pub(super) async fn is_all(
             let known = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
             let id = format!("{:x}", identity.cluster);
             known.is_none_or(|seen| seen.fingerprint.etcd_cluster_id != id)
-                || majority(&status::hands(site).await).await.quorum.is_some()
+                || majority(&status::remotes(site).await)
+                    .await
+                    .quorum
+                    .is_some()
         }
         // Moved aside by the restore of that set. A disk that was lost says nothing of what the others have written since.
         None => match collect_facts::earlier(site, run)?.filter(|begun| begun.set == rescued.set) {
             Some(begun) => {
-                let mut asides = member_host::list_old_data(&hand).await?.into_iter();
+                let mut asides = member_host::list_old_data(&remote).await?.into_iter();
                 asides.any(|(path, _)| path.ends_with(&begun.aside()))
             }
             None => false,
@@ -209,13 +212,13 @@ fn furthest(
 }
 
 /// The host, when it has the data of a member.
-async fn data(hand: &RemoteHost) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
-    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", hand.name));
-    let Some(settings) = etcd_settings::settings(hand).await.map_err(failed)? else {
+async fn data(remote: &RemoteHost) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
+    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+    let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
         return Ok(None);
     };
-    let service = EtcdService::read(hand, &settings).await?;
-    let host = member_host::read_member_host(hand, settings, service, false).await?;
+    let service = EtcdService::read(remote, &settings).await?;
+    let host = member_host::read_member_host(remote, settings, service, false).await?;
     Ok(match host.data {
         Some(DataDirState::Of(identity)) => Some((host, identity)),
         _ => None,
@@ -225,7 +228,7 @@ async fn data(hand: &RemoteHost) -> Result<Option<(RestoreHost, WalIdentity)>, S
 async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
     let database = format!("{}/member/snap/db", host.data_dir);
     let script = format!("stat -c %s {} 2>/dev/null; exit 0", quote(&database));
-    let text = host.hand.script(&script).await?;
+    let text = host.remote.script(&script).await?;
     Ok(text.trim().parse().unwrap_or_default())
 }
 
@@ -235,13 +238,13 @@ async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
         "ls {}/member/wal/*.wal 2>/dev/null | tail -n 2; exit 0",
         quote(&host.data_dir)
     );
-    let names = host.hand.script(&script).await?;
+    let names = host.remote.script(&script).await?;
     let names: Vec<&str> = names.lines().map(str::trim).collect();
-    let tar = list_certs::fetch(&host.hand, &names).await?;
+    let tar = list_certs::fetch(&host.remote, &names).await?;
     let unreadable = |error: std::io::Error| {
         StepFailure::new(format!(
             "the log of {} can't be read: {error}",
-            host.hand.name
+            host.remote.name
         ))
     };
     let mut files = Vec::new();

@@ -56,15 +56,15 @@ pub(super) async fn gather(
         )));
     }
     let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    let (mut hands, mut closed): (Vec<RemoteHost>, Vec<(String, String)>) = Default::default();
+    let (mut remotes, mut closed): (Vec<RemoteHost>, Vec<(String, String)>) = Default::default();
     for (name, result) in group.iter().zip(connected) {
         match result {
-            Ok(hand) => hands.push(hand),
+            Ok(remote) => remotes.push(remote),
             Err(why) => closed.push((name.to_string(), StepFailure::from(why).message)),
         }
     }
-    let hosts = homes(site, options, run, Some(&set), &hands).await?;
-    let MemberCensus { quorum, alive, .. } = majority(&hands).await;
+    let hosts = homes(site, options, run, Some(&set), &remotes).await?;
+    let MemberCensus { quorum, alive, .. } = majority(&remotes).await;
     let known = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
     let foreign = foreign(&set, known.as_ref(), &hosts).await;
     let peers = peers(site, &set, &hosts, &closed).await;
@@ -126,10 +126,10 @@ pub(crate) async fn check(
     site: &ClusterSite,
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
-    hands: &[RemoteHost],
+    remotes: &[RemoteHost],
     (version, size): (Option<EtcdVersion>, u64),
 ) -> Result<(), StepFailure> {
-    let hosts = homes(site, options, run, None, hands).await?;
+    let hosts = homes(site, options, run, None, remotes).await?;
     let machines: Vec<RestoreMachine> = hosts.into_iter().map(|host| host.machine).collect();
     plan::machines(&machines, version, size)
 }
@@ -140,20 +140,20 @@ async fn homes(
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
     set: Option<&BackupSet>,
-    hands: &[RemoteHost],
+    remotes: &[RemoteHost],
 ) -> Result<Vec<RestoreHost>, StepFailure> {
     // A host that is said to be off and answers isn't off.
-    let fenced = &options.wishes.fenced;
-    if let Some(hand) = hands.iter().find(|hand| fenced.contains(&hand.name)) {
+    let fenced = &options.overrides.fenced;
+    if let Some(remote) = remotes.iter().find(|remote| fenced.contains(&remote.name)) {
         return Err(StepFailure::new(format!(
             "{} is named as fenced, but it can be entered: it isn't off",
-            hand.name
+            remote.name
         ))
         .hint("leave --fenced away: its etcd is stopped and its data are moved aside like the others'"));
     }
     let mut hosts = Vec::new();
-    for hand in hands {
-        hosts.push(read_host(site, set, hand).await?);
+    for remote in remotes {
+        hosts.push(read_host(site, set, remote).await?);
     }
     bring(options, run, &mut hosts).await?;
     Ok(hosts)
@@ -200,32 +200,32 @@ async fn opened(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile, StepFa
 async fn read_host(
     site: &ClusterSite,
     set: Option<&BackupSet>,
-    hand: &RemoteHost,
+    remote: &RemoteHost,
 ) -> Result<RestoreHost, StepFailure> {
-    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", hand.name));
-    let there = settings_of::settings(hand).await.map_err(failed)?;
+    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+    let there = settings_of::settings(remote).await.map_err(failed)?;
     let archived = match (&there, set) {
-        (None, Some(set)) => archived(site, set, &hand.name)?,
+        (None, Some(set)) => archived(site, set, &remote.name)?,
         _ => None,
     };
     let (settings, from) = match (there, &archived) {
-        (Some(settings), _) => (Some(settings), hand as &dyn HostAccess),
-        (None, Some(door)) => (
-            settings_of::settings(door).await.map_err(failed)?,
-            door as &dyn HostAccess,
+        (Some(settings), _) => (Some(settings), remote as &dyn HostAccess),
+        (None, Some(host_access)) => (
+            settings_of::settings(host_access).await.map_err(failed)?,
+            host_access as &dyn HostAccess,
         ),
-        (None, None) => (None, hand as &dyn HostAccess),
+        (None, None) => (None, remote as &dyn HostAccess),
     };
     let settings = settings.ok_or_else(|| {
         let set = set.map_or("a set of what is left", |set| set.manifest.set.as_str());
         StepFailure::new(format!(
             "{} has no settings of etcd, and {set} holds none of it",
-            hand.name
+            remote.name
         ))
         .hint("restore on the other hosts (take it out of the group), then: kopsrun replace-node OLD --with NEW")
     })?;
     let service = EtcdService::read(from, &settings).await?;
-    member_host::read_member_host(hand, settings, service, archived.is_some()).await
+    member_host::read_member_host(remote, settings, service, archived.is_some()).await
 }
 
 fn archived(
@@ -264,7 +264,7 @@ async fn bring(
             found = EtcdPrograms::brought(&dir);
             for host in hosts.iter() {
                 if found.is_none() {
-                    found = EtcdPrograms::of(&host.hand, &dir).await?;
+                    found = EtcdPrograms::of(&host.remote, &dir).await?;
                 }
             }
             options.path.iter().collect()
@@ -300,7 +300,7 @@ async fn foreign(
             print.etcd_cluster_id = format!("{:x}", identity.cluster);
         }
         for path in AUTHORITIES {
-            if let Ok(Some(content)) = host.hand.read(path).await
+            if let Ok(Some(content)) = host.remote.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())
             {
                 let entry = print.authorities.entry((*path).to_owned());
@@ -333,8 +333,8 @@ async fn peers(
         .flat_map(|h| h.machine.place.peer_urls.clone())
         .collect();
     for (host, _) in closed {
-        if let Ok(Some(door)) = archived(site, set, host)
-            && let Ok(Some(settings)) = settings_of::settings(&door).await
+        if let Ok(Some(host_access)) = archived(site, set, host)
+            && let Ok(Some(settings)) = settings_of::settings(&host_access).await
         {
             urls.extend(settings.peer_urls());
         }

@@ -26,20 +26,20 @@ pub(crate) struct MemberCensus {
 }
 
 /// Asks until there is a majority, or there can't be one: with fewer processes than that, nobody is elected.
-pub(crate) async fn majority(hands: &[RemoteHost]) -> MemberCensus {
+pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
     let begin = Instant::now();
     let mut roll = MemberCensus::default();
     loop {
-        let doors = hands
+        let accesses = remotes
             .iter()
-            .map(|hand| Arc::new(hand.clone()) as Arc<dyn HostAccess>)
+            .map(|remote| Arc::new(remote.clone()) as Arc<dyn HostAccess>)
             .collect();
-        let Ok(etcd) = EtcdCluster::open(doors).await else {
+        let Ok(etcd) = EtcdCluster::open(accesses).await else {
             return roll;
         };
-        let (view, running) = tokio::join!(etcd.cluster_view(), join_all(hands.iter().map(runs)));
-        let running = hands.iter().zip(running).filter(|(_, runs)| *runs);
-        let running: Vec<&str> = running.map(|(hand, _)| hand.name.as_str()).collect();
+        let (view, running) = tokio::join!(etcd.cluster_view(), join_all(remotes.iter().map(runs)));
+        let running = remotes.iter().zip(running).filter(|(_, runs)| *runs);
+        let running: Vec<&str> = running.map(|(remote, _)| remote.name.as_str()).collect();
         let possible = match view {
             Ok(view) => {
                 roll.quorum = quorum(&view);
@@ -89,7 +89,7 @@ fn alive(view: &ClusterView) -> Vec<LiveMember> {
 /// Hosts on which an etcd runs that doesn't answer yet.
 fn starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
     let answers = |host: &str| {
-        let gate = etcd.gates().find(|gate| gate.door.host() == host);
+        let gate = etcd.gates().find(|gate| gate.host_access.host() == host);
         let urls = gate
             .map(|gate| gate.settings.client_urls())
             .unwrap_or_default();
@@ -100,9 +100,9 @@ fn starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
 }
 
 /// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
-async fn runs(hand: &RemoteHost) -> bool {
+async fn runs(remote: &RemoteHost) -> bool {
     let script = r#"case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading) echo runs; exit 0;; esac
 for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; [ "$n" != etcd ] || { echo runs; exit 0; }; done; exit 0"#;
-    let said = hand.script(script).await;
+    let said = remote.script(script).await;
     said.map_or(true, |text| text.trim() == "runs")
 }

@@ -9,13 +9,13 @@ use crate::node::replace::inspect_machine;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::{HandError, RemoteHost, quote};
+use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
 
 /// A host and how its member is set up.
 pub(crate) struct RestoreHost {
-    pub(crate) hand: RemoteHost,
+    pub(crate) remote: RemoteHost,
     pub(crate) settings: EtcdSettings,
     /// The settings aren't on the host: they come from the set, as everything else does.
     pub(crate) bare: bool,
@@ -47,7 +47,7 @@ pub(crate) struct RunningProcesses {
 }
 
 pub(crate) async fn read_member_host(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     settings: EtcdSettings,
     service: EtcdService,
     bare: bool,
@@ -58,20 +58,20 @@ pub(crate) async fn read_member_host(
     }
     .to_owned();
     let data_dir = settings.data_dir().unwrap_or("/var/lib/etcd").to_owned();
-    let there = inspect_machine::inspect_machine(hand, &data_dir, &program).await?;
+    let there = inspect_machine::inspect_machine(remote, &data_dir, &program).await?;
     // What a pod's image has can't be used while the pod stands still: it is brought, as on a host that lacks it.
     let beside = match service.pod {
         true => MANIFESTS_ASIDE,
         false => program.rsplit_once('/').map_or("", |(dir, _)| dir),
     }
     .to_owned();
-    let tools = tools(hand, &beside, &data_dir).await?;
-    let member = settings.name().unwrap_or(&hand.name).to_owned();
+    let tools = tools(remote, &beside, &data_dir).await?;
+    let member = settings.name().unwrap_or(&remote.name).to_owned();
     let peer_urls = settings.peer_urls();
     if peer_urls.is_empty() {
         return Err(StepFailure::new(format!(
             "{}: {} names no ETCD_INITIAL_ADVERTISE_PEER_URLS",
-            hand.name, settings.file
+            remote.name, settings.file
         )));
     }
     let version = there.program.as_deref().and_then(EtcdVersion::parse);
@@ -79,7 +79,7 @@ pub(crate) async fn read_member_host(
     Ok(RestoreHost {
         machine: RestoreMachine {
             place: FutureMember {
-                host: hand.name.clone(),
+                host: remote.name.clone(),
                 member,
                 peer_urls,
             },
@@ -90,7 +90,7 @@ pub(crate) async fn read_member_host(
             data: there.data,
         },
         data: there.data,
-        hand: hand.clone(),
+        remote: remote.clone(),
         service,
         version,
         beside,
@@ -111,7 +111,11 @@ struct RestoreTools {
 }
 
 /// What turns a snapshot into data, and how much room there is.
-async fn tools(hand: &RemoteHost, beside: &str, data_dir: &str) -> Result<RestoreTools, HandError> {
+async fn tools(
+    remote: &RemoteHost,
+    beside: &str,
+    data_dir: &str,
+) -> Result<RestoreTools, RemoteHostError> {
     let script = format!(
         r#"b={}; d={}
 for r in "$b/etcdutl" "$b/etcdctl"; do
@@ -126,7 +130,7 @@ exit 0"#,
         quote(beside),
         quote(data_dir)
     );
-    hand.script(&script).await.map(|text| read_tools(&text))
+    remote.script(&script).await.map(|text| read_tools(&text))
 }
 
 fn read_tools(text: &str) -> RestoreTools {
@@ -146,7 +150,7 @@ impl RestoreHost {
     /// Whose data lie there now.
     pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
         let look =
-            inspect_machine::inspect_machine(&self.hand, &self.data_dir, &self.program).await?;
+            inspect_machine::inspect_machine(&self.remote, &self.data_dir, &self.program).await?;
         Ok(look.data())
     }
 
@@ -161,7 +165,7 @@ for m in etcd kube-apiserver kube-controller-manager kube-scheduler; do
   [ ! -e /etc/kubernetes/manifests/$m.yaml ] || echo "manifest $m"
 done
 exit 0"#;
-        let text = self.hand.script(script).await?;
+        let text = self.remote.script(script).await?;
         let mut running = RunningProcesses::default();
         for line in text.lines().map(str::trim) {
             match line.split_once(' ').unwrap_or((line, "")) {
@@ -184,7 +188,7 @@ exit 0"#;
             if let Some((address, port)) = rest.trim_end_matches('/').rsplit_once(':')
                 && let Ok(port) = port.parse()
                 && self
-                    .hand
+                    .remote
                     .connect_port(address.trim_matches(['[', ']']), port)
                     .await
                     .is_ok()
@@ -210,8 +214,8 @@ done
 for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
     );
     for host in hosts {
-        if !host.hand.script(&script).await?.trim().is_empty()
-            || control_plane::lacks(&host.hand).await?.is_some()
+        if !host.remote.script(&script).await?.trim().is_empty()
+            || control_plane::lacks(&host.remote).await?.is_some()
         {
             return Ok(StepCheck::Needed);
         }
@@ -227,20 +231,20 @@ pub(crate) async fn start_control_planes(
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
     let serve = hosts.iter();
-    let serve = serve.map(|host| control_plane::serves(&host.hand, stop));
+    let serve = serve.map(|host| control_plane::serves(&host.remote, stop));
     join_all(serve).await.into_iter().collect()
 }
 
 /// Old data that restores have moved aside there, and how many bytes each holds.
-pub(crate) async fn list_old_data(hand: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
-    let settings = etcd_settings::settings(hand).await;
-    let settings = settings.map_err(|e| StepFailure::new(format!("{}: {e}", hand.name)))?;
+pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
+    let settings = etcd_settings::settings(remote).await;
+    let settings = settings.map_err(|e| StepFailure::new(format!("{}: {e}", remote.name)))?;
     let data_dir = settings.as_ref().and_then(EtcdSettings::data_dir);
     let script = format!(
         r#"for d in {}/member.before-*; do [ -d "$d" ] && echo "$(du -sk "$d" | cut -f 1) $d"; done; exit 0"#,
         quote(data_dir.unwrap_or("/var/lib/etcd"))
     );
-    let text = hand.script(&script).await?;
+    let text = remote.script(&script).await?;
     Ok(text
         .lines()
         .filter_map(|line| line.trim().split_once(' '))

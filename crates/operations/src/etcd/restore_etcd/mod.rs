@@ -41,7 +41,8 @@ const INTENT: &str = "intent.json";
 pub struct RestoreEtcdOptions {
     /// Name of the set.
     pub set: String,
-    pub wishes: RestoreOverrides,
+    #[serde(rename = "wishes")]
+    pub overrides: RestoreOverrides,
     /// Directory of the controller with etcd and etcdutl or etcdctl, for machines that lack them.
     pub programs: Option<PathBuf>,
     /// Where etcd for the last drill is looked for beside that.
@@ -64,7 +65,7 @@ pub async fn run(
     let ground = collect_facts::gather(site, options, run).await?;
     let plan = plan::plan(
         &ground.facts,
-        &options.wishes,
+        &options.overrides,
         &format!("kopsrun-{}", run.id()),
     )?;
     // To go on is to do what was agreed to then, and nothing else.
@@ -201,8 +202,8 @@ pub async fn asides(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
     }
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let found = join_all(group.iter().map(|name| async move {
-        let hand = site.host(name).await?;
-        let found = member_host::list_old_data(&hand).await?;
+        let remote = site.host(name).await?;
+        let found = member_host::list_old_data(&remote).await?;
         let aside = |(path, size)| OldData {
             host: name.to_string(),
             path,
@@ -224,9 +225,10 @@ pub async fn commit(
     let _lock = FileLock::take(&site.locks, &site.cluster, holder)
         .map_err(|error| StepFailure::new(error.to_string()))?;
     for aside in asides {
-        let hand = site.host(&aside.host).await?;
+        let remote = site.host(&aside.host).await?;
         let args = serde_json::json!({ "path": aside.path, "state": "absent" });
-        hand.run(hand.task("file", args), indexmap::IndexMap::new())
+        remote
+            .run(remote.task("file", args), indexmap::IndexMap::new())
             .await?;
     }
     Ok(())

@@ -34,7 +34,7 @@ pub struct RestorePlan {
 /// Judge. `token` is for a restore that nobody has begun yet.
 pub fn plan(
     facts: &RestoreFacts,
-    wishes: &RestoreOverrides,
+    overrides: &RestoreOverrides,
     token: &str,
 ) -> Result<RestorePlan, StepFailure> {
     let ours = facts.earlier.as_ref().filter(|intent| same(intent, facts));
@@ -45,7 +45,7 @@ pub fn plan(
     if let Some(intent) = ours.filter(serves) {
         return Ok(go_on(facts, intent));
     }
-    gates(facts, wishes)?;
+    gates(facts, overrides)?;
     // What is left of a cluster that was at work isn't mixed with the backup: it gets ids of its own again.
     let intent = match ours.filter(|_| !facts.served) {
         Some(intent) => intent.clone(),
@@ -59,7 +59,7 @@ pub fn plan(
         .hint("name a directory of this machine with a newer etcd and etcdutl: --programs DIR"));
     }
     Ok(RestorePlan {
-        notes: notes(facts, &intent, wishes),
+        notes: notes(facts, &intent, overrides),
         intent,
         running: false,
         left: Vec::new(),
@@ -105,7 +105,7 @@ fn same(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
 const STOP: &str = "stop it (systemctl stop etcd; a static pod: move /etc/kubernetes/manifests/etcd.yaml to \
      /etc/kubernetes/kopsrun-restore/), then run this again; its data are moved aside like the others'";
 
-fn gates(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), StepFailure> {
+fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     if let Some(now) = &facts.quorum {
         let failure = StepFailure::new(format!(
             "the cluster has its quorum: {} of {} voters are healthy. A restore would throw away everything written since the backup",
@@ -143,20 +143,20 @@ fn gates(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), StepFail
             }),
         });
     }
-    whose(facts, wishes)?;
-    who_may_run(facts, wishes)?;
+    whose(facts, overrides)?;
+    who_may_run(facts, overrides)?;
     machines(&facts.machines, facts.set_version, facts.set_size)
 }
 
-fn whose(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), StepFailure> {
-    if let Some(why) = facts.foreign.as_ref().filter(|_| !wishes.other_cluster) {
+fn whose(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+    if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
         return Err(
             StepFailure::new(format!("{} is of another cluster: {why}", facts.set)).hint(
                 "if you know that it has to be this one: --other-cluster (certificates of the set then replace none that are there)",
             ),
         );
     }
-    if !facts.verified && !wishes.unverified {
+    if !facts.verified && !overrides.unverified {
         return Err(StepFailure::new(format!(
             "{} is not verified: nobody knows whether etcd starts from it",
             facts.set
@@ -171,11 +171,11 @@ fn whose(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), StepFail
 }
 
 /// Nobody may run who still believes in the old cluster.
-fn who_may_run(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), StepFailure> {
+fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     let closed = facts
         .closed
         .iter()
-        .find(|(host, _)| !wishes.fenced.contains(host));
+        .find(|(host, _)| !overrides.fenced.contains(host));
     if let Some((host, why)) = closed {
         return Err(StepFailure::new(format!(
             "{host} can't be reached, and its etcd may still run: {why}"
@@ -188,7 +188,7 @@ fn who_may_run(facts: &RestoreFacts, wishes: &RestoreOverrides) -> Result<(), St
     let stranger = facts
         .strangers
         .iter()
-        .find(|member| !wishes.fenced.contains(member));
+        .find(|member| !overrides.fenced.contains(member));
     if let Some(member) = stranger {
         return Err(StepFailure::new(format!(
             "the member {member} of the backed-up cluster is on no host of the inventory, and may still run"
@@ -271,7 +271,11 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
     }
 }
 
-fn notes(facts: &RestoreFacts, intent: &RestoreIntent, wishes: &RestoreOverrides) -> Vec<String> {
+fn notes(
+    facts: &RestoreFacts,
+    intent: &RestoreIntent,
+    overrides: &RestoreOverrides,
+) -> Vec<String> {
     let lost = facts.seen_revision - facts.set_revision;
     let mut notes = vec![match lost {
         lost if lost > 0 => format!(
@@ -305,7 +309,7 @@ fn notes(facts: &RestoreFacts, intent: &RestoreIntent, wishes: &RestoreOverrides
             members - 1
         ));
     }
-    for host in &wishes.fenced {
+    for host in &overrides.fenced {
         notes.push(format!(
             "{host} is left out, because you said that it is off; it must stay off until its data are gone"
         ));

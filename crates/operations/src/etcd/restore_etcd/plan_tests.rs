@@ -52,8 +52,8 @@ fn lost() -> RestoreFacts {
     }
 }
 
-fn refused(facts: &RestoreFacts, wishes: &RestoreOverrides, words: &[&str]) {
-    let why = plan(facts, wishes, "t").expect_err("refused");
+fn refused(facts: &RestoreFacts, overrides: &RestoreOverrides, words: &[&str]) {
+    let why = plan(facts, overrides, "t").expect_err("refused");
     let text = format!("{} {}", why.message, why.hints.join(" "));
     for word in words {
         assert!(text.contains(word), "no '{word}' in: {text}");
@@ -231,7 +231,7 @@ fn an_earlier_try_is_gone_on_with() {
 
 #[test]
 fn what_would_do_harm_is_refused() {
-    let wishes = RestoreOverrides::default();
+    let overrides = RestoreOverrides::default();
     let with = |change: fn(&mut RestoreFacts)| {
         let mut facts = lost();
         change(&mut facts);
@@ -239,7 +239,7 @@ fn what_would_do_harm_is_refused() {
     };
     refused(
         &with(|f| f.foreign = Some("its CA".to_owned())),
-        &wishes,
+        &overrides,
         &["another cluster: its CA", "--other-cluster"],
     );
     let unreachable = with(|f| {
@@ -248,7 +248,7 @@ fn what_would_do_harm_is_refused() {
     });
     refused(
         &unreachable,
-        &wishes,
+        &overrides,
         &[
             "c can't be reached",
             "may still run: no route",
@@ -264,28 +264,32 @@ fn what_would_do_harm_is_refused() {
     assert!(two.notes.iter().any(|n| n.contains("c is left out")));
     refused(
         &with(|f| f.strangers.push("etcd9".to_owned())),
-        &wishes,
+        &overrides,
         &["etcd9", "no host of the inventory"],
     );
-    refused(&with(|f| f.machines.clear()), &wishes, &["no host is left"]);
+    refused(
+        &with(|f| f.machines.clear()),
+        &overrides,
+        &["no host is left"],
+    );
     refused(
         &with(|f| f.machines[0].can_run = false),
-        &wishes,
+        &overrides,
         &["static pod"],
     );
     refused(
         &with(|f| f.machines[2].version = None),
-        &wishes,
+        &overrides,
         &["c has no etcd", "--programs"],
     );
     refused(
         &with(|f| f.machines[1].version = EtcdVersion::parse("3.4.9")),
-        &wishes,
+        &overrides,
         &["b has etcd 3.4.9", "3.5.16"],
     );
     refused(
         &with(|f| f.machines[1].free = Some(1 << 20)),
-        &wishes,
+        &overrides,
         &["b has 1 MiB free", "needs 66"],
     );
 }

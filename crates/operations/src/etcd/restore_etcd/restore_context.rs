@@ -61,7 +61,8 @@ impl RestoreContext {
             "start",
             "control-plane",
         ] {
-            self.parts().check(&host.hand.name, part, self.vars(host))?;
+            self.parts()
+                .check(&host.remote.name, part, self.vars(host))?;
         }
         Ok(())
     }
@@ -76,7 +77,7 @@ impl RestoreContext {
 
     pub(super) async fn part(&self, host: &RestoreHost, part: &str) -> Result<(), StepFailure> {
         self.parts()
-            .run(&host.hand.name, part, self.vars(host))
+            .run(&host.remote.name, part, self.vars(host))
             .await
     }
 
@@ -168,7 +169,7 @@ impl RestoreContext {
     pub(super) fn members(&self) -> Vec<&RestoreHost> {
         let hosts = self.hosts.iter();
         hosts
-            .filter(|host| !self.left.contains(&host.hand.name))
+            .filter(|host| !self.left.contains(&host.remote.name))
             .collect()
     }
 
@@ -200,7 +201,7 @@ impl RestoreContext {
     async fn still_running(&self) -> Result<Option<String>, StepFailure> {
         let running = try_join_all(self.hosts.iter().map(RestoreHost::running)).await?;
         for (host, running) in self.hosts.iter().zip(running) {
-            let name = &host.hand.name;
+            let name = &host.remote.name;
             if running.etcd {
                 return Ok(Some(format!("etcd runs on {name}")));
             }
@@ -258,7 +259,7 @@ impl RestoreContext {
             })
             .map(|(host, _)| host)
             .collect();
-        let names: Vec<&str> = old.iter().map(|h| h.hand.name.as_str()).collect();
+        let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
         let told = format!("started as before: {}", names.join(", "));
         self.parts_on(old, "start").await?;
         self.parts_on(self.hosts.iter().collect(), "control-plane")
@@ -278,7 +279,7 @@ impl RestoreContext {
             if let Some(what) = self.unprepared(host).await? {
                 self.note(
                     MessageLevel::Info,
-                    format!("{} lacks {what}", host.hand.name),
+                    format!("{} lacks {what}", host.remote.name),
                 );
                 return Ok(StepCheck::Needed);
             }
@@ -291,7 +292,7 @@ impl RestoreContext {
     async fn unprepared(&self, host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
         use crate::node::replace::inspect_machine;
         let look =
-            inspect_machine::inspect_machine(&host.hand, &host.data_dir, &host.program).await?;
+            inspect_machine::inspect_machine(&host.remote, &host.data_dir, &host.program).await?;
         if !look.directory {
             return Ok(Some("the data directory"));
         }
@@ -303,7 +304,7 @@ impl RestoreContext {
             return Ok(Some("the service"));
         }
         let tool = host
-            .hand
+            .remote
             .script(&format!(
                 "[ -x {} ] && echo yes; exit 0",
                 quote(&host.restorer)
@@ -320,7 +321,7 @@ impl RestoreContext {
             let Some(path) = host.settings.get(name) else {
                 continue;
             };
-            let content = host.hand.read(path).await;
+            let content = host.remote.read(path).await;
             if content
                 .map_err(|e| StepFailure::new(e.to_string()))?
                 .is_none()
@@ -350,7 +351,7 @@ impl RestoreContext {
 
     /// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
     async fn files_of_set(&self, host: &RestoreHost) -> Result<(), StepFailure> {
-        let name = &host.hand.name;
+        let name = &host.remote.name;
         if self.set.manifest.node(name).is_none() {
             return Err(StepFailure::new(format!(
                 "{name} lacks certificates, and {} holds none of it",
@@ -374,10 +375,15 @@ impl RestoreContext {
             force_ca: true,
             keys: self.site.backup_keys.clone(),
         };
-        let written =
-            kopsrun_backup::restore(&self.set, &host.hand, &BTreeMap::new(), &options, &NullSink)
-                .await
-                .map_err(|halfway| StepFailure::from(halfway.error))?;
+        let written = kopsrun_backup::restore(
+            &self.set,
+            &host.remote,
+            &BTreeMap::new(),
+            &options,
+            &NullSink,
+        )
+        .await
+        .map_err(|halfway| StepFailure::from(halfway.error))?;
         self.note(
             MessageLevel::Info,
             format!("{} files of the set went to {name}", written.len()),

@@ -22,12 +22,12 @@ impl RestoreContext {
     // --- start
 
     async fn etcd(&self) -> Result<EtcdCluster, StepFailure> {
-        let doors = self
+        let accesses = self
             .hosts
             .iter()
-            .map(|host| Arc::new(host.hand.clone()) as Arc<dyn HostAccess>)
+            .map(|host| Arc::new(host.remote.clone()) as Arc<dyn HostAccess>)
             .collect();
-        Ok(EtcdCluster::open(doors).await?)
+        Ok(EtcdCluster::open(accesses).await?)
     }
 
     /// Why the cluster isn't formed yet; none: all members serve, under the ids that they should have.
@@ -42,7 +42,7 @@ impl RestoreContext {
         for host in self.members() {
             let id = self.intent.member_id(host.place());
             if !view.by_id(id).is_some_and(MemberSeen::healthy) {
-                return Some(format!("{} doesn't serve yet", host.hand.name));
+                return Some(format!("{} doesn't serve yet", host.remote.name));
             }
         }
         match (view.stale, view.leader) {
@@ -255,12 +255,12 @@ impl RestoreContext {
     pub(super) async fn restart_kubelets(&self) -> Result<(), StepFailure> {
         let mut names: BTreeSet<String> = node::planes(&self.site).into_iter().collect();
         names.extend(node::workers(&self.site));
-        names.extend(self.hosts.iter().map(|host| host.hand.name.clone()));
+        names.extend(self.hosts.iter().map(|host| host.remote.name.clone()));
         let script =
             "systemctl is-active -q kubelet && systemctl restart kubelet && echo yes; exit 0";
         let restart = names.iter().map(async |name| {
-            let hand = self.site.host(name).await.map_err(StepFailure::from)?;
-            Ok::<_, StepFailure>(hand.script(script).await?.trim() == "yes")
+            let remote = self.site.host(name).await.map_err(StepFailure::from)?;
+            Ok::<_, StepFailure>(remote.script(script).await?.trim() == "yes")
         });
         let mut count = 0;
         for (name, restarted) in names.iter().zip(join_all(restart).await) {
@@ -321,7 +321,7 @@ impl RestoreContext {
             hosts: self
                 .hosts
                 .iter()
-                .map(|host| host.hand.name.clone())
+                .map(|host| host.remote.name.clone())
                 .collect(),
             more: Vec::new(),
             seal,

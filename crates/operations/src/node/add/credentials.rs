@@ -21,20 +21,20 @@ const LEAST: SignedDuration = SignedDuration::from_hours(24);
 /// Put them in place. `signer` is the peer, whose authorities sign.
 pub(crate) async fn place(
     shares: &[NodeFile],
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
-    let missing = missing(shares, hand, adoption).await?;
-    make_directories(&missing, hand).await?;
+    let missing = missing(shares, remote, adoption).await?;
+    make_directories(&missing, remote).await?;
     for share in &missing {
         match share {
             NodeFile::File {
                 path,
                 content,
                 rights,
-            } => put(hand, path, content.expose(), rights).await?,
-            NodeFile::Sibling(sibling) => make(sibling, hand, signer, adoption).await?,
+            } => put(remote, path, content.expose(), rights).await?,
+            NodeFile::Sibling(sibling) => make(sibling, remote, signer, adoption).await?,
         }
     }
     Ok(())
@@ -43,10 +43,10 @@ pub(crate) async fn place(
 /// What isn't in place yet.
 pub(crate) async fn missing<'a>(
     shares: &'a [NodeFile],
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<Vec<&'a NodeFile>, StepFailure> {
-    let there = read_existing(shares, hand).await?;
+    let there = read_existing(shares, remote).await?;
     let lacks = |share: &&NodeFile| match share {
         NodeFile::File {
             path,
@@ -63,14 +63,14 @@ pub(crate) async fn missing<'a>(
 /// The files of the machine at these paths, in one request.
 async fn read_existing(
     shares: &[NodeFile],
-    hand: &RemoteHost,
+    remote: &RemoteHost,
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
     let paths = shares.iter().flat_map(|share| match share {
         NodeFile::File { path, .. } => vec![path.as_str()],
         NodeFile::Sibling(sibling) => vec![sibling.path.as_str(), sibling.key.as_str()],
     });
     let paths: Vec<&str> = paths.collect();
-    list_certs::files(hand, &paths).await
+    list_certs::files(remote, &paths).await
 }
 
 fn same(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
@@ -98,7 +98,7 @@ fn good(
 
 async fn make(
     sibling: &SiblingCertificate,
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
@@ -108,13 +108,13 @@ async fn make(
          openssl pkey -in \"$k\" -pubout -outform DER | openssl base64 -A",
         quote(&new_key)
     );
-    let public = hand.script(&script).await?;
+    let public = remote.script(&script).await?;
     let public = base64::engine::general_purpose::STANDARD
         .decode(public.trim())
         .ok()
         .filter(|key| !key.is_empty());
     let public = public.ok_or_else(|| {
-        StepFailure::new(format!("{}: no key could be made", hand.name))
+        StepFailure::new(format!("{}: no key could be made", remote.name))
             .hint("install openssl there")
     })?;
     let rename = |text: &str| adoption.name(text);
@@ -136,24 +136,31 @@ async fn make(
         quote(&sibling.key),
         key = quote(&new_key)
     );
-    hand.script(&script).await?;
+    remote.script(&script).await?;
     let certificate = signed.pem();
-    put(hand, &sibling.path, certificate.as_bytes(), &sibling.rights).await
+    put(
+        remote,
+        &sibling.path,
+        certificate.as_bytes(),
+        &sibling.rights,
+    )
+    .await
 }
 
 async fn put(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     path: &str,
     content: &[u8],
     [mode, owner, group]: &FileRights,
 ) -> Result<(), StepFailure> {
-    hand.write(path, content, [mode, owner, group], false)
+    remote
+        .write(path, content, [mode, owner, group], false)
         .await?;
     Ok(())
 }
 
 /// The directories of these files, in one request; those that are there stay as they are.
-async fn make_directories(shares: &[&NodeFile], hand: &RemoteHost) -> Result<(), StepFailure> {
+async fn make_directories(shares: &[&NodeFile], remote: &RemoteHost) -> Result<(), StepFailure> {
     let paths = shares.iter().map(|share| share.path());
     let directories = paths.filter_map(|path| Some(quote(path.rsplit_once('/')?.0)));
     let directories: BTreeSet<String> = directories.collect();
@@ -163,7 +170,7 @@ async fn make_directories(shares: &[&NodeFile], hand: &RemoteHost) -> Result<(),
             "for d in {}; do [ -d \"$d\" ] || mkdir -p -m 755 \"$d\" || exit; done",
             all.join(" ")
         );
-        hand.script(&script).await?;
+        remote.script(&script).await?;
     }
     Ok(())
 }

@@ -35,9 +35,9 @@ sed -n 's/^ *certificate-authority-data: */authority /p' /etc/kubernetes/kubelet
 exit 0"#;
 
 impl NewMachineInspection {
-    pub(super) async fn at(hand: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(super) async fn at(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let begin = Instant::now();
-        let text = hand.script(SCRIPT).await?;
+        let text = remote.script(SCRIPT).await?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let now = now.map_or(0, |now| now.as_secs());
         // The answer is as old as half of the time that it took, at most all of it.
@@ -109,7 +109,7 @@ impl NewMachineInspection {
 }
 
 /// Whether the machine gets to the API server, as it will have to.
-pub(super) async fn can_reach_api(hand: &RemoteHost, server: &str) -> Result<(), String> {
+pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
     let uri: http::Uri = server
         .parse()
         .map_err(|_| format!("'{server}' is no URL"))?;
@@ -118,7 +118,7 @@ pub(super) async fn can_reach_api(hand: &RemoteHost, server: &str) -> Result<(),
     if is_loopback(host) {
         return Ok(());
     }
-    let dialled = hand.connect_port(host, uri.port_u16().unwrap_or(443));
+    let dialled = remote.connect_port(host, uri.port_u16().unwrap_or(443));
     match tokio::time::timeout(CONNECT, dialled).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(why)) => Err(format!(

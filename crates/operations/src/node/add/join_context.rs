@@ -48,7 +48,7 @@ pub(super) struct NewNode {
     pub(super) host: String,
     /// Name and address in Kubernetes.
     pub(super) who: NodeNames,
-    pub(super) hand: RemoteHost,
+    pub(super) remote: RemoteHost,
     /// `/etc/machine-id`
     pub(super) id: String,
     pub(super) marks: NodeMarks,
@@ -65,7 +65,7 @@ pub(super) struct JoinContext {
     pub(super) provisioner: NodeProvisioner,
     /// They are of the control plane.
     pub(super) plane: bool,
-    pub(super) newcomers: Vec<NewNode>,
+    pub(super) new_nodes: Vec<NewNode>,
     /// Programs are brought here once, whoever needs them.
     pub(super) bringing: tokio::sync::Mutex<()>,
     /// How long a node may take until it is fit for work.
@@ -98,31 +98,31 @@ impl JoinContext {
             NodeProvisioner::Kubeadm => "join",
             _ => "start",
         };
-        for newcomer in &self.newcomers {
+        for new_node in &self.new_nodes {
             for part in ["prepare", last] {
-                self.parts().check(&newcomer.host, part, IndexMap::new())?;
+                self.parts().check(&new_node.host, part, IndexMap::new())?;
             }
         }
         Ok(())
     }
 
-    pub(super) fn adoption(&self, newcomer: &NewNode) -> HostSubstitution {
+    pub(super) fn adoption(&self, new_node: &NewNode) -> HostSubstitution {
         HostSubstitution {
             from: self.peer.who.clone(),
-            to: newcomer.who.clone(),
+            to: new_node.who.clone(),
         }
     }
 
     /// The files that the machine gets from the peer. kubeadm writes its own.
-    fn shares(&self, newcomer: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
+    fn shares(&self, new_node: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
         let hosts = self.site.inventory.hosts();
         let others = hosts.iter().map(ToString::to_string);
         let others: Vec<String> = others
-            .filter(|host| *host != newcomer.host && *host != self.peer.hand.name)
+            .filter(|host| *host != new_node.host && *host != self.peer.remote.name)
             .collect();
-        let all = shares(&self.peer.files, &self.adoption(newcomer), &others);
+        let all = shares(&self.peer.files, &self.adoption(new_node), &others);
         let mut all =
-            all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.hand.name)))?;
+            all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
         if self.provisioner == NodeProvisioner::Kubeadm {
             all.retain(|share| !is_kubeadms(share.path()));
         }
@@ -135,21 +135,21 @@ impl JoinContext {
         if self.is_kubesprays() {
             return Ok(StepCheck::Done("kubespray does that".to_owned()));
         }
-        for newcomer in &self.newcomers {
-            if self.is_node(newcomer).await? {
+        for new_node in &self.new_nodes {
+            if self.is_node(new_node).await? {
                 continue;
             }
-            let adoption = self.adoption(newcomer);
-            let shares = self.shares(newcomer)?;
-            if !credentials::missing(&shares, &newcomer.hand, &adoption)
+            let adoption = self.adoption(new_node);
+            let shares = self.shares(new_node)?;
+            if !credentials::missing(&shares, &new_node.remote, &adoption)
                 .await?
                 .is_empty()
-                || !self.lacks_programs(newcomer).await?.is_empty()
+                || !self.lacks_programs(new_node).await?.is_empty()
             {
                 return Ok(StepCheck::Needed);
             }
         }
-        let peer = &self.peer.hand.name;
+        let peer = &self.peer.remote.name;
         Ok(StepCheck::Done(format!(
             "programs and settings are as on {peer}"
         )))
@@ -158,19 +158,19 @@ impl JoinContext {
     /// All machines at once.
     pub(super) async fn prepare(&self) -> Result<(), StepFailure> {
         let each = self
-            .newcomers
+            .new_nodes
             .iter()
-            .map(|newcomer| self.prepare_one(newcomer));
+            .map(|new_node| self.prepare_one(new_node));
         futures::future::try_join_all(each).await.map(drop)
     }
 
-    async fn prepare_one(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        if self.is_node(newcomer).await? {
+    async fn prepare_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.is_node(new_node).await? {
             return Ok(());
         }
-        let shares = self.shares(newcomer)?;
+        let shares = self.shares(new_node)?;
         let mut programs = Vec::new();
-        for program in self.lacks_programs(newcomer).await? {
+        for program in self.lacks_programs(new_node).await? {
             let local = self.bring(program).await?;
             programs.push(json!({ "src": local, "dest": program.path }));
         }
@@ -195,29 +195,29 @@ impl JoinContext {
                 json!(self.peer.runtime.as_deref().unwrap_or_default()),
             ),
         ];
-        self.run_part(newcomer, "prepare", vars).await?;
-        let adoption = self.adoption(newcomer);
-        credentials::place(&shares, &newcomer.hand, &self.peer.hand, &adoption).await
+        self.run_part(new_node, "prepare", vars).await?;
+        let adoption = self.adoption(new_node);
+        credentials::place(&shares, &new_node.remote, &self.peer.remote, &adoption).await
     }
 
     async fn run_part<const N: usize>(
         &self,
-        newcomer: &NewNode,
+        new_node: &NewNode,
         part: &str,
         told: [(&str, Json); N],
     ) -> Result<(), StepFailure> {
-        self.parts().run(&newcomer.host, part, vars(told)).await
+        self.parts().run(&new_node.host, part, vars(told)).await
     }
 
     /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
-    async fn lacks_programs(&self, newcomer: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
-        let packages = (self.site.variable)(&newcomer.host, "kubernetes_packages");
+    async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
+        let packages = (self.site.variable)(&new_node.host, "kubernetes_packages");
         if packages.is_some_and(|packages| !matches!(packages.as_str(), "" | "[]")) {
             return Ok(Vec::new());
         }
         let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();
         let script = format!("sha256sum {} 2>/dev/null; exit 0", paths.join(" "));
-        let there = newcomer.hand.script(&script).await?;
+        let there = new_node.remote.script(&script).await?;
         let there: BTreeSet<(&str, &str)> = there
             .lines()
             .filter_map(|line| line.split_once("  "))
@@ -236,14 +236,14 @@ impl JoinContext {
         let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
         let _one = self.bringing.lock().await;
         if !to.exists() {
-            let text = format!("bringing {path} from {}", self.peer.hand.name);
+            let text = format!("bringing {path} from {}", self.peer.remote.name);
             self.progress("prepare", text);
-            copy_binary::download_binary(&self.peer.hand, path, &to).await?;
+            copy_binary::download_binary(&self.peer.remote, path, &to).await?;
             let (sha256, _) = digest(&to)
                 .map_err(|error| StepFailure::new(format!("{}: {error}", to.display())))?;
             if sha256 != program.sha256 {
                 std::fs::remove_file(&to).ok();
-                let peer = &self.peer.hand.name;
+                let peer = &self.peer.remote.name;
                 return Err(StepFailure::new(format!(
                     "{peer} sent another {path} than it had said it has"
                 ))
@@ -265,19 +265,19 @@ impl JoinContext {
     // --- the node
 
     /// This very machine is a node that is ready.
-    async fn is_node(&self, newcomer: &NewNode) -> Result<bool, StepFailure> {
-        let node = self.kube.node(&newcomer.who.name).await?;
-        Ok(node.is_some_and(|node| is_ready(&node) && is_on(&node, &newcomer.id)))
+    async fn is_node(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+        let node = self.kube.node(&new_node.who.name).await?;
+        Ok(node.is_some_and(|node| is_ready(&node) && is_on(&node, &new_node.id)))
     }
 
     /// What is left to do until it takes pods; none: nothing.
-    async fn unmet_condition(&self, newcomer: &NewNode) -> Result<Option<String>, StepFailure> {
-        let name = &newcomer.who.name;
+    async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
+        let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
-        let Some(node) = node.filter(|node| is_on(node, &newcomer.id)) else {
+        let Some(node) = node.filter(|node| is_on(node, &new_node.id)) else {
             return Ok(Some(format!("the machine isn't the node {name} yet")));
         };
-        if !newcomer.marks.are_on(&node) {
+        if !new_node.marks.are_on(&node) {
             return Ok(Some(format!("{name} lacks labels or taints")));
         }
         if maintenance_cordon::is_held(&node) {
@@ -289,22 +289,22 @@ impl JoinContext {
 
     pub(super) async fn check_joined(
         &self,
-        newcomers: &[NewNode],
+        new_nodes: &[NewNode],
     ) -> Result<StepCheck, StepFailure> {
-        for newcomer in newcomers {
-            if self.unmet_condition(newcomer).await?.is_some() {
+        for new_node in new_nodes {
+            if self.unmet_condition(new_node).await?.is_some() {
                 return Ok(StepCheck::Needed);
             }
         }
-        let names: Vec<&str> = newcomers.iter().map(|n| n.who.name.as_str()).collect();
+        let names: Vec<&str> = new_nodes.iter().map(|n| n.who.name.as_str()).collect();
         Ok(StepCheck::Done(match names.as_slice() {
             [one] => format!("{one} is ready"),
             all => format!("{} are ready", all.join(", ")),
         }))
     }
 
-    pub(super) async fn join(&self, newcomers: &[NewNode]) -> Result<(), StepFailure> {
-        let each = newcomers.iter().map(|newcomer| self.join_one(newcomer));
+    pub(super) async fn join(&self, new_nodes: &[NewNode]) -> Result<(), StepFailure> {
+        let each = new_nodes.iter().map(|new_node| self.join_one(new_node));
         // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
         let results = futures::future::join_all(each).await;
         results.into_iter().collect()
@@ -320,10 +320,10 @@ impl JoinContext {
     }
 
     pub(super) async fn check_enlisted(&self) -> Result<StepCheck, StepFailure> {
-        for newcomer in &self.newcomers {
-            let node = self.kube.node(&newcomer.who.name).await?;
+        for new_node in &self.new_nodes {
+            let node = self.kube.node(&new_node.who.name).await?;
             // Its marks come last: without them it may get pods that aren't meant for it.
-            let is_done = |node| is_on(node, &newcomer.id) && newcomer.marks.are_on(node);
+            let is_done = |node| is_on(node, &new_node.id) && new_node.marks.are_on(node);
             if !node.as_ref().is_some_and(is_done) {
                 return Ok(StepCheck::Needed);
             }
@@ -334,20 +334,20 @@ impl JoinContext {
     }
 
     pub(super) async fn enlist_all(&self) -> Result<(), StepFailure> {
-        let each = self.newcomers.iter().map(|newcomer| self.enlist(newcomer));
+        let each = self.new_nodes.iter().map(|new_node| self.enlist(new_node));
         futures::future::try_join_all(each).await.map(drop)
     }
 
     /// The machine is a node that takes no pods yet.
-    async fn enlist(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        let name = &newcomer.who.name;
+    async fn enlist(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
-        let node = node.filter(|node| is_on(node, &newcomer.id));
+        let node = node.filter(|node| is_on(node, &new_node.id));
         let is_new = node.as_ref().is_none_or(|node| self.is_being_made(node));
         if !node.is_some_and(|node| is_ready(&node)) {
-            self.start_kubelet(newcomer).await?;
+            self.start_kubelet(new_node).await?;
         }
-        self.appears(newcomer).await?;
+        self.appears(new_node).await?;
         // Before it is ready and gets pods that aren't meant for it. What is in service stays there.
         if is_new {
             maintenance_cordon::cordon_for_run(
@@ -357,7 +357,7 @@ impl JoinContext {
             )
             .await?;
         }
-        newcomer.marks.put_on(&self.kube, name).await?;
+        new_node.marks.put_on(&self.kube, name).await?;
         // Without it kubeadm doesn't upgrade the node, whoever has made it.
         if let Some(socket) = &self.socket {
             self.kube.set_annotation(name, SOCKET, socket).await?;
@@ -365,30 +365,30 @@ impl JoinContext {
         Ok(())
     }
 
-    async fn join_one(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        self.enlist(newcomer).await?;
+    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        self.enlist(new_node).await?;
         if self.plane {
-            api::serves(&self.site, &newcomer.host, self.patience, &self.stop).await?;
-            let settings = self.adoption(newcomer).settings(&self.peer.kubeconfig);
+            api::serves(&self.site, &new_node.host, self.patience, &self.stop).await?;
+            let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
-                self.turn_to(newcomer, &own).await?;
+                self.turn_to(new_node, &own).await?;
             }
         } else if self.provisioner == NodeProvisioner::Kubeadm {
             // The balancer of the node's own runs only when its kubelet does.
-            let server = self.cluster(newcomer)?.server;
-            self.turn_to(newcomer, &server).await?;
+            let server = self.cluster(new_node)?.server;
+            self.turn_to(new_node, &server).await?;
         }
-        let name = &newcomer.who.name;
+        let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
         let is_new = node.is_some_and(|node| self.is_being_made(&node));
         let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
-        let step = format!("join-{}", newcomer.host);
+        let step = format!("join-{}", new_node.host);
         let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
         loop {
             readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop).await?;
             maintenance_cordon::release(&self.kube, name).await?;
             // A pod that every node needs may have come late.
-            let Some(why) = self.unmet_condition(newcomer).await? else {
+            let Some(why) = self.unmet_condition(new_node).await? else {
                 return Ok(());
             };
             if is_new {
@@ -407,24 +407,24 @@ impl JoinContext {
     }
 
     /// Its kubelet gets into the cluster.
-    async fn start_kubelet(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
+    async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         // It may have started before its settings were there.
         if let (Some(runtime), false) = (&self.peer.runtime, self.is_kubesprays()) {
             let args = json!({ "name": format!("{runtime}.service"), "state": "restarted" });
-            let task = newcomer.hand.task("systemd", args);
-            newcomer.hand.run(task, IndexMap::new()).await?;
+            let task = new_node.remote.task("systemd", args);
+            new_node.remote.run(task, IndexMap::new()).await?;
         }
         match &self.provisioner {
             NodeProvisioner::Kubeadm => {
-                self.join_by_kubeadm(newcomer).await?;
+                self.join_by_kubeadm(new_node).await?;
                 // kubeadm starts the kubelet alone.
                 let others = self.peer.services.iter().filter(|name| *name != "kubelet");
-                self.start_services(newcomer, others.collect()).await?;
+                self.start_services(new_node, others.collect()).await?;
             }
             // A step file of the operator's finds everything as ours does.
             NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
-                self.certify(newcomer).await?;
-                self.start_services(newcomer, self.peer.services.iter().collect())
+                self.certify(new_node).await?;
+                self.start_services(new_node, self.peer.services.iter().collect())
                     .await?;
             }
             NodeProvisioner::Kubespray(kubespray) => {
@@ -437,7 +437,7 @@ impl JoinContext {
                 kubespray
                     .run(kubespray::FACTS, None, all(), (site, run))
                     .await?;
-                let host = Some(newcomer.host.as_str());
+                let host = Some(new_node.host.as_str());
                 kubespray.run(playbook, host, all(), (site, run)).await?;
             }
         }
@@ -446,21 +446,21 @@ impl JoinContext {
 
     async fn start_services(
         &self,
-        newcomer: &NewNode,
+        new_node: &NewNode,
         services: Vec<&String>,
     ) -> Result<(), StepFailure> {
         if services.is_empty() {
             return Ok(());
         }
         let services = [("node_services", json!(services))];
-        self.run_part(newcomer, "start", services).await
+        self.run_part(new_node, "start", services).await
     }
 
-    async fn appears(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        let (name, limit) = (&newcomer.who.name, APPEAR.min(self.patience));
+    async fn appears(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (name, limit) = (&new_node.who.name, APPEAR.min(self.patience));
         let look = async || {
             let node = self.kube.node(name).await?;
-            let here = node.is_some_and(|node| is_on(&node, &newcomer.id));
+            let here = node.is_some_and(|node| is_on(&node, &new_node.id));
             Ok(here.then_some(()).ok_or(String::new()))
         };
         let late = |_| {
@@ -470,13 +470,13 @@ impl JoinContext {
             ))
             .hint(format!(
                 "see what it says: kopsrun exec {} -b -m command -a 'journalctl -u kubelet -n 50'",
-                newcomer.host
+                new_node.host
             ))
         };
         let waited = poll_until(look, (PAUSE, limit), &self.stop, late).await;
         if waited.is_err()
             && !self.stop.is_cancelled()
-            && let Ok(complaint) = newcomer.hand.script(COMPLAINT).await
+            && let Ok(complaint) = new_node.remote.script(COMPLAINT).await
             && !complaint.is_empty()
         {
             return waited.map_err(|late| late.hint(format!("it complained last: {complaint}")));
@@ -485,13 +485,13 @@ impl JoinContext {
     }
 
     /// The way into the cluster that the peer's kubelet has.
-    fn cluster(&self, newcomer: &NewNode) -> Result<KubeconfigCluster, StepFailure> {
-        let text = self.adoption(newcomer).settings(&self.peer.kubeconfig);
+    fn cluster(&self, new_node: &NewNode) -> Result<KubeconfigCluster, StepFailure> {
+        let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
         // An API server whose etcd this kubelet will run isn't there yet.
         let has_own = self.plane && !self.peer.etcd_pod;
         let text = match has_own {
             true => text.as_str(),
-            false => kubeconfig::of_worker(&self.peer.kubeconfig, &text, &newcomer.who.address),
+            false => kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address),
         };
         let read = |path: &str| {
             let file = self.peer.files.get(path)?;
@@ -500,11 +500,11 @@ impl JoinContext {
         let mut cluster = KubeconfigCluster::read(text, read).ok_or_else(|| {
             StepFailure::new(format!(
                 "{}: {} names no server or no authority",
-                self.peer.hand.name, self.peer.kubeconfig_path
+                self.peer.remote.name, self.peer.kubeconfig_path
             ))
         })?;
         // On a worker that is its balancer, on a control plane its own API server.
-        let of_plane = crate::node::planes(&self.site).contains(&self.peer.hand.name);
+        let of_plane = crate::node::planes(&self.site).contains(&self.peer.remote.name);
         if of_plane && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
@@ -512,8 +512,8 @@ impl JoinContext {
     }
 
     /// A certificate for the kubelet, whose key is made on the machine and stays there.
-    async fn certify(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        let (hand, name) = (&newcomer.hand, &newcomer.who.name);
+    async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (remote, name) = (&new_node.remote, &new_node.who.name);
         let dir = "/var/lib/kubelet/pki";
         let script = format!(
             "set -e; umask 077; mkdir -p -m 755 {dir}; cd {dir}\n\
@@ -521,15 +521,16 @@ impl JoinContext {
              openssl req -new -key kopsrun.key -subj {}",
             quote(&format!("/O=system:nodes/CN=system:node:{name}"))
         );
-        let request = hand.script(&script).await?;
+        let request = remote.script(&script).await?;
         let signed = self.kube.sign_kubelet(name, &request).await?;
-        hand.write(
-            &format!("{dir}/kopsrun.crt"),
-            signed.as_bytes(),
-            PRIVATE,
-            false,
-        )
-        .await?;
+        remote
+            .write(
+                &format!("{dir}/kopsrun.crt"),
+                signed.as_bytes(),
+                PRIVATE,
+                false,
+            )
+            .await?;
         // One file under a name with its time, and a link: so the kubelet finds and renews it.
         let script = format!(
             "set -e; umask 077; cd {dir}; f=kubelet-client-$(date -u +%Y-%m-%d-%H-%M-%S).pem\n\
@@ -539,27 +540,28 @@ impl JoinContext {
                 .next()
                 .unwrap_or_default()
         );
-        hand.script(&script).await?;
+        remote.script(&script).await?;
         let credentials = ["client-certificate", "client-key"]
             .map(|key| format!("{key}: {}", kubeconfig::CERTIFICATE));
-        let text = self.cluster(newcomer)?.kubeconfig("kubelet", &credentials);
-        hand.write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE, false)
+        let text = self.cluster(new_node)?.kubeconfig("kubelet", &credentials);
+        remote
+            .write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE, false)
             .await?;
         Ok(())
     }
 
-    async fn join_by_kubeadm(&self, newcomer: &NewNode) -> Result<(), StepFailure> {
-        let mut cluster = self.cluster(newcomer)?;
+    async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let mut cluster = self.cluster(new_node)?;
         if is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
         let invitation = self.kube.create_bootstrap_token(INVITED).await?;
         let joined = self
-            .with_token(newcomer, &cluster, invitation.token.expose())
+            .with_token(new_node, &cluster, invitation.token.expose())
             .await;
         // What lets machines in doesn't outlive its use, whatever came of it.
         let removed = format!("rm -f {JOIN} {JOIN_ACCESS}");
-        let removed = newcomer.hand.script(&removed).await;
+        let removed = new_node.remote.script(&removed).await;
         let revoked = self.kube.revoke_bootstrap_token(&invitation).await;
         joined?;
         removed?;
@@ -567,36 +569,37 @@ impl JoinContext {
     }
 
     /// Its kubelet speaks to this API server.
-    async fn turn_to(&self, newcomer: &NewNode, server: &str) -> Result<(), StepFailure> {
+    async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
         let script = format!(
             "grep -qF {} {path} || {{ sed -i {} {path} && systemctl restart kubelet; }}",
             quote(&format!("server: {server}")),
             quote(&format!("s|server: .*|server: {server}|")),
             path = quote(&self.peer.kubeconfig_path)
         );
-        newcomer.hand.script(&script).await?;
+        new_node.remote.script(&script).await?;
         Ok(())
     }
 
     async fn with_token(
         &self,
-        newcomer: &NewNode,
+        new_node: &NewNode,
         cluster: &KubeconfigCluster,
         token: &str,
     ) -> Result<(), StepFailure> {
         let access = cluster.kubeconfig("joining", &[format!("token: {token}")]);
         let told = kubeconfig::join_configuration(
             &self.version,
-            &newcomer.who.name,
-            &newcomer.who.address,
+            &new_node.who.name,
+            &new_node.who.address,
             self.socket.as_deref(),
             JOIN_ACCESS,
         );
-        let hand = &newcomer.hand;
-        hand.write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
+        let remote = &new_node.remote;
+        remote
+            .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
             .await?;
-        hand.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
-        self.run_part(newcomer, "join", [("kubeadm_config", json!(JOIN))])
+        remote.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
+        self.run_part(new_node, "join", [("kubeadm_config", json!(JOIN))])
             .await
     }
 

@@ -190,19 +190,19 @@ pub(crate) async fn build_steps(
             NodeMarks::role_of(&peer_node).for_role(
                 plane,
                 hosts.iter().any(works),
-                works(&peer.hand.name),
+                works(&peer.remote.name),
             )
         }
     };
     let looked = join_all(
         hosts
             .iter()
-            .map(|host| newcomer(site, host, &marks, all, &peer)),
+            .map(|host| new_node(site, host, &marks, all, &peer)),
     );
-    let (mut newcomers, mut wrong) = (Vec::new(), Vec::new());
+    let (mut new_nodes, mut wrong) = (Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(looked.await) {
         match result {
-            Ok(newcomer) => newcomers.push(newcomer),
+            Ok(new_node) => new_nodes.push(new_node),
             Err(why) => wrong.push((host, why)),
         }
     }
@@ -214,7 +214,7 @@ pub(crate) async fn build_steps(
     }
     let mut notes = vec![format!(
         "made as {} is: {}",
-        peer.hand.name,
+        peer.remote.name,
         match provisioner {
             NodeProvisioner::Kubeadm => "joined by kubeadm",
             NodeProvisioner::Binaries => "its programs and settings",
@@ -232,7 +232,7 @@ pub(crate) async fn build_steps(
         peer,
         provisioner,
         plane,
-        newcomers,
+        new_nodes,
         bringing: tokio::sync::Mutex::default(),
         patience: patience.0,
         stop: stop.clone(),
@@ -268,7 +268,7 @@ async fn peer(
     // Beside one of its kind a control plane is asked: who has that has the cluster anyway.
     let order = 0..alike.len().max(others.len());
     let order = order.flat_map(|at| alike.get(at).into_iter().chain(others.get(at)));
-    let is_alike = |peer: &TemplateNode| planes.contains(&peer.hand.name) == plane;
+    let is_alike = |peer: &TemplateNode| planes.contains(&peer.remote.name) == plane;
     let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
     for host in order {
         let Some(node) = node::find(site, all, host) else {
@@ -284,8 +284,8 @@ async fn peer(
             address: address.to_owned(),
         };
         let reading = async {
-            let hand = site.host(host).await?;
-            TemplateNode::read(hand, who, plane).await
+            let remote = site.host(host).await?;
+            TemplateNode::read(remote, who, plane).await
         };
         match reading.await {
             Ok(peer) => read.push((peer, node.clone())),
@@ -327,7 +327,7 @@ fn alone(at: usize, read: &[(TemplateNode, Node)]) -> Vec<String> {
 
 /// What a person should know who lets new nodes be made as this one is.
 fn compared(at: usize, read: &[(TemplateNode, Node)], planes: &[String]) -> Option<String> {
-    let name = &read[at].0.hand.name;
+    let name = &read[at].0.remote.name;
     let alone = alone(at, read);
     if read.len() > 1 && !alone.is_empty() {
         return Some(format!(
@@ -336,7 +336,7 @@ fn compared(at: usize, read: &[(TemplateNode, Node)], planes: &[String]) -> Opti
         ));
     }
     // A control plane has other settings than a worker by right.
-    let is_plane = |peer: &TemplateNode| planes.contains(&peer.hand.name);
+    let is_plane = |peer: &TemplateNode| planes.contains(&peer.remote.name);
     let mut alike = read
         .iter()
         .enumerate()
@@ -346,22 +346,22 @@ fn compared(at: usize, read: &[(TemplateNode, Node)], planes: &[String]) -> Opti
     (!differs.is_empty()).then(|| {
         format!(
             "{name} has other settings than {}: {}",
-            other.hand.name,
+            other.remote.name,
             compare_nodes::few(&differs)
         )
     })
 }
 
 /// A machine that is fit to become a node.
-async fn newcomer(
+async fn new_node(
     site: &ClusterSite,
     host: &str,
     marks: &NodeMarks,
     all: &[Node],
     peer: &TemplateNode,
 ) -> Result<NewNode, StepFailure> {
-    let hand: RemoteHost = site.host(host).await?;
-    let look = NewMachineInspection::at(&hand).await?;
+    let remote: RemoteHost = site.host(host).await?;
+    let look = NewMachineInspection::at(&remote).await?;
     let node = node::find(site, all, host);
     let name = node.map_or(host, node::name);
     let mut problems = look.problems(name, all, peer.swaps);
@@ -373,7 +373,7 @@ async fn newcomer(
         problems.push(format!("another machine is the node {name}, and is ready"));
     }
     if let Some(server) = kubeconfig::value(&peer.kubeconfig, "server")
-        && let Err(why) = inspect_machine::can_reach_api(&hand, &server).await
+        && let Err(why) = inspect_machine::can_reach_api(&remote, &server).await
     {
         problems.push(why);
     }
@@ -393,7 +393,7 @@ async fn newcomer(
             name: name.to_owned(),
             address,
         },
-        hand,
+        remote,
         id: look.id,
         marks: marks.clone().with_inventory(&site.inventory, host)?,
     })

@@ -21,7 +21,7 @@ pub(super) struct JoinStep {
 
 /// The steps by which the newcomers join, when their machines are prepared.
 pub(super) fn join(work: &Arc<JoinContext>) -> Vec<Box<dyn OperationStep>> {
-    let count = work.newcomers.len();
+    let count = work.new_nodes.len();
     let join = |id: String, who: Range<usize>| {
         Box::new(JoinStep {
             id,
@@ -30,7 +30,7 @@ pub(super) fn join(work: &Arc<JoinContext>) -> Vec<Box<dyn OperationStep>> {
         }) as Box<dyn OperationStep>
     };
     let mut steps = Vec::new();
-    if let Some(first) = work.newcomers.first() {
+    if let Some(first) = work.new_nodes.first() {
         steps.push(join(format!("join-{}", first.host), 0..1));
     }
     if count > 1 {
@@ -39,8 +39,8 @@ pub(super) fn join(work: &Arc<JoinContext>) -> Vec<Box<dyn OperationStep>> {
     steps
 }
 
-fn names(newcomers: &[NewNode]) -> String {
-    let names: Vec<&str> = newcomers.iter().map(|n| n.who.name.as_str()).collect();
+fn names(new_nodes: &[NewNode]) -> String {
+    let names: Vec<&str> = new_nodes.iter().map(|n| n.who.name.as_str()).collect();
     names.join(", ")
 }
 
@@ -50,11 +50,11 @@ impl OperationStep for PrepareMachineStep {
     }
 
     fn title(&self) -> String {
-        format!("Prepare the machines of {}", names(&self.0.newcomers))
+        format!("Prepare the machines of {}", names(&self.0.new_nodes))
     }
 
     fn sentence(&self) -> String {
-        let peer = &self.0.peer.hand.name;
+        let peer = &self.0.peer.remote.name;
         match &self.0.provisioner {
             NodeProvisioner::Own(path) => format!("run the part 'prepare' of {path}"),
             NodeProvisioner::Kubespray(_) => "nothing: kubespray does that".to_owned(),
@@ -79,7 +79,7 @@ impl OperationStep for StartKubeletStep {
     }
 
     fn title(&self) -> String {
-        format!("Start the kubelet of {}", names(&self.0.newcomers))
+        format!("Start the kubelet of {}", names(&self.0.new_nodes))
     }
 
     fn sentence(&self) -> String {
@@ -101,8 +101,8 @@ impl OperationStep for StartKubeletStep {
 }
 
 impl JoinStep {
-    fn newcomers(&self) -> &[NewNode] {
-        &self.work.newcomers[self.who.clone()]
+    fn new_nodes(&self) -> &[NewNode] {
+        &self.work.new_nodes[self.who.clone()]
     }
 }
 
@@ -112,7 +112,7 @@ impl OperationStep for JoinStep {
     }
 
     fn title(&self) -> String {
-        format!("Let {} in", names(self.newcomers()))
+        format!("Let {} in", names(self.new_nodes()))
     }
 
     fn sentence(&self) -> String {
@@ -127,14 +127,14 @@ impl OperationStep for JoinStep {
     }
 
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(self.work.check_joined(self.newcomers()))
+        Box::pin(self.work.check_joined(self.new_nodes()))
     }
 
     fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(self.work.join(self.newcomers()))
+        Box::pin(self.work.join(self.new_nodes()))
     }
 
     fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
-        Some(Box::pin(self.work.undo_join(self.newcomers())))
+        Some(Box::pin(self.work.undo_join(self.new_nodes())))
     }
 }

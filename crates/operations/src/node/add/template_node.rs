@@ -44,7 +44,7 @@ pub(super) struct NodeProgram {
 /// A healthy node, read once.
 pub(super) struct TemplateNode {
     pub(super) who: NodeNames,
-    pub(super) hand: RemoteHost,
+    pub(super) remote: RemoteHost,
     pub(super) services: Vec<String>,
     pub(super) programs: BTreeSet<NodeProgram>,
     /// Path and target of symbolic links.
@@ -65,7 +65,7 @@ pub(super) struct TemplateNode {
 
 impl TemplateNode {
     pub(super) async fn read(
-        hand: RemoteHost,
+        remote: RemoteHost,
         who: NodeNames,
         plane: bool,
     ) -> Result<Self, StepFailure> {
@@ -73,11 +73,11 @@ impl TemplateNode {
             true => PLANE.iter().chain(NODE).copied().collect(),
             false => NODE.to_vec(),
         };
-        let look = NodeReadings::read(&hand.script(&script(&services)).await?);
+        let look = NodeReadings::read(&remote.script(&script(&services)).await?);
         if !look.services.iter().any(|name| name == "kubelet") {
             return Err(StepFailure::new(format!(
                 "no kubelet runs on {}",
-                hand.name
+                remote.name
             )));
         }
         let mut paths: BTreeSet<String> = look.files.clone();
@@ -92,21 +92,24 @@ impl TemplateNode {
             paths.extend(PATHS.iter().map(|&path| path.to_owned()));
             paths.insert(ADMIN.to_owned());
         }
-        let mut files = fetch(&hand, &paths).await?;
+        let mut files = fetch(&remote, &paths).await?;
         // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
         let named: BTreeSet<String> = files
             .values()
             .flat_map(|file| cluster_paths(&String::from_utf8_lossy(file.bytes.expose())))
             .filter(|path| !files.contains_key(path))
             .collect();
-        files.extend(fetch(&hand, &named).await?);
+        files.extend(fetch(&remote, &named).await?);
         if first_worker {
             // The kubelet's settings name the whole directory of pods.
             files.retain(|path, _| is_for_it(path));
         }
         // Each node has its own way in.
         let kubeconfig = files.remove(&look.kubeconfig).ok_or_else(|| {
-            StepFailure::new(format!("{}: {} can't be read", hand.name, look.kubeconfig))
+            StepFailure::new(format!(
+                "{}: {} can't be read",
+                remote.name, look.kubeconfig
+            ))
         })?;
         let own = |path: &String| {
             !path.starts_with("/var/lib/kubelet/pki") && !path.contains("bootstrap-kubelet.conf")
@@ -126,7 +129,7 @@ impl TemplateNode {
             kubeconfig_path: look.kubeconfig,
             files,
             who,
-            hand,
+            remote,
         })
     }
 }
@@ -145,11 +148,11 @@ fn in_order(all: &[&str], run: &[String]) -> Vec<String> {
 }
 
 async fn fetch(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     paths: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-    list_certs::files(hand, &paths).await
+    list_certs::files(remote, &paths).await
 }
 
 /// Paths in a text that belong to the cluster.

@@ -18,17 +18,17 @@ const PLANE: &[&str] = &[
 
 impl JoinContext {
     /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
-    pub(super) async fn undo_join(&self, newcomers: &[NewNode]) -> Result<String, StepFailure> {
+    pub(super) async fn undo_join(&self, new_nodes: &[NewNode]) -> Result<String, StepFailure> {
         let mut told = Vec::new();
-        for newcomer in newcomers {
-            let host = &newcomer.host;
+        for new_node in new_nodes {
+            let host = &new_node.host;
             let is_member = replace::is_member(&self.site, host);
             // A voter that is taken away half-way would cost more than it does as it is.
             told.push(match is_member && self.peer.etcd_pod {
                 true => format!(
                     "the kubelet of {host} goes on, which runs its member of etcd (kopsrun remove-node {host} removes both)"
                 ),
-                false => self.leave(newcomer, is_member).await?,
+                false => self.leave(new_node, is_member).await?,
             });
         }
         Ok(told.join("; "))
@@ -37,17 +37,17 @@ impl JoinContext {
     /// Its member of etcd is gone, or never was.
     pub(super) async fn undo_enlist(&self) -> Result<String, StepFailure> {
         let leave = self
-            .newcomers
+            .new_nodes
             .iter()
-            .map(|newcomer| self.leave(newcomer, false));
+            .map(|new_node| self.leave(new_node, false));
         let told = futures::future::try_join_all(leave).await?;
         Ok(told.join("; "))
     }
 
-    async fn leave(&self, newcomer: &NewNode, is_member: bool) -> Result<String, StepFailure> {
-        let (host, name) = (&newcomer.host, &newcomer.who.name);
+    async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
+        let (host, name) = (&new_node.host, &new_node.who.name);
         let node = self.kube.node(name).await?;
-        let node = node.filter(|node| is_on(node, &newcomer.id));
+        let node = node.filter(|node| is_on(node, &new_node.id));
         if let Some(node) = &node {
             if !self.is_being_made(node) {
                 return Ok(format!("{name} was in service before, and stays"));

@@ -58,7 +58,7 @@ impl RemoveContext {
 
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
-        if self.options.goal == RemoveGoal::Remove && self.hand.is_some() {
+        if self.options.goal == RemoveGoal::Remove && self.remote.is_some() {
             for part in ["stop", "start", "end", "reset"] {
                 self.parts()
                     .check(&self.options.node, part, IndexMap::new())?;
@@ -73,7 +73,7 @@ impl RemoveContext {
 
     fn machine(&self) -> Result<&RemoteHost, StepFailure> {
         let gone = || StepFailure::new(format!("the machine of {} isn't connected", self.node));
-        self.hand.as_ref().ok_or_else(gone)
+        self.remote.as_ref().ok_or_else(gone)
     }
 }
 
@@ -220,7 +220,7 @@ pub(super) async fn check_deleted(work: &RemoveContext) -> Result<StepCheck, Ste
 
 /// Looked at again at the last moment: a kubelet that speaks would bring the node back at once.
 pub(super) async fn delete(work: &RemoveContext) -> Result<(), StepFailure> {
-    if work.hand.is_none() {
+    if work.remote.is_none() {
         must_be_silent(work).await?;
     } else if check_stopped(work).await? == StepCheck::Needed {
         return Err(StepFailure::new(format!(

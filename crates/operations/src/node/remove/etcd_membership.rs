@@ -15,7 +15,7 @@ pub(super) struct EtcdMembership {
 }
 
 /// The member of this host, and while it is one, what its removal means.
-pub(super) async fn seat(
+pub(super) async fn membership(
     site: &ClusterSite,
     host: &str,
 ) -> Result<(EtcdMembership, Option<Vec<String>>), StepFailure> {
@@ -28,12 +28,12 @@ pub(super) async fn seat(
 }
 
 pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let Some(seat) = &work.seat else {
+    let Some(membership) = &work.membership else {
         return Ok(StepCheck::Done("it is no member of etcd".to_owned()));
     };
-    let there = seat.etcd.members().await?;
+    let there = membership.etcd.members().await?;
     Ok(
-        match there.iter().any(|member| Some(member.id) == seat.id) {
+        match there.iter().any(|member| Some(member.id) == membership.id) {
             true => StepCheck::Needed,
             false => StepCheck::Done(format!("{} members are left", there.len())),
         },
@@ -41,11 +41,15 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
 }
 
 pub(super) async fn remove_etcd_member(work: &RemoveContext) -> Result<(), StepFailure> {
-    let Some((seat, id)) = work.seat.as_ref().and_then(|seat| Some((seat, seat.id?))) else {
+    let Some((membership, id)) = work
+        .membership
+        .as_ref()
+        .and_then(|membership| Some((membership, membership.id?)))
+    else {
         return Ok(());
     };
     // Others may have died since the plan was made.
-    let view = seat.etcd.cluster_view().await?;
+    let view = membership.etcd.cluster_view().await?;
     members::can_remove(&view, id)?;
-    members::remove_by_id(&seat.etcd, &view, id).await
+    members::remove_by_id(&membership.etcd, &view, id).await
 }

@@ -70,11 +70,11 @@ pub(crate) struct RemoveContext {
     /// Kubernetes' name of the node.
     node: String,
     /// The machine; none where it can't be entered.
-    hand: Option<RemoteHost>,
+    remote: Option<RemoteHost>,
     /// It is of the control plane.
     plane: bool,
     /// Its member of etcd, where that leaves too.
-    seat: Option<etcd_membership::EtcdMembership>,
+    membership: Option<etcd_membership::EtcdMembership>,
     /// What is noted on the node while this run keeps pods off it.
     mark: String,
     stop: CancellationToken,
@@ -150,9 +150,9 @@ pub(crate) async fn part(
     {
         options.node = host;
     }
-    let (facts, hand, seat) = collect_facts(site, &options, kube, &nodes).await?;
+    let (facts, remote, membership) = collect_facts(site, &options, kube, &nodes).await?;
     let mut plan = plan(&facts, &options)?;
-    if facts.seat.is_some()
+    if facts.membership.is_some()
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
     {
@@ -169,18 +169,18 @@ pub(crate) async fn part(
         site: site.clone(),
         run: Arc::clone(run),
         kube: kube.clone(),
-        hand: hand.filter(|_| !facts.machine_is_gone()),
+        remote: remote.filter(|_| !facts.machine_is_gone()),
         plane: facts.plane || facts.member,
-        seat,
+        membership,
         options,
         node: facts.node,
         mark: maintenance_cordon::mark(run),
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    let servers = work.seat.as_ref().map(|seat| UpdateApiServers {
+    let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
         site: site.clone(),
-        etcd: Arc::clone(&seat.etcd),
+        etcd: Arc::clone(&membership.etcd),
         without: Some(work.options.node.clone()),
         with: None,
         stop: stop.clone(),
@@ -195,7 +195,7 @@ pub(crate) async fn part(
     });
     // A machine that has gone runs nobody's tasks.
     let (hooks, of) = (&work.options.hooks, (REMOVE, work.options.node.as_str()));
-    let hook = match work.hand {
+    let hook = match work.remote {
         Some(_) => hooks::step(hooks, HookMoment::Before, site, run, of)?,
         None => None,
     };
@@ -232,7 +232,7 @@ async fn collect_facts(
         node::require_node(site, nodes, &options.node)?;
     }
     let node = found.map_or(options.node.as_str(), node::name);
-    let (hand, unreachable) = match (options.goal, known) {
+    let (remote, unreachable) = match (options.goal, known) {
         (RemoveGoal::Drain, _) => (None, None),
         (RemoveGoal::Remove, false) => {
             let silent = found.is_some_and(is_silent);
@@ -240,14 +240,14 @@ async fn collect_facts(
             (None, silent.then(why))
         }
         (RemoveGoal::Remove, true) => match site.host(&options.node).await {
-            Ok(hand) => (Some(hand), None),
+            Ok(remote) => (Some(remote), None),
             Err(why) => (None, Some(StepFailure::from(why))),
         },
     };
-    let other_machine = match (&hand, found) {
-        (Some(hand), Some(node)) => !node::is_at_home(node, hand).await?,
-        (Some(hand), None) => {
-            is_no_other(site, nodes, hand, kube).await?;
+    let other_machine = match (&remote, found) {
+        (Some(remote), Some(node)) => !node::is_at_home(node, remote).await?,
+        (Some(remote), None) => {
+            is_no_other(site, nodes, remote, kube).await?;
             false
         }
         _ => false,
@@ -261,11 +261,11 @@ async fn collect_facts(
     let others = nodes.iter().filter(|other| node::name(other) != node);
     let is_member = replace::is_member(site, &options.node);
     // A member that is replaced has its steps already.
-    let (seat, seat_notes) =
+    let (membership, membership_notes) =
         match options.goal == RemoveGoal::Remove && is_member && !options.replaced {
             true => {
-                let (seat, notes) = etcd_membership::seat(site, &options.node).await?;
-                (Some(seat), notes)
+                let (membership, notes) = etcd_membership::membership(site, &options.node).await?;
+                (Some(membership), notes)
             }
             false => (None, None),
         };
@@ -297,7 +297,7 @@ async fn collect_facts(
         ready: found.map_or("Unknown", ready).to_owned(),
         plane,
         member: is_member,
-        seat: seat_notes,
+        membership: membership_notes,
         other_planes,
         in_inventory: known,
         unreachable,
@@ -310,7 +310,7 @@ async fn collect_facts(
         blocked: survey.blocked(&kube.budgets().await?).collect(),
         homeless: homeless.into_iter().map(drain::label).collect(),
     };
-    Ok((facts, hand, seat))
+    Ok((facts, remote, membership))
 }
 
 /// The static pod of a member.

@@ -28,7 +28,7 @@ pub struct RemoveFacts {
     pub plane: bool,
     pub member: bool,
     /// It is a member of etcd and leaves that too; what that means.
-    pub seat: Option<Vec<String>>,
+    pub membership: Option<Vec<String>>,
     /// How many other control planes answer.
     pub other_planes: usize,
     pub in_inventory: bool,
@@ -84,7 +84,7 @@ pub fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<RemovePlan, 
         "{} pods have to go, {} belong to the node",
         facts.evict, facts.stay
     )];
-    notes.extend(facts.seat.iter().flatten().cloned());
+    notes.extend(facts.membership.iter().flatten().cloned());
     notes.extend(facts.others_at_work.iter().cloned());
     notes.extend(facts.blocked.iter().cloned());
     if !facts.homeless.is_empty() {
@@ -111,7 +111,7 @@ pub fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<RemovePlan, 
     let mut steps = vec![RemoveAction::Cordon, pods];
     if options.goal == RemoveGoal::Remove {
         steps.push(RemoveAction::Volumes);
-        if facts.seat.is_some() {
+        if facts.membership.is_some() {
             steps.push(RemoveAction::Unseat);
         }
         if facts.in_inventory && !facts.machine_is_gone() {

@@ -71,13 +71,13 @@ pub(super) async fn check_removed(work: &ReplaceContext) -> Result<StepCheck, St
     let Some(seen) = view.by_id(old.id) else {
         return Ok(StepCheck::Done(format!("{:x} is not in the list", old.id)));
     };
-    Ok(judge_removal(work, &view, seen)
+    Ok(check_removal(work, &view, seen)
         .await?
         .map_or(StepCheck::Needed, StepCheck::Blocked))
 }
 
 /// The last look before the step that can't be taken back.
-async fn judge_removal(
+async fn check_removal(
     work: &ReplaceContext,
     view: &ClusterView,
     seen: &ObservedMember,
@@ -140,11 +140,11 @@ pub(super) async fn undo_add(work: &ReplaceContext) -> Result<String, StepFailur
 
 /// Entries by which the newcomer is behind the leader; none: it is a voter already.
 async fn behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
-    let newcomer = work
+    let new_node = work
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
-    if !newcomer.learner {
+    if !new_node.learner {
         return Ok(None);
     }
     let view = work.etcd.cluster_view().await?;
@@ -154,7 +154,7 @@ async fn behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
             .map(|s| s.applied_index)
     };
     let leader = view.leader.and_then(applied);
-    match (leader, applied(newcomer.id)) {
+    match (leader, applied(new_node.id)) {
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
         (None, _) => Err(StepFailure::new("the members agree on no leader")),
         (_, None) => Err(StepFailure::new("the learner doesn't answer").hint(format!(
@@ -239,11 +239,11 @@ pub(super) async fn check_promoted(work: &ReplaceContext) -> Result<StepCheck, S
 
 pub(super) async fn promote(work: &ReplaceContext) -> Result<(), StepFailure> {
     work.verify_lock().await?;
-    let newcomer = work
+    let new_node = work
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
-    Ok(work.etcd.promote(newcomer.id).await?)
+    Ok(work.etcd.promote(new_node.id).await?)
 }
 
 pub(super) async fn check_verified(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
@@ -259,7 +259,7 @@ pub(super) async fn verify(work: &ReplaceContext) -> Result<(), StepFailure> {
     let begin = Instant::now();
     loop {
         let judged = match work.etcd.cluster_view().await {
-            Ok(view) => judge_end(work, &view).await,
+            Ok(view) => check_result(work, &view).await,
             Err(error) => Err(error.into()),
         };
         match judged {
@@ -278,7 +278,7 @@ pub(super) async fn verify(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// Everything that has to be true in the end; the error names the first thing that isn't.
-async fn judge_end(work: &ReplaceContext, view: &ClusterView) -> Result<String, StepFailure> {
+async fn check_result(work: &ReplaceContext, view: &ClusterView) -> Result<String, StepFailure> {
     let no = |text: String| Err(StepFailure::new(text));
     let voters = view.voters();
     if view.stale {

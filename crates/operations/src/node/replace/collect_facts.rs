@@ -38,7 +38,7 @@ const ELECTION: Duration = Duration::from_secs(15);
 /// The way into the cluster, and what came of connecting to each host.
 pub(super) struct ClusterAccess {
     pub(super) etcd: Arc<EtcdCluster>,
-    pub(super) hands: BTreeMap<String, RemoteHost>,
+    pub(super) remotes: BTreeMap<String, RemoteHost>,
     /// Hosts that couldn't be entered.
     pub(super) closed: BTreeMap<String, StepFailure>,
     /// The new machine shows a key that nobody has confirmed.
@@ -74,7 +74,7 @@ pub(super) async fn connect(
         }
     }
     let mut new_key = None;
-    let mut hands = BTreeMap::new();
+    let mut remotes = BTreeMap::new();
     let mut closed: BTreeMap<String, StepFailure> = BTreeMap::new();
     let connected = join_all(names.iter().map(|name| site.host(name))).await;
     for (name, result) in names.into_iter().zip(connected) {
@@ -91,15 +91,15 @@ pub(super) async fn connect(
             other => other,
         };
         match result {
-            Ok(hand) => drop(hands.insert(name, hand)),
+            Ok(remote) => drop(remotes.insert(name, remote)),
             Err(why) => drop(closed.insert(name, why.into())),
         }
     }
-    let doors = hands
+    let accesses = remotes
         .values()
-        .map(|hand| Arc::new(hand.clone()) as Arc<dyn HostAccess>)
+        .map(|remote| Arc::new(remote.clone()) as Arc<dyn HostAccess>)
         .collect();
-    let etcd = EtcdCluster::open(doors).await.map_err(|error| {
+    let etcd = EtcdCluster::open(accesses).await.map_err(|error| {
         let mut failure = StepFailure::from(error);
         for (host, why) in &closed {
             failure = failure.hint(format!("{host}: {}", why.message));
@@ -108,7 +108,7 @@ pub(super) async fn connect(
     })?;
     Ok(ClusterAccess {
         etcd: Arc::new(etcd),
-        hands,
+        remotes,
         closed,
         new_key,
     })
@@ -260,7 +260,7 @@ pub(super) async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), Step
 
 impl ClusterAccess {
     /// A healthy member's settings, other than those of the node in question.
-    pub(super) async fn donor(
+    pub(super) async fn template_member(
         &self,
         view: &ClusterView,
         options: &ReplaceOptions,
@@ -274,7 +274,10 @@ impl ClusterAccess {
         let gate = self
             .etcd
             .gates()
-            .filter(|g| g.door.host() != options.node && g.door.host() != options.target_host())
+            .filter(|g| {
+                g.host_access.host() != options.node
+                    && g.host_access.host() != options.target_host()
+            })
             .find(|g| healthy(&g.settings))
             .ok_or_else(|| {
                 let mut failure =
@@ -284,13 +287,13 @@ impl ClusterAccess {
                 }
                 failure
             })?;
-        let host = gate.door.host().to_owned();
-        let hand = self
-            .hands
+        let host = gate.host_access.host().to_owned();
+        let remote = self
+            .remotes
             .get(&host)
             .cloned()
             .ok_or_else(|| StepFailure::new(format!("{host} is gone")))?;
-        let service = EtcdService::read(gate.door.as_ref(), &gate.settings).await?;
+        let service = EtcdService::read(gate.host_access.as_ref(), &gate.settings).await?;
         let program = match service.pod {
             true => "",
             false => service.program().unwrap_or("/usr/bin/etcd"),
@@ -301,15 +304,15 @@ impl ClusterAccess {
             .data_dir()
             .unwrap_or("/var/lib/etcd")
             .to_owned();
-        let look = inspect_machine::inspect_machine(&hand, &data_dir, &program).await?;
-        let donor = TemplateMember {
+        let look = inspect_machine::inspect_machine(&remote, &data_dir, &program).await?;
+        let template_member = TemplateMember {
             host,
             settings: gate.settings.clone(),
             service,
             program,
             version: look.program,
         };
-        Ok((donor, hand))
+        Ok((template_member, remote))
     }
 
     /// Where a host's member lives, from its own settings, from those of the others, or from the inventory.
@@ -319,7 +322,7 @@ impl ClusterAccess {
         host: &str,
         members: &[EtcdMember],
     ) -> Result<MemberHost, StepFailure> {
-        if let Some(gate) = self.etcd.gates().find(|g| g.door.host() == host) {
+        if let Some(gate) = self.etcd.gates().find(|g| g.host_access.host() == host) {
             let s = &gate.settings;
             if let (Some(name), Some(peer), Some(client)) =
                 (s.name(), s.peer_urls().first(), s.client_urls().first())
@@ -401,21 +404,27 @@ impl ClusterAccess {
         &self,
         site: &ClusterSite,
         options: &ReplaceOptions,
-        donor: &TemplateMember,
+        template_member: &TemplateMember,
     ) -> MachineState {
         if let Some(machine) = &self.new_key {
             return machine.clone();
         }
-        let Some(hand) = self.hands.get(options.target_host()) else {
+        let Some(remote) = self.remotes.get(options.target_host()) else {
             let why = self.closed.get(options.target_host()).cloned();
             return MachineState::Unreachable(
                 why.unwrap_or_else(|| StepFailure::new("not connected")),
             );
         };
-        match inspect_machine::inspect_machine(hand, donor.data_dir(), &donor.program).await {
+        match inspect_machine::inspect_machine(
+            remote,
+            template_member.data_dir(),
+            &template_member.program,
+        )
+        .await
+        {
             // Where Kubernetes is there, the machine becomes a node of it first.
             Ok(look)
-                if donor.service.pod
+                if template_member.service.pod
                     && !look.kubelet
                     && !matches!(node::open_if_there(site).await, Ok(Some(_))) =>
             {
@@ -431,22 +440,29 @@ impl ClusterAccess {
         &self,
         site: &ClusterSite,
         home: &MemberHost,
-        donor: &TemplateMember,
-        donor_hand: &RemoteHost,
+        template_member: &TemplateMember,
+        template_remote: &RemoteHost,
     ) -> Result<(CertificateSource, Option<BackupSet>), StepFailure> {
-        let ca_path = donor
+        let ca_path = template_member
             .settings
             .get("TRUSTED_CA_FILE")
             .unwrap_or("/etc/ssl/etcd/ssl/ca.pem");
-        let authority = information(donor_hand, ca_path).await?.ok_or_else(|| {
-            StepFailure::new(format!(
-                "{} has no certificate authority at {ca_path}",
-                donor.host
-            ))
-        })?;
-        let wanted = member_settings::environment(&donor.settings, &donor.host, home, "");
+        let authority = information(template_remote, ca_path)
+            .await?
+            .ok_or_else(|| {
+                StepFailure::new(format!(
+                    "{} has no certificate authority at {ca_path}",
+                    template_member.host
+                ))
+            })?;
+        let wanted = member_settings::environment(
+            &template_member.settings,
+            &template_member.host,
+            home,
+            "",
+        );
         let wanted = EtcdSettings {
-            file: donor.settings.file.clone(),
+            file: template_member.settings.file.clone(),
             values: wanted
                 .into_iter()
                 .map(|(name, value)| (name.trim_start_matches("ETCD_").to_owned(), value))
@@ -458,8 +474,8 @@ impl ClusterAccess {
             authority,
         };
         let mut there = None;
-        if let Some(hand) = self.hands.get(&home.host) {
-            match gate.wrong(hand).await? {
+        if let Some(remote) = self.remotes.get(&home.host) {
+            match gate.wrong(remote).await? {
                 None => return Ok((CertificateSource::OnMachine, None)),
                 why => there = why,
             }
@@ -479,11 +495,11 @@ impl ClusterAccess {
             // Some that don't fit are a reason to think; where there are none to be had, it is none to give up.
             Err(_)
                 if there.as_ref().is_none_or(|wrong| wrong.absent)
-                    && issue_certificates::issue(site, donor, donor_hand, home)
+                    && issue_certificates::issue(site, template_member, template_remote, home)
                         .await
                         .is_ok() =>
             {
-                return Ok((CertificateSource::New(donor.host.clone()), None));
+                return Ok((CertificateSource::New(template_member.host.clone()), None));
             }
             Err(why) => why,
         };
@@ -510,14 +526,14 @@ struct CertificateProblem {
 }
 
 impl MemberAddresses {
-    /// What is wrong with them, as they are behind `door`; none: they can be used.
+    /// What is wrong with them, as they are behind `host_access`; none: they can be used.
     async fn wrong(
         &self,
-        door: &dyn HostAccess,
+        host_access: &dyn HostAccess,
     ) -> Result<Option<CertificateProblem>, StepFailure> {
         let live = Some(&self.authority);
         let all = etcd_member_certs::check_member_certificates(
-            door,
+            host_access,
             &self.settings,
             &self.addresses,
             live,
@@ -548,10 +564,10 @@ fn with_host(url: &str, host: &str) -> String {
 }
 
 async fn information(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     path: &str,
 ) -> Result<Option<CertificateInfo>, StepFailure> {
-    let content = hand
+    let content = remote
         .read(path)
         .await
         .map_err(|e| StepFailure::new(e.to_string()))?;
@@ -623,12 +639,14 @@ pub(super) async fn facts(
         .hint("its new machine joins as the first one did; with kubespray by scale.yml"));
     }
     let home = ground.place(site, options.target_host(), &members)?;
-    let (donor, hand) = ground.donor(&view, options).await?;
-    let machine = ground.machine(site, options, &donor).await;
+    let (template_member, remote) = ground.template_member(&view, options).await?;
+    let machine = ground.machine(site, options, &template_member).await;
     let hosts = ground.hosts(site, &members);
-    let (certificates, set) = ground.certificates(site, &home, &donor, &hand).await?;
+    let (certificates, set) = ground
+        .certificates(site, &home, &template_member, &remote)
+        .await?;
     let facts = ReplaceFacts {
-        static_pod: donor.service.pod,
+        static_pod: template_member.service.pod,
         earlier,
         node,
         home,
@@ -638,5 +656,5 @@ pub(super) async fn facts(
         machine,
         certificates,
     };
-    Ok((facts, donor, hand, set))
+    Ok((facts, template_member, remote, set))
 }

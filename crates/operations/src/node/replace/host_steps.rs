@@ -58,33 +58,37 @@ pub(super) async fn prepare(work: &ReplaceContext) -> Result<(), StepFailure> {
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
 async fn bring_program(work: &ReplaceContext) -> Result<String, StepFailure> {
-    let text = format!("bringing etcd from {}", work.donor.host);
+    let text = format!("bringing etcd from {}", work.template_member.host);
     work.progress("prepare", text, None, None);
-    let (hand, program) = (&work.donor_hand, &work.donor.program);
+    let (remote, program) = (&work.template_remote, &work.template_member.program);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
     let beside = format!(
         "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
         quote(directory)
     );
-    let beside = hand.script(&beside).await?;
-    let shelf = copy_binary::binary_cache_dir(&work.run);
+    let beside = remote.script(&beside).await?;
+    let cache_dir = copy_binary::binary_cache_dir(&work.run);
     for path in beside.lines().chain([program.as_str()]) {
         let name = path.rsplit('/').next().unwrap_or(path);
-        copy_binary::download_binary(hand, path, &shelf.join(name)).await?;
+        copy_binary::download_binary(remote, path, &cache_dir.join(name)).await?;
     }
     let name = program.rsplit('/').next().unwrap_or(program);
-    Ok(shelf.join(name).display().to_string())
+    Ok(cache_dir.join(name).display().to_string())
 }
 
 /// Done: all files that the settings name are there, and those of the backup are as they were.
 pub(super) async fn check_certificates(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     if work.issues {
-        let (shares, adoption) =
-            issue_certificates::issue(&work.site, &work.donor, &work.donor_hand, &work.home)
-                .await?;
-        let missing = credentials::missing(&shares, &work.hand, &adoption).await?;
+        let (shares, adoption) = issue_certificates::issue(
+            &work.site,
+            &work.template_member,
+            &work.template_remote,
+            &work.home,
+        )
+        .await?;
+        let missing = credentials::missing(&shares, &work.remote, &adoption).await?;
         return Ok(match missing.is_empty() {
-            true => StepCheck::Done(format!("signed on {}", work.donor.host)),
+            true => StepCheck::Done(format!("signed on {}", work.template_member.host)),
             false => StepCheck::Needed,
         });
     }
@@ -106,7 +110,7 @@ pub(super) async fn check_certificates(work: &ReplaceContext) -> Result<StepChec
         if entry.sha256.is_empty() {
             continue;
         }
-        let there = read(&work.hand, &entry.path).await?;
+        let there = read(&work.remote, &entry.path).await?;
         let hash: Option<String> = there.map(|c| hex::encode(Sha256::digest(c.expose())));
         if hash.as_ref() != Some(&entry.sha256) {
             return Ok(StepCheck::Needed);
@@ -137,7 +141,7 @@ async fn directories(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> 
 async fn absent(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
     let mut missing = Vec::new();
     for path in files(work).await? {
-        if read(&work.hand, &path).await?.is_none() {
+        if read(&work.remote, &path).await?.is_none() {
             missing.push(path);
         }
     }
@@ -145,20 +149,25 @@ async fn absent(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
 }
 
 async fn read(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     path: &str,
 ) -> Result<Option<kopsrun_safe_types::secret::Secret<Vec<u8>>>, StepFailure> {
-    hand.read(path)
+    remote
+        .read(path)
         .await
-        .map_err(|e| StepFailure::new(format!("{}: {e}", hand.name)))
+        .map_err(|e| StepFailure::new(format!("{}: {e}", remote.name)))
 }
 
 pub(super) async fn certify(work: &ReplaceContext) -> Result<(), StepFailure> {
     if work.issues {
-        let (shares, adoption) =
-            issue_certificates::issue(&work.site, &work.donor, &work.donor_hand, &work.home)
-                .await?;
-        credentials::place(&shares, &work.hand, &work.donor_hand, &adoption).await?;
+        let (shares, adoption) = issue_certificates::issue(
+            &work.site,
+            &work.template_member,
+            &work.template_remote,
+            &work.home,
+        )
+        .await?;
+        credentials::place(&shares, &work.remote, &work.template_remote, &adoption).await?;
         return Ok(());
     }
     let Some(set) = &work.set else {
@@ -171,7 +180,7 @@ pub(super) async fn certify(work: &ReplaceContext) -> Result<(), StepFailure> {
     };
     // Compared with the live authority when the plan was made.
     let live = BTreeMap::new();
-    kopsrun_backup::restore(set, &work.hand, &live, &options, &work.run)
+    kopsrun_backup::restore(set, &work.remote, &live, &options, &work.run)
         .await
         .map(drop)
         .map_err(|halfway| halfway.error.into())
@@ -206,7 +215,7 @@ pub(super) async fn start(work: &ReplaceContext) -> Result<(), StepFailure> {
     }
     work.shape(&work.home.host, "start", &[]).await?;
     let (begin, mut said) = (Instant::now(), 0);
-    let limit = if work.donor.service.pod {
+    let limit = if work.template_member.service.pod {
         START_POD
     } else {
         START
@@ -228,8 +237,8 @@ pub(super) async fn start(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 async fn didnt_start(work: &ReplaceContext, limit: Duration) -> StepFailure {
-    let service = &work.donor.service;
-    let log = work.hand.script(service.log()).await.unwrap_or_default();
+    let service = &work.template_member.service;
+    let log = work.remote.script(service.log()).await.unwrap_or_default();
     let mut failure = StepFailure::new(format!(
         "etcd on {} didn't join within {} s",
         work.home.host,
@@ -249,7 +258,7 @@ pub(super) async fn undo_start(work: &ReplaceContext) -> Result<String, StepFail
     }
     let look = work.inspect_target().await?;
     // A pod that isn't there yet may come: the kubelet has its manifest.
-    if !work.donor.service.pod && !look.running && look.data() == DataDirState::None {
+    if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
         return Ok("nothing runs there".to_owned());
     }
     work.shape(&work.home.host, "fence", &[]).await?;
@@ -258,14 +267,18 @@ pub(super) async fn undo_start(work: &ReplaceContext) -> Result<String, StepFail
 
 /// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
 pub(super) async fn check_retired(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
-    let Some(hand) = &work.old_hand else {
+    let Some(remote) = &work.old_remote else {
         return Ok(StepCheck::Done(format!(
             "{} can't be reached; its member is removed, so its etcd can't take part any more",
             work.node.host
         )));
     };
-    let look =
-        inspect_machine::inspect_machine(hand, work.donor.data_dir(), &work.donor.program).await?;
+    let look = inspect_machine::inspect_machine(
+        remote,
+        work.template_member.data_dir(),
+        &work.template_member.program,
+    )
+    .await?;
     Ok(match look.data() {
         DataDirState::None if !look.running => {
             StepCheck::Done("no etcd runs there and there are no data".to_owned())

@@ -2,7 +2,7 @@
 
 use super::facts::{DataDirState, MachineState};
 use base64::Engine as _;
-use kopsrun_cluster::{HandError, RemoteHost, etcd::wal, quote};
+use kopsrun_cluster::{RemoteHost, RemoteHostError, etcd::wal, quote};
 
 /// What one look at a machine gives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,10 +34,10 @@ impl MachineInspection {
 
 /// Looks and changes nothing.
 pub async fn inspect_machine(
-    hand: &RemoteHost,
+    remote: &RemoteHost,
     data_dir: &str,
     program: &str,
-) -> Result<MachineInspection, HandError> {
+) -> Result<MachineInspection, RemoteHostError> {
     let script = format!(
         r#"d={}; p={}
 case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading|deactivating) echo running;; esac
@@ -57,7 +57,7 @@ exit 0"#,
         quote(program),
         wal::ENOUGH
     );
-    hand.script(&script).await.map(|text| read(&text))
+    remote.script(&script).await.map(|text| read(&text))
 }
 
 fn read(text: &str) -> MachineInspection {

@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 /// The healthy member's host doesn't hold the key of the authority.
 pub(super) async fn issue(
     site: &ClusterSite,
-    donor: &TemplateMember,
-    hand: &RemoteHost,
+    template_member: &TemplateMember,
+    remote: &RemoteHost,
     home: &MemberHost,
 ) -> Result<(Vec<NodeFile>, HostSubstitution), StepFailure> {
     let who = |name: &str, url: Option<&String>| NodeNames {
@@ -26,20 +26,23 @@ pub(super) async fn issue(
         address: url.and_then(|url| address(url)).unwrap_or_default(),
     };
     let adoption = HostSubstitution {
-        from: who(&donor.host, donor.settings.peer_urls().first()),
+        from: who(
+            &template_member.host,
+            template_member.settings.peer_urls().first(),
+        ),
         to: who(&home.host, Some(&home.peer_url)),
     };
-    let named = donor.settings.values.iter();
+    let named = template_member.settings.values.iter();
     let named = named.filter(|(name, path)| name.ends_with("_FILE") && !path.is_empty());
     let directories: BTreeSet<&str> = named
         .filter_map(|(_, path)| Some(path.rsplit_once('/')?.0))
         .collect();
     let directories: Vec<&str> = directories.into_iter().collect();
-    let files = list_certs::files(hand, &directories).await?;
+    let files = list_certs::files(remote, &directories).await?;
     let hosts = site.inventory.hosts();
     let others = hosts.iter().map(ToString::to_string);
     let others: Vec<String> = others
-        .filter(|host| *host != donor.host && *host != home.host)
+        .filter(|host| *host != template_member.host && *host != home.host)
         .collect();
     let shares = shares(&files, &adoption, &others).map_err(StepFailure::new)?;
     Ok((shares, adoption))

@@ -6,19 +6,19 @@ use indexmap::IndexMap;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
-/// `ETCD_…` settings for `home`, made from those of the member at `donor`.
+/// `ETCD_…` settings for `home`, made from those of the member at `template_member`.
 ///
 /// Timings, quota and the like have to be the same on all members, so they are taken over; names, URLs and paths of
 /// certificates become those of the new member.
 pub fn environment(
-    donor: &EtcdSettings,
-    donor_host: &str,
+    template_member: &EtcdSettings,
+    template_host: &str,
     home: &MemberHost,
     initial_cluster: &str,
 ) -> IndexMap<String, String> {
-    let old = donor.peer_urls().first().and_then(|u| address(u));
+    let old = template_member.peer_urls().first().and_then(|u| address(u));
     let new = address(&home.peer_url);
-    let mut made: IndexMap<String, String> = donor
+    let mut made: IndexMap<String, String> = template_member
         .values
         .iter()
         .map(|(name, value)| {
@@ -30,7 +30,7 @@ pub fn environment(
                     (Some(old), Some(new)) => urls(value, old, new),
                     _ => value.clone(),
                 },
-                name if name.ends_with("_FILE") => certificate(value, donor_host, &home.host),
+                name if name.ends_with("_FILE") => certificate(value, template_host, &home.host),
                 _ => value.clone(),
             };
             (format!("ETCD_{name}"), value)
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_member_gets_the_settings_of_the_others_and_its_own_names() {
-        let donor = EtcdSettings {
+        let template_member = EtcdSettings {
             file: "/etc/etcd.env".into(),
             values: BTreeMap::from(
                 [
@@ -122,7 +122,7 @@ mod tests {
             ),
         };
         let made = environment(
-            &donor,
+            &template_member,
             "node1",
             &home(),
             "etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380",

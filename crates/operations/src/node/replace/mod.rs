@@ -89,7 +89,7 @@ impl ReplaceOptions {
         self.with.as_deref().unwrap_or(&self.node)
     }
 
-    fn wishes(&self) -> ReplaceOverrides {
+    fn overrides(&self) -> ReplaceOverrides {
         ReplaceOverrides {
             in_place: self.in_place,
             discard_data: self.discard_data,
@@ -261,7 +261,7 @@ async fn kubernetes_steps(
             )));
         }
     };
-    if !ground.hands.contains_key(options.target_host()) {
+    if !ground.remotes.contains_key(options.target_host()) {
         return Ok(note(format!(
             "then {} joins Kubernetes again",
             options.target_host()
@@ -295,8 +295,9 @@ async fn locked(
     ground: collect_facts::ClusterAccess,
     (lock, mark): (&Arc<tokio::sync::Mutex<Option<ClusterLock>>>, String),
 ) -> Result<OperationReport, OperationStop> {
-    let (facts, donor, donor_hand, set) = collect_facts::facts(site, options, run, &ground).await?;
-    let mut plan = plan(&facts, options.wishes())?;
+    let (facts, template_member, template_remote, set) =
+        collect_facts::facts(site, options, run, &ground).await?;
+    let mut plan = plan(&facts, options.overrides())?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
     if (options.adds || plan.branch != ReplaceStrategy::RemoveFirst)
         && let Some(limit) = options.backup_age
@@ -323,7 +324,7 @@ async fn locked(
         yes: options.yes,
     };
     manner.confirm(site, question, Vec::new()).await?;
-    let Some(hand) = ground.hands.get(options.target_host()).cloned() else {
+    let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
         return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
     };
     let intent = serde_json::to_vec_pretty(&plan.intent(&facts)).unwrap_or_default();
@@ -331,8 +332,8 @@ async fn locked(
     for (name, content) in machine.keeps.iter().chain(&node.keeps) {
         run.write_file(name, content)?;
     }
-    let old_hand = (options.target_host() != options.node)
-        .then(|| ground.hands.get(&options.node).cloned())
+    let old_remote = (options.target_host() != options.node)
+        .then(|| ground.remotes.get(&options.node).cloned())
         .flatten();
     let work = Arc::new(replace_context::ReplaceContext {
         site: site.clone(),
@@ -344,10 +345,10 @@ async fn locked(
         voters: plan.steps.last().map_or(0, |s| s.after.voters),
         node: facts.node,
         home: facts.home,
-        hand,
-        old_hand,
-        donor_hand,
-        donor,
+        remote,
+        old_remote,
+        template_remote,
+        template_member,
         set,
         lock: Arc::clone(lock),
         mark,

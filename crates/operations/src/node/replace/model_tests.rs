@@ -191,8 +191,8 @@ impl EtcdModel {
     }
 
     /// Carry out what is left to do; every state on the way is looked at.
-    fn finish(mut self, wishes: ReplaceOverrides, interruptions: u32, worst: &mut i64) {
-        let plan = plan(&self.facts(), wishes)
+    fn finish(mut self, overrides: ReplaceOverrides, interruptions: u32, worst: &mut i64) {
+        let plan = plan(&self.facts(), overrides)
             .unwrap_or_else(|why| panic!("refused to go on: {why} {:?}\n{self:#?}", why.hints));
         self.intent = Some(plan.intent(&self.facts()));
         for step in plan.steps.iter().filter(|s| !s.done) {
@@ -200,7 +200,7 @@ impl EtcdModel {
                 for half in [false, true] {
                     let mut killed = self.clone();
                     killed.carry_out(step.action, &plan, half);
-                    killed.finish(wishes, interruptions - 1, worst);
+                    killed.finish(overrides, interruptions - 1, worst);
                 }
             }
             self.carry_out(step.action, &plan, false);
@@ -233,15 +233,15 @@ impl EtcdModel {
 /// Run it without interruptions, and killed twice at any two moments.
 fn always_ends_well(
     model: &EtcdModel,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     branch: ReplaceStrategy,
     least: i64,
 ) {
-    let first = plan(&model.facts(), wishes).expect("a plan");
+    let first = plan(&model.facts(), overrides).expect("a plan");
     assert_eq!(first.branch, branch);
     let before = model.peers.len();
     let mut worst = i64::MAX;
-    model.clone().finish(wishes, 2, &mut worst);
+    model.clone().finish(overrides, 2, &mut worst);
     assert_eq!(worst, least);
     assert_eq!(model.peers.len(), before);
 }
@@ -290,19 +290,19 @@ fn a_dead_member_moves_to_another_machine() {
 
 #[test]
 fn a_member_is_set_up_anew_in_place_however_often_it_is_interrupted() {
-    let wishes = ReplaceOverrides {
+    let overrides = ReplaceOverrides {
         in_place: true,
         ..ReplaceOverrides::default()
     };
     always_ends_well(
         &EtcdModel::new(3, 3, true),
-        wishes,
+        overrides,
         ReplaceStrategy::InPlace,
         0,
     );
     always_ends_well(
         &EtcdModel::new(5, 3, true),
-        wishes,
+        overrides,
         ReplaceStrategy::InPlace,
         1,
     );

@@ -45,7 +45,7 @@ impl ReplaceContext {
         let pairs = environment
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
-        let service = &self.donor.service;
+        let service = &self.template_member.service;
         let unit = if service.pod {
             ""
         } else {
@@ -56,13 +56,16 @@ impl ReplaceContext {
             .map(|(name, value)| format!("{name}={value}"))
             .collect();
         let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
-        let data_dir = self.donor.data_dir();
+        let data_dir = self.template_member.data_dir();
         let known: [(&str, Json); 8] = [
             ("etcd_environment", json!(lines)),
-            ("etcd_environment_file", json!(self.donor.settings.file)),
+            (
+                "etcd_environment_file",
+                json!(self.template_member.settings.file),
+            ),
             ("etcd_data_dir", json!(data_dir)),
             ("etcd_aside", json!(format!("{data_dir}.replaced-{stamp}"))),
-            ("etcd_program", json!(self.donor.program)),
+            ("etcd_program", json!(self.template_member.program)),
             ("etcd_user", json!(service.user())),
             ("etcd_unit", json!(unit)),
             ("etcd_manifest", json!(service.manifest(pairs))),

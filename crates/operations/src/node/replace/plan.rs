@@ -81,22 +81,22 @@ impl ReplacePlan {
 }
 
 /// Decide. The error says why nothing is done and what can be done instead.
-pub fn plan(facts: &ReplaceFacts, wishes: ReplaceOverrides) -> Result<ReplacePlan, StepFailure> {
+pub fn plan(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> Result<ReplacePlan, StepFailure> {
     cluster_gates(facts)?;
-    let (old, new) = who_is_who(facts, wishes);
+    let (old, new) = who_is_who(facts, overrides);
     others_gate(facts, old, new)?;
-    let branch = branch(facts, wishes, old, new)?;
-    machine_gates(facts, wishes, old, new)?;
+    let branch = branch(facts, overrides, old, new)?;
+    machine_gates(facts, overrides, old, new)?;
     if let CertificateSource::Missing(why) = &facts.certificates
         && new.is_none_or(|m| m.learner)
         && !matches!(facts.machine, MachineState::NewKey { .. })
     {
         return Err(why.clone());
     }
-    let steps = build_steps(facts, wishes, branch, old, new)?;
+    let steps = build_steps(facts, overrides, branch, old, new)?;
     Ok(ReplacePlan {
         branch,
-        notes: notes(facts, wishes, branch, old, new),
+        notes: notes(facts, overrides, branch, old, new),
         old: old.cloned(),
         new: new.cloned(),
         steps,
@@ -240,7 +240,7 @@ fn lag(facts: &ReplaceFacts) -> Result<(), StepFailure> {
 /// The old member and the new one, told apart by address and by what an earlier run wrote down.
 fn who_is_who(
     facts: &ReplaceFacts,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
 ) -> (Option<&EtcdMember>, Option<&EtcdMember>) {
     let members = facts.view.members.iter().map(|s| &s.member);
     let at_home = facts.home.find(members.clone());
@@ -248,7 +248,7 @@ fn who_is_who(
         return (facts.node.find(members), at_home);
     }
     let is_wanted = |m: &EtcdMember| {
-        wishes.adds
+        overrides.adds
             || facts.earlier.as_ref().is_some_and(|e| {
                 e.home == facts.home.host
                     && e.old.as_deref() != Some(format!("{:x}", m.id).as_str())
@@ -313,7 +313,7 @@ fn others_gate(
 
 fn branch(
     facts: &ReplaceFacts,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<ReplaceStrategy, StepFailure> {
@@ -334,7 +334,7 @@ fn branch(
     if elsewhere {
         return Ok(ReplaceStrategy::LearnerFirst);
     }
-    if wishes.in_place {
+    if overrides.in_place {
         allowed(facts.view.voters(), false)?;
         return Ok(ReplaceStrategy::InPlace);
     }
@@ -362,7 +362,7 @@ fn allowed(voters: VoterCount, dead: bool) -> Result<(), StepFailure> {
 /// The machine must be there, confirmed, and free of anything that could come back as the old member.
 fn machine_gates(
     facts: &ReplaceFacts,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<(), StepFailure> {
@@ -382,7 +382,7 @@ fn machine_gates(
         MachineState::NewKey { .. } => return Ok(()),
         MachineState::Reachable { running, data } => (*running, *data),
     };
-    if wishes.discard_data || (wishes.in_place && new.is_none()) {
+    if overrides.discard_data || (overrides.in_place && new.is_none()) {
         return Ok(());
     }
     let listed = |id: u64| facts.view.by_id(id).is_some();
@@ -418,7 +418,7 @@ fn machine_gates(
 /// The actions of the branch, which of them are true already, and the counts after each.
 fn build_steps(
     facts: &ReplaceFacts,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     branch: ReplaceStrategy,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
@@ -490,7 +490,7 @@ fn build_steps(
         // Steps that would only say that there is nothing to do aren't worth a line.
         let silent = match action {
             ConfirmHostKey | MoveLeader => true,
-            Remove => wishes.adds,
+            Remove => overrides.adds,
             _ => false,
         };
         if done && silent {
@@ -532,7 +532,7 @@ pub fn tolerance(voters: VoterCount) -> QuorumTolerance {
 
 fn notes(
     facts: &ReplaceFacts,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     branch: ReplaceStrategy,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
@@ -567,7 +567,7 @@ fn notes(
             "the new member was added before ({:x}); this goes on from there",
             m.id
         )),
-        (None, None) if wishes.adds => {}
+        (None, None) if overrides.adds => {}
         (None, None) => notes.push(format!(
             "{node} has no member in the list: taken as removed before"
         )),

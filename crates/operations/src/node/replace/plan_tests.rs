@@ -88,8 +88,8 @@ fn actions(plan: &ReplacePlan) -> Vec<ReplaceAction> {
         .collect()
 }
 
-fn refusal(facts: &ReplaceFacts, wishes: ReplaceOverrides) -> String {
-    let failure = plan(facts, wishes).expect_err("refused");
+fn refusal(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> String {
+    let failure = plan(facts, overrides).expect_err("refused");
     assert!(
         !failure.hints.is_empty() || failure.message.contains("kubeadm"),
         "{failure:?}"
@@ -150,7 +150,7 @@ fn a_lost_quorum_is_refused_with_what_to_do() {
 #[test]
 fn with_one_dead_a_healthy_one_is_left_alone_whatever_is_wished() {
     let facts = facts(&[well(), dead(), well()]);
-    for wishes in [
+    for overrides in [
         ReplaceOverrides::default(),
         ReplaceOverrides {
             in_place: true,
@@ -158,7 +158,7 @@ fn with_one_dead_a_healthy_one_is_left_alone_whatever_is_wished() {
             ..ReplaceOverrides::default()
         },
     ] {
-        let text = refusal(&facts, wishes);
+        let text = refusal(&facts, overrides);
         assert!(
             text.contains("another member is dead: etcd2 on node2"),
             "{text}"
@@ -183,11 +183,11 @@ fn a_healthy_member_is_replaced_only_on_request() {
         "{text}"
     );
 
-    let wishes = ReplaceOverrides {
+    let overrides = ReplaceOverrides {
         in_place: true,
         ..ReplaceOverrides::default()
     };
-    let in_place = plan(&facts, wishes).expect("a plan");
+    let in_place = plan(&facts, overrides).expect("a plan");
     assert_eq!(in_place.branch, ReplaceStrategy::InPlace);
     assert_eq!(actions(&in_place)[..2], [Remove, Fence]);
     assert_eq!(
@@ -196,7 +196,7 @@ fn a_healthy_member_is_replaced_only_on_request() {
     );
 
     facts.view.leader = Some(3);
-    let leader = plan(&facts, wishes).expect("a plan");
+    let leader = plan(&facts, overrides).expect("a plan");
     assert_eq!(actions(&leader)[..2], [MoveLeader, Remove]);
 }
 

@@ -45,11 +45,11 @@ pub(super) struct ReplaceContext {
     pub(super) old: Option<EtcdMember>,
     /// Voters when all is done.
     pub(super) voters: usize,
-    pub(super) hand: RemoteHost,
+    pub(super) remote: RemoteHost,
     /// The old machine, where it is another one and can be reached.
-    pub(super) old_hand: Option<RemoteHost>,
-    pub(super) donor_hand: RemoteHost,
-    pub(super) donor: TemplateMember,
+    pub(super) old_remote: Option<RemoteHost>,
+    pub(super) template_remote: RemoteHost,
+    pub(super) template_member: TemplateMember,
     pub(super) set: Option<BackupSet>,
     /// Its certificates are signed anew.
     pub(super) issues: bool,
@@ -70,14 +70,12 @@ impl ReplaceContext {
     }
 
     pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
-        Ok(
-            inspect_machine::inspect_machine(
-                &self.hand,
-                self.donor.data_dir(),
-                &self.donor.program,
-            )
-            .await?,
+        Ok(inspect_machine::inspect_machine(
+            &self.remote,
+            self.template_member.data_dir(),
+            &self.template_member.program,
         )
+        .await?)
     }
 
     /// Before anything that can't be taken back: nobody else works on this cluster.
@@ -120,8 +118,8 @@ impl ReplaceContext {
         let staying = members.iter().filter(|m| !leaves(m));
         let initial = member_settings::initial_cluster(staying, &self.home);
         Ok(member_settings::environment(
-            &self.donor.settings,
-            &self.donor.host,
+            &self.template_member.settings,
+            &self.template_member.host,
             &self.home,
             &initial,
         ))
@@ -129,8 +127,8 @@ impl ReplaceContext {
 
     /// It has no program, or one of another version. The image of a static pod is the kubelet's matter.
     pub(super) fn lacks_program(&self, look: &MachineInspection) -> bool {
-        let version = &self.donor.version;
-        !self.donor.service.pod
+        let version = &self.template_member.version;
+        !self.template_member.service.pod
             && (look.program.is_none() || (version.is_some() && look.program != *version))
     }
 
@@ -140,14 +138,14 @@ impl ReplaceContext {
         if self.lacks_program(&look) {
             return Ok(Some("etcd of the same version"));
         }
-        if !self.donor.service.pod && !look.unit {
+        if !self.template_member.service.pod && !look.unit {
             return Ok(Some("the service"));
         }
         if !look.directory {
             return Ok(Some("the data directory"));
         }
         let wanted = self.environment().await?;
-        let there = etcd_settings::settings(&self.hand)
+        let there = etcd_settings::settings(&self.remote)
             .await
             .map_err(|e| StepFailure::new(e.to_string()))?;
         let same = there.is_some_and(|s| {

@@ -415,7 +415,7 @@ struct SimulatedOperator {
     /// Where runs are recorded, in some of the histories: to write and read them takes most of the time.
     runs: Option<PathBuf>,
     intent: Option<ReplaceIntent>,
-    wishes: ReplaceOverrides,
+    overrides: ReplaceOverrides,
     typed: usize,
 }
 
@@ -472,7 +472,7 @@ impl SimulatedOperator {
         let all_well =
             |model: &EtcdModel| model.peers.iter().all(|peer| peer.alive && !peer.learner);
         self.world.wait(run).await;
-        let plan = match plan(&facts, self.wishes) {
+        let plan = match plan(&facts, self.overrides) {
             Ok(plan) => Arc::new(plan),
             // The other one was faster.
             Err(_) if all_well(&model) && model.peers.iter().any(|peer| peer.host == 3) => {
@@ -549,7 +549,7 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
             name,
             runs: seed.is_multiple_of(20).then(|| directory.join(name)),
             intent: None,
-            wishes: ReplaceOverrides {
+            overrides: ReplaceOverrides {
                 discard_data: seed.is_multiple_of(2),
                 ..ReplaceOverrides::default()
             },
@@ -578,7 +578,7 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
 
 #[test]
 fn two_operators_in_a_storm_lose_nothing_and_come_to_an_end() {
-    hostile::histories("replacements", simulate_seed);
+    fuzz_support::histories("replacements", simulate_seed);
 }
 
 fn simulate_seed(seed: u64) {

@@ -131,7 +131,7 @@ async fn etcd(site: &ClusterSite) -> (Option<EtcdVersion>, Option<String>) {
     let host = leader.and_then(|leader| {
         let mut gates = etcd.gates();
         let gate = gates.find(|gate| gate.settings.name() == Some(leader.member.name.as_str()))?;
-        Some(gate.door.host().to_owned())
+        Some(gate.host_access.host().to_owned())
     });
     (oldest, host)
 }

@@ -5,7 +5,7 @@ pub(super) mod health;
 pub(super) mod member;
 pub(super) mod snapshot;
 
-use crate::host_access::HostDoor;
+use crate::host_access::TransportHostAccess;
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError};
@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 /// The cluster through the task's host.
 async fn open(call: &ModuleCall<'_>) -> Result<Result<EtcdCluster, TaskResult>, TaskProblem> {
-    let door = HostDoor::new(call)?;
-    Ok(EtcdCluster::open(vec![Arc::new(door)])
+    let host_access = TransportHostAccess::new(call)?;
+    Ok(EtcdCluster::open(vec![Arc::new(host_access)])
         .await
         .map_err(|error| refused(&error)))
 }

@@ -7,9 +7,9 @@
 #![no_main]
 #![allow(unsafe_code, reason = "there is no library that does it")]
 
+use agent_loader::{BLOCK, BlockHeader, DamageSum, PACKED, unpack};
 use core::arch::{asm, global_asm};
 use core::panic::PanicInfo;
-use unpack::{BLOCK, BlockHeader, DamageSum, PACKED, unpack};
 
 /// Said after each block, so that the controller sends the next one.
 const MORE: &[u8] = b"kopsrun-boot more\n";
