@@ -14,7 +14,7 @@ const PROGRAMS: [(&str, &str); 5] = [
 ];
 
 /// The arguments as the verbs take them.
-pub(super) fn typed(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn typed(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     let verb = |name: &str| {
         let found = PROGRAMS.iter().find(|(program, _)| *program == name);

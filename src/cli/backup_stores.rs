@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The variable of the group `all` that names stores: one, or a list.
-pub(super) const VARIABLE: &str = "kopsrun_stores";
+pub(crate) const VARIABLE: &str = "kopsrun_stores";
 
 /// From a host's name to the way to it.
 type StoreRoute<'a> = dyn Fn(&str) -> Result<HostLink, CliFailure> + 'a;
 
 /// Stores by their names. `reach` gives the hosts of SFTP.
-pub(super) fn open(
+pub(crate) fn open(
     names: &[String],
     reach: &StoreRoute<'_>,
     context: &CommandContext,
@@ -54,7 +54,7 @@ pub(super) fn open(
 }
 
 /// Names in the value of the variable.
-pub(super) fn names(value: Option<Value>) -> Vec<String> {
+pub(crate) fn names(value: Option<Value>) -> Vec<String> {
     match value {
         None | Some(Value::None | Value::Undefined(_)) => Vec::new(),
         Some(Value::List(list)) => {
@@ -69,7 +69,7 @@ pub(super) fn names(value: Option<Value>) -> Vec<String> {
 
 impl OperationArgs {
     /// Where sets lie, for commands that work without an inventory too.
-    pub(super) fn places(&self, context: &CommandContext) -> Result<BackupLocations, CliFailure> {
+    pub(crate) fn places(&self, context: &CommandContext) -> Result<BackupLocations, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {
             return Ok(self.site(context)?.places());
         }

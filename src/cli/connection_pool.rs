@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The pool of connections of one command.
-pub(super) fn pool(
+pub(crate) fn pool(
     args: &shared_args::ConnectionArgs,
     context: &CommandContext,
 ) -> Result<ConnectionPool, CliFailure> {

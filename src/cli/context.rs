@@ -2,13 +2,15 @@
 
 use super::config::AnsibleConfig;
 use super::failure::{CliFailure, ExitKind};
+use super::output_settings;
 use super::resource_limits;
+use super::run_programs;
 use super::shared_args::{
     BecomeArgs, ColorWhen, ConnectionArgs, HostArgs, OutputArgs, OutputFormat, OutputStyle,
 };
-use super::vault::secrets::{self, VaultSecretArgs, WhenNoSecret};
-use super::{output_settings, run_programs, warnings};
+use super::warnings;
 use crate::backup::SetSigner;
+use crate::cli::vault_secrets::{self, VaultSecretArgs, WhenNoSecret};
 use crate::language::inventory::{self, BrokenSourcePolicy, Inventory};
 use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
@@ -26,7 +28,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// The surroundings of one command.
-pub(super) struct CommandContext {
+pub(crate) struct CommandContext {
     pub environment: Arc<BTreeMap<String, String>>,
     /// What was typed after the verb, options that came before it included.
     pub typed: Vec<String>,
@@ -57,7 +59,7 @@ pub(super) struct CommandContext {
 }
 
 impl CommandContext {
-    pub(super) fn new(output: &OutputArgs, typed: Vec<String>) -> Result<Self, CliFailure> {
+    pub(crate) fn new(output: &OutputArgs, typed: Vec<String>) -> Result<Self, CliFailure> {
         let environment: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
@@ -119,7 +121,7 @@ impl CommandContext {
         })
     }
 
-    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
         self.environment
             .get(name)
             .map(String::as_str)
@@ -127,7 +129,7 @@ impl CommandContext {
     }
 
     /// How runs are drawn; those of plays by the callback that settings name, which may not be there.
-    pub(super) fn style(&self, plays: bool) -> Result<TextStyle, CliFailure> {
+    pub(crate) fn style(&self, plays: bool) -> Result<TextStyle, CliFailure> {
         let callbacks = match plays {
             true => output_settings::settings(self)?,
             false => output_settings::plain(self),
@@ -143,7 +145,7 @@ impl CommandContext {
     }
 
     /// Columns of standard output, one less than it has; those of Ansible where it is no terminal.
-    pub(super) fn columns(&self) -> usize {
+    pub(crate) fn columns(&self) -> usize {
         wide(self.terminal)
             .map_or(0, |columns| columns - 1)
             .max(warnings::COLUMNS)
@@ -152,25 +154,25 @@ impl CommandContext {
     /// Where state is kept that outlives a command: records of runs, facts, backups.
     ///
     /// `$XDG_STATE_HOME/kopsrun`, or `~/.local/state/kopsrun`.
-    pub(super) fn state(&self) -> PathBuf {
+    pub(crate) fn state(&self) -> PathBuf {
         self.variable("XDG_STATE_HOME")
             .map_or_else(|| self.home.join(".local/state"), PathBuf::from)
             .join("kopsrun")
     }
 
     /// This controller's signature under backups.
-    pub(super) fn signer(&self) -> SetSigner {
+    pub(crate) fn signer(&self) -> SetSigner {
         SetSigner::new(self.state().join("signing"))
     }
 
     /// The inventory that was named; without a name, that of the settings, else the first of the usual ones.
-    pub(super) fn inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
+    pub(crate) fn inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
         self.read_inventory(hosts, &self.sources(hosts)?, BrokenSourcePolicy::Fails)
     }
 
     /// The same for commands that may work on this machine alone, as Ansible's do: without any inventory there is
     /// only the implicit localhost.
-    pub(super) fn inventory_or_none(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
+    pub(crate) fn inventory_or_none(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
         let sources = self.named_sources(hosts);
         let broken = if self.config.flag("INVENTORY_ANY_UNPARSED_IS_FAILED") {
             BrokenSourcePolicy::Fails
@@ -218,28 +220,28 @@ impl CommandContext {
     }
 
     /// `hash_behaviour=merge`.
-    pub(super) fn merge_hashes(&self) -> bool {
+    pub(crate) fn merge_hashes(&self) -> bool {
         self.config.text("DEFAULT_HASH_BEHAVIOUR") == "merge"
     }
 
     /// The secrets of vaults; people are asked once.
-    pub(super) fn unlock(
+    pub(crate) fn unlock(
         &self,
         secrets: &VaultSecretArgs,
     ) -> Result<Arc<VaultKeyring>, CliFailure> {
         if let Some(ring) = self.keyring.get() {
             return Ok(Arc::clone(ring));
         }
-        let ring = Arc::new(secrets::load(secrets, WhenNoSecret::Never, self)?);
+        let ring = Arc::new(vault_secrets::load(secrets, WhenNoSecret::Never, self)?);
         Ok(Arc::clone(self.keyring.get_or_init(|| ring)))
     }
 
     /// The secrets that were unlocked; none before that.
-    pub(super) fn keyring(&self) -> Arc<VaultKeyring> {
+    pub(crate) fn keyring(&self) -> Arc<VaultKeyring> {
         self.keyring.get().cloned().unwrap_or_default()
     }
 
-    pub(super) fn sources(&self, hosts: &HostArgs) -> Result<Vec<PathBuf>, CliFailure> {
+    pub(crate) fn sources(&self, hosts: &HostArgs) -> Result<Vec<PathBuf>, CliFailure> {
         let sources = self.named_sources(hosts);
         if sources.is_empty() {
             return Err(CliFailure::new(
@@ -252,7 +254,7 @@ impl CommandContext {
         Ok(sources)
     }
 
-    pub(super) fn named_sources(&self, hosts: &HostArgs) -> Vec<PathBuf> {
+    pub(crate) fn named_sources(&self, hosts: &HostArgs) -> Vec<PathBuf> {
         const USUAL: [&str; 5] = [
             "inventory.yml",
             "inventory.yaml",
@@ -283,7 +285,7 @@ impl CommandContext {
     }
 
     /// Writes text to standard output. A reader that went away is no error.
-    pub(super) fn print(&self, text: &str) -> Result<(), CliFailure> {
+    pub(crate) fn print(&self, text: &str) -> Result<(), CliFailure> {
         match io::stdout()
             .lock()
             .write_all(escape_control(text).as_bytes())
@@ -297,12 +299,12 @@ impl CommandContext {
     }
 
     /// What a line of JSON begins with, so that a stream of them is YAML too where that is wanted.
-    pub(super) fn line_begin(&self) -> &'static str {
+    pub(crate) fn line_begin(&self) -> &'static str {
         if self.yaml { "--- " } else { "" }
     }
 
     /// Writes a document for machines, over several lines.
-    pub(super) fn print_json(&self, document: &serde_json::Value) -> Result<(), CliFailure> {
+    pub(crate) fn print_json(&self, document: &serde_json::Value) -> Result<(), CliFailure> {
         match self.yaml {
             true => self.print(&to_nice_yaml(&Value::from_json(document))?),
             false => self.print(&format!("{document:#}\n")),
@@ -310,7 +312,7 @@ impl CommandContext {
     }
 
     /// Asks for a secret on the terminal.
-    pub(super) fn ask_secret(&self, prompt: &str) -> Result<Secret<String>, CliFailure> {
+    pub(crate) fn ask_secret(&self, prompt: &str) -> Result<Secret<String>, CliFailure> {
         if !self.interactive {
             return Err(CliFailure::new(
                 ExitKind::Input,
@@ -326,7 +328,7 @@ impl CommandContext {
     }
 
     /// The login password, from a file or a person.
-    pub(super) fn login_password(
+    pub(crate) fn login_password(
         &self,
         args: &ConnectionArgs,
     ) -> Result<Option<Secret<String>>, CliFailure> {
@@ -338,7 +340,7 @@ impl CommandContext {
         let file = file.map(|path| self.path(path));
         let file = file.or_else(|| config.path("CONNECTION_PASSWORD_FILE"));
         let password = match file {
-            Some(file) if !args.ask_pass => Some(secrets::password_file(&file)?),
+            Some(file) if !args.ask_pass => Some(vault_secrets::password_file(&file)?),
             _ if self.asks_login(args) => Some(self.ask_secret("SSH password")?),
             _ => None,
         };
@@ -350,7 +352,7 @@ impl CommandContext {
     }
 
     /// How users are changed on hosts. Passwords are asked for, that of the login first, as Ansible does.
-    pub(super) fn escalation(
+    pub(crate) fn escalation(
         &self,
         connection: &ConnectionArgs,
         args: &BecomeArgs,
@@ -364,7 +366,7 @@ impl CommandContext {
         let file = file.or_else(|| config.path("BECOME_PASSWORD_FILE"));
         let ask = args.ask_become_pass || config.flag("DEFAULT_BECOME_ASK_PASS");
         let password = match file {
-            Some(file) if !args.ask_become_pass => Some(secrets::password_file(&file)?),
+            Some(file) if !args.ask_become_pass => Some(vault_secrets::password_file(&file)?),
             _ if ask && self.asks_login(connection) => {
                 let typed = self.ask_secret("BECOME password[defaults to SSH password]")?;
                 login.filter(|_| typed.expose().is_empty()).or(Some(typed))
@@ -385,7 +387,7 @@ impl CommandContext {
     }
 
     /// How many hosts work at the same time: as typed, as settings say, else what this machine can do.
-    pub(super) fn forks(&self, typed: Option<usize>) -> usize {
+    pub(crate) fn forks(&self, typed: Option<usize>) -> usize {
         let configured = self.config.given_value("DEFAULT_FORKS");
         let configured = configured.and_then(|forks| forks.trim().parse().ok());
         typed
@@ -395,7 +397,7 @@ impl CommandContext {
     }
 
     /// A path as it was typed, with `~` resolved.
-    pub(super) fn path(&self, typed: &Path) -> PathBuf {
+    pub(crate) fn path(&self, typed: &Path) -> PathBuf {
         match typed.strip_prefix("~") {
             Ok(rest) => self.home.join(rest),
             Err(_) => typed.to_owned(),
@@ -411,7 +413,7 @@ fn wide(terminal: bool) -> Option<usize> {
 }
 
 /// Cancels on Ctrl-C and SIGTERM; a second Ctrl-C ends the process at once.
-pub(super) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
+pub(crate) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

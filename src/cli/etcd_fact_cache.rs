@@ -3,7 +3,9 @@
 
 use super::context::CommandContext;
 use super::failure::CliFailure;
-use super::{run_playbooks, shard_args, warnings};
+use super::run_playbooks;
+use super::shard_args;
+use super::warnings;
 use crate::cluster::etcd::fact_store::{GatheredFacts, SharedFacts};
 use crate::cluster::{EtcdEndpoint, EtcdError};
 use crate::runner::facts::FactCache;
@@ -28,7 +30,7 @@ struct KnownFacts {
     at: u64,
 }
 
-pub(super) struct SharedFactCache {
+pub(crate) struct SharedFactCache {
     /// A connection ends with the runtime in which it was made, and a run may need two.
     way: EtcdEndpoint,
     cache: FactCache,
@@ -42,7 +44,7 @@ fn millis(time: SystemTime) -> u64 {
 }
 
 /// None where facts are kept elsewhere, or the etcd can't be reached.
-pub(super) async fn open(context: &CommandContext) -> Result<Option<SharedFactCache>, CliFailure> {
+pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCache>, CliFailure> {
     let config = &context.config;
     if config.text("CACHE_PLUGIN") != run_playbooks::ETCD {
         return Ok(None);
@@ -147,7 +149,7 @@ impl SharedFactCache {
     }
 
     /// Sends what this run has found out, or has forgotten.
-    pub(super) async fn send(mut self, context: &CommandContext) {
+    pub(crate) async fn send(mut self, context: &CommandContext) {
         if let Err(why) = self.try_to_send().await {
             let text = format!("facts are sent with the next run: {why}");
             warnings::show(&text, context);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// Later ones win. `@FILE` reads YAML or JSON; text that begins with `{` or `[` is YAML; anything else is `k=v k2="v 2"`,
 /// and no path.
-pub(super) fn parse(
+pub(crate) fn parse(
     typed: &[String],
     context: &CommandContext,
 ) -> Result<IndexMap<String, Value>, CliFailure> {

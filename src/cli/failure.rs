@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 /// The kinds of failure that a script may want to tell apart; the numbers are `args::EXIT_CODES`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ExitKind {
+pub(crate) enum ExitKind {
     /// kopsrun could not work.
     Broken,
     /// What was asked for can't be done; Ansible's general error.
@@ -24,7 +24,7 @@ pub(super) enum ExitKind {
 }
 
 impl ExitKind {
-    pub(super) fn code(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
             ExitKind::Broken | ExitKind::Error => 1,
             ExitKind::Failed => 2,
@@ -57,13 +57,13 @@ impl From<ExitKind> for ExitCode {
 
 /// A failure with all that a person needs to go on.
 #[derive(Debug)]
-pub(super) struct CliFailure {
+pub(crate) struct CliFailure {
     pub kind: ExitKind,
     pub faults: Vec<Diagnostic>,
 }
 
 impl CliFailure {
-    pub(super) fn new(kind: ExitKind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ExitKind, message: impl Into<String>) -> Self {
         Self {
             kind,
             faults: vec![Diagnostic::new(message)],
@@ -72,7 +72,7 @@ impl CliFailure {
 
     /// Adds a sentence that tells what to do.
     #[must_use]
-    pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         if let Some(fault) = self.faults.pop() {
             self.faults.push(fault.hint(hint));
         }
@@ -80,7 +80,7 @@ impl CliFailure {
     }
 
     /// The failure as one JSON object, for `--output json`.
-    pub(super) fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self) -> serde_json::Value {
         let faults: Vec<_> = self
             .faults
             .iter()

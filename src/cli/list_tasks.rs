@@ -10,14 +10,14 @@ use std::fmt::Write;
 
 /// What is listed; nothing means a check of the syntax.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ListingOptions {
+pub(crate) struct ListingOptions {
     pub hosts: bool,
     pub tasks: bool,
     pub tags: bool,
 }
 
 /// Loads everything, and lists what was asked for; connects to nothing.
-pub(super) fn list_playbooks(
+pub(crate) fn list_playbooks(
     request: &PlaybookRequest,
     wanted: ListingOptions,
     context: &CommandContext,

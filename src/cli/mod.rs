@@ -1,4 +1,4 @@
-//! What was typed, what is meant, one verb, an exit code. The only room that reads the environment, the home
+//! What commands share: arguments, settings, prompts, exit codes. Only this module and `commands` read the environment, the home
 //! directory and the terminal.
 #![expect(clippy::print_stderr, reason = "this room talks to the terminal")]
 #![expect(
@@ -6,62 +6,32 @@
     reason = "the one room that reads the environment and ends the process"
 )]
 
-mod add_node;
-mod agent;
-mod ansible_argv;
-mod backup;
-mod backup_stores;
-mod certs;
-mod completions_and_man;
-mod config;
-mod connection_pool;
-mod context;
-mod dashboard;
-mod doc;
-mod doctor;
-mod etcd;
-mod etcd_fact_cache;
-mod exec;
-mod explain;
-mod extra_vars;
-mod facts;
-mod failure;
-mod heal;
-mod init;
-mod inventory;
-mod lab;
-mod lint;
-mod list_tasks;
-mod node;
-mod node_args;
-mod operation_args;
-mod output_settings;
-mod play;
-mod profile;
-mod remove_node;
-mod replace_node;
-mod resource_limits;
-mod restore;
-mod resume;
-mod run_playbooks;
-mod run_programs;
-mod run_record;
-mod runs;
-mod schedule;
-mod schema;
-mod self_exec;
-mod serve;
-mod shard_args;
-mod shared_args;
-mod status;
-mod stderr_progress;
-mod top;
-mod tunnel;
-mod upgrade;
-mod vault;
-mod warnings;
+pub(crate) mod ansible_argv;
+pub(crate) mod backup_stores;
+pub(crate) mod config;
+pub(crate) mod connection_pool;
+pub(crate) mod context;
+pub(crate) mod etcd_fact_cache;
+pub(crate) mod extra_vars;
+pub(crate) mod failure;
+pub(crate) mod list_tasks;
+pub(crate) mod node_args;
+pub(crate) mod operation_args;
+pub(crate) mod output_settings;
+pub(crate) mod profile;
+pub(crate) mod resource_limits;
+pub(crate) mod run_playbooks;
+pub(crate) mod run_programs;
+pub(crate) mod run_record;
+pub(crate) mod self_exec;
+pub(crate) mod shard_args;
+pub(crate) mod shared_args;
+pub(crate) mod stderr_progress;
+pub(crate) mod vault_secrets;
+pub(crate) mod warnings;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use crate::commands::{CliCommand, dispatch};
+use clap::{CommandFactory, FromArgMatches, Parser};
 use context::CommandContext;
 use failure::{CliFailure, ExitKind};
 use shared_args::OutputFormat;
@@ -79,62 +49,22 @@ use std::process::ExitCode;
     arg_required_else_help = true,
     after_help = shared_args::EXIT_CODES
 )]
-struct Cli {
+pub(crate) struct Cli {
     #[command(flatten)]
     output: shared_args::OutputArgs,
     #[command(subcommand)]
     verb: CliCommand,
 }
 
-#[derive(Debug, Subcommand)]
-enum CliCommand {
-    Play(play::PlayArgs),
-    Exec(exec::ExecArgs),
-    Lint(lint::LintArgs),
-    Status(status::ClusterStatusArgs),
-    Doctor(doctor::DoctorArgs),
-    Node(node::NodeArgs),
-    ReplaceNode(replace_node::ReplaceNode),
-    AddNode(add_node::AddNode),
-    RemoveNode(remove_node::RemoveNode),
-    Upgrade(upgrade::UpgradeArgs),
-    Backup(backup::BackupArgs),
-    Restore(restore::RestoreArgs),
-    Etcd(etcd::EtcdArgs),
-    Certs(certs::CertsArgs),
-    Tunnel(tunnel::TunnelArgs),
-    Dashboard(dashboard::DashboardArgs),
-    Kubeconfig(tunnel::KubeconfigArgs),
-    Init(Box<init::InitArgs>),
-    Inventory(inventory::InventoryArgs),
-    Vault(vault::VaultArgs),
-    Config(config::Verb),
-    Facts(facts::FactsArgs),
-    Schedule(schedule::ScheduleArgs),
-    Heal(Box<heal::HealArgs>),
-    Serve(Box<serve::ServeArgs>),
-    Top(top::TopArgs),
-    Runs(runs::RunsArgs),
-    Resume(resume::ResumeArgs),
-    Doc(doc::DocArgs),
-    Explain(explain::ExplainArgs),
-    Completions(completions_and_man::CompletionsArgs),
-    Man(completions_and_man::ManArgs),
-    Schema(schema::SchemaArgs),
-    Lab(lab::LabArgs),
-    #[command(hide = true)]
-    Agent(agent::AgentArgs),
-}
-
 /// All verbs with their options.
-fn grammar() -> clap::Command {
+pub(crate) fn grammar() -> clap::Command {
     let daemons = ["heal", "serve"].into_iter();
     daemons.fold(Cli::command(), |cli, name| {
         cli.mut_subcommand(name, shared_args::settings_by_c)
     })
 }
 
-fn parse<T>(words: impl IntoIterator<Item = T>) -> Result<Cli, clap::Error>
+pub(crate) fn parse<T>(words: impl IntoIterator<Item = T>) -> Result<Cli, clap::Error>
 where
     T: Into<std::ffi::OsString> + Clone,
 {
@@ -191,7 +121,7 @@ fn typed(words: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 /// Runs a command line that was typed before, in the directory where it was typed.
-fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure> {
+pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure> {
     let line = || std::iter::once("kopsrun".to_owned()).chain(words.iter().cloned());
     let cli = parse(line()).map_err(|error| {
         CliFailure::new(
@@ -210,48 +140,8 @@ fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure
     dispatch(&cli.verb, &context)
 }
 
-fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8, CliFailure> {
-    match verb {
-        CliCommand::Play(args) => play::run(args, context),
-        CliCommand::Exec(args) => exec::run(args, context),
-        CliCommand::Init(args) => init::run(args, context),
-        CliCommand::Inventory(args) => inventory::run(args, context),
-        CliCommand::ReplaceNode(args) => replace_node::run(args, context),
-        CliCommand::AddNode(args) => add_node::run(args, context),
-        CliCommand::Status(args) => status::run(args, context),
-        CliCommand::Doctor(args) => doctor::run(args, context),
-        CliCommand::Node(args) => node::run(args, context),
-        CliCommand::RemoveNode(args) => remove_node::run(args, context),
-        CliCommand::Upgrade(args) => upgrade::run(args, context),
-        CliCommand::Tunnel(args) => tunnel::tunnel(args, context),
-        CliCommand::Dashboard(args) => dashboard::run(args, context),
-        CliCommand::Kubeconfig(args) => tunnel::kubeconfig(args, context),
-        CliCommand::Backup(args) => backup::run(args, context),
-        CliCommand::Restore(args) => restore::run(args, context),
-        CliCommand::Etcd(args) => etcd::run(args, context),
-        CliCommand::Certs(args) => certs::run(args, context),
-        CliCommand::Facts(args) => facts::run(args, context),
-        CliCommand::Resume(args) => resume::run(args, context),
-        CliCommand::Schedule(args) => schedule::run(args, context),
-        CliCommand::Heal(args) => heal::run(args, context),
-        CliCommand::Serve(args) => serve::run(args, context),
-        CliCommand::Top(args) => top::run(args, context),
-        CliCommand::Runs(args) => runs::run(args, context),
-        CliCommand::Explain(args) => explain::run(args, context),
-        CliCommand::Doc(args) => doc::run(args, context),
-        CliCommand::Completions(args) => completions_and_man::completions(args, context),
-        CliCommand::Man(args) => completions_and_man::man(args, context),
-        CliCommand::Schema(args) => schema::run(args, context),
-        CliCommand::Lint(args) => lint::run(args, context),
-        CliCommand::Lab(args) => lab::run(args, context),
-        CliCommand::Vault(args) => vault::run(args, context),
-        CliCommand::Config(args) => config::run(args, context),
-        CliCommand::Agent(args) => agent::run(args),
-    }
-}
-
 /// Runs a verb that talks to hosts. Ctrl-C cancels it through the context.
-fn block_on<T>(
+pub(crate) fn block_on<T>(
     context: &CommandContext,
     work: impl Future<Output = Result<T, CliFailure>>,
 ) -> Result<T, CliFailure> {
@@ -283,7 +173,7 @@ fn block_on<T>(
 }
 
 /// Says why a verb ended early: on standard error for people, on standard output for machines.
-fn report(failure: &CliFailure, context: &CommandContext) {
+pub(crate) fn report(failure: &CliFailure, context: &CommandContext) {
     if context.format == OutputFormat::Json {
         let begin = context.line_begin();
         let _closed = context.print(&format!("{begin}{}\n", failure.json()));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Guards")]
-pub(super) struct SafetyArgs {
+pub(crate) struct SafetyArgs {
     /// How old the newest VERIFIED backup may be
     #[arg(long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
     backup_age: Duration,
@@ -26,25 +26,25 @@ pub(super) struct SafetyArgs {
 
 /// How long it is waited for nodes that start.
 #[derive(Debug, Clone, Args)]
-pub(super) struct ReadyTimeoutArg {
+pub(crate) struct ReadyTimeoutArg {
     /// How long a node may take until it is fit for work
     #[arg(long = "ready-timeout", value_name = "TIME", default_value = "10m", value_parser = duration)]
     ready_timeout: Duration,
 }
 
 impl ReadyTimeoutArg {
-    pub(super) fn limit(&self) -> readiness::ReadyTimeout {
+    pub(crate) fn limit(&self) -> readiness::ReadyTimeout {
         readiness::ReadyTimeout(self.ready_timeout)
     }
 }
 
 impl SafetyArgs {
     /// None: no backup is demanded.
-    pub(super) fn backup_age(&self) -> Option<Duration> {
+    pub(crate) fn backup_age(&self) -> Option<Duration> {
         (!self.without_backup).then_some(self.backup_age)
     }
 
-    pub(super) fn hooks(&self, context: &CommandContext) -> HookFiles {
+    pub(crate) fn hooks(&self, context: &CommandContext) -> HookFiles {
         let file = |file: &PathBuf| {
             let path: &Path = &context.path(file);
             std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
@@ -57,7 +57,7 @@ impl SafetyArgs {
 }
 
 /// `90s`, `2h`, `1h 30m`; a number alone counts seconds.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(Duration::from_secs(seconds));
     }

@@ -1,9 +1,12 @@
 //! What operations work with, put together from arguments, inventory and surroundings.
 
+use super::backup_stores;
+use super::block_on;
+use super::connection_pool;
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
+use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
-use super::{backup_stores, block_on, connection_pool, run_record};
 use crate::backup::{DecryptionKeys, encryption};
 use crate::connection::ConnectionTarget;
 use crate::journal::{RecordedRun, RunMeta};
@@ -26,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 
 /// What every operation takes.
 #[derive(Debug, Clone, Args)]
-pub(super) struct OperationArgs {
+pub(crate) struct OperationArgs {
     #[command(flatten)]
     pub hosts: HostArgs,
     #[command(flatten)]
@@ -58,14 +61,14 @@ pub(super) struct OperationArgs {
 }
 
 impl OperationArgs {
-    pub(super) fn backups(&self, context: &CommandContext) -> PathBuf {
+    pub(crate) fn backups(&self, context: &CommandContext) -> PathBuf {
         self.backups_dir
             .as_deref()
             .map_or_else(|| context.state().join("backups"), |dir| context.path(dir))
     }
 
     /// The same once more, for another process: words with absolute paths.
-    pub(super) fn words(&self, context: &CommandContext) -> Vec<String> {
+    pub(crate) fn words(&self, context: &CommandContext) -> Vec<String> {
         let mut words = Vec::new();
         let mut path = |name: &str, path: &Path| {
             words.push(format!("{name}={}", context.path(path).display()));
@@ -96,7 +99,7 @@ impl OperationArgs {
     }
 
     /// What opens encrypted sets.
-    pub(super) fn backup_keys(
+    pub(crate) fn backup_keys(
         &self,
         context: &CommandContext,
     ) -> Result<DecryptionKeys, CliFailure> {
@@ -118,7 +121,7 @@ impl OperationArgs {
     }
 
     /// Carries out an operation of this verb, with a record from which `kopsrun resume` can go on.
-    pub(super) fn carry_out<O: Serialize>(
+    pub(crate) fn carry_out<O: Serialize>(
         &self,
         (verb, operation): (
             &str,
@@ -162,7 +165,7 @@ impl OperationArgs {
     }
 
     /// Everything that an operation needs, from what was typed and what the inventory says.
-    pub(super) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
+    pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         self.site_of(
             context.inventory(&self.hosts)?,
             self.cluster(context)?,
@@ -171,7 +174,7 @@ impl OperationArgs {
     }
 
     /// The same where there may be no inventory, because everything is done through Kubernetes and a cloud.
-    pub(super) fn site_or_none(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
+    pub(crate) fn site_or_none(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {
             return self.site(context);
         }
@@ -179,7 +182,7 @@ impl OperationArgs {
         self.site_of(Arc::new(Inventory::default()), cluster, context)
     }
 
-    pub(super) fn site_of(
+    pub(crate) fn site_of(
         &self,
         inventory: Arc<Inventory>,
         cluster: String,
@@ -280,7 +283,7 @@ fn secret_file(path: &Path) -> Result<Secret<String>, CliFailure> {
         .map_err(|error| wrong(path, &error.to_string()))
 }
 
-pub(super) fn wrong(path: &Path, why: &str) -> CliFailure {
+pub(crate) fn wrong(path: &Path, why: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("{}: {why}", path.display()))
 }
 

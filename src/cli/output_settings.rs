@@ -25,7 +25,7 @@ const FOREIGN: &[&str] = &[
 ];
 
 /// What the settings and the command line say about output.
-pub(super) fn settings(context: &CommandContext) -> Result<CallbackSettings, CliFailure> {
+pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, CliFailure> {
     let config = &context.config;
     let pretty = config.given_value("pretty_results");
     let mut settings = CallbackSettings {
@@ -59,7 +59,7 @@ pub(super) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
 }
 
 /// For everything that is more than plays.
-pub(super) fn plain(context: &CommandContext) -> CallbackSettings {
+pub(crate) fn plain(context: &CommandContext) -> CallbackSettings {
     CallbackSettings {
         format: ResultFormat {
             verbosity: context.verbosity,

@@ -18,7 +18,7 @@ const LISTED: usize = 10;
 
 /// What `--profile` asks for.
 #[derive(Debug, Clone, Default)]
-pub(super) enum ProfileFormat {
+pub(crate) enum ProfileFormat {
     #[default]
     Nothing,
     /// The trace goes into the folder of the run.
@@ -28,7 +28,7 @@ pub(super) enum ProfileFormat {
 
 impl ProfileFormat {
     /// By the option's value; empty where it has none.
-    pub(super) fn of(option: Option<&str>, context: &CommandContext) -> Self {
+    pub(crate) fn of(option: Option<&str>, context: &CommandContext) -> Self {
         match option {
             None => Self::Nothing,
             Some("") => Self::Table,
@@ -36,13 +36,13 @@ impl ProfileFormat {
         }
     }
 
-    pub(super) fn is_nothing(&self) -> bool {
+    pub(crate) fn is_nothing(&self) -> bool {
         matches!(self, Self::Nothing)
     }
 }
 
 /// Writes the trace and shows the table.
-pub(super) fn write_profile(
+pub(crate) fn write_profile(
     profile: &RunProfile,
     wanted: &ProfileFormat,
     record: &RecordedRun,

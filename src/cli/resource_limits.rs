@@ -7,7 +7,7 @@ const PER_PROCESSOR: usize = 64;
 
 /// How many hosts work at the same time when nobody says: more with more processors, and no more than half of the files
 /// that may be open.
-pub(super) fn forks() -> usize {
+pub(crate) fn forks() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     limited(processors, usize::try_from(files).unwrap_or(usize::MAX))
@@ -20,7 +20,7 @@ fn limited(processors: usize, files: usize) -> usize {
 
 /// A connection is an open file and stays open for the run: a thousand of them are more than shells allow at first, and
 /// less than they may be asked for.
-pub(super) fn open_many_files() {
+pub(crate) fn open_many_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current < limit.maximum || limit.maximum.is_none() && limit.current.is_some() {
         let more = Rlimit {

@@ -2,12 +2,15 @@
 
 use super::connection_pool;
 use super::context::CommandContext;
+use super::etcd_fact_cache;
 use super::extra_vars;
 use super::failure::{CliFailure, ExitKind};
 use super::output_settings;
 use super::profile::{self, ProfileFormat};
+use super::run_programs;
+use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, RunArgs};
-use super::{etcd_fact_cache, run_programs, run_record, warnings};
+use super::warnings;
 use crate::journal::{self, EventSink, RunEnd, RunEvent};
 use crate::language::inventory::{Inventory, UnknownNamePolicy};
 use crate::language::python_modules::InstalledAnsible;
@@ -23,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Puts what all runs share into a request.
-pub(super) fn fill(
+pub(crate) fn fill(
     request: &mut PlaybookRequest,
     run: &RunArgs,
     connection: &ConnectionArgs,
@@ -57,7 +60,7 @@ pub(super) fn fill(
 }
 
 /// Puts what it takes to read playbooks into a request.
-pub(super) fn fill_for_reading(
+pub(crate) fn fill_for_reading(
     request: &mut PlaybookRequest,
     extra_vars: &[String],
     context: &CommandContext,
@@ -186,10 +189,10 @@ fn interpreter(script: &Path) -> Option<PathBuf> {
 }
 
 /// The fact cache that is no plugin of Ansible's.
-pub(super) const ETCD: &str = "etcd";
+pub(crate) const ETCD: &str = "etcd";
 
 /// When facts are gathered, and the cache that settings name. Ansible's own default keeps none.
-pub(super) fn facts(context: &CommandContext) -> FactSettings {
+pub(crate) fn facts(context: &CommandContext) -> FactSettings {
     let config = &context.config;
     let gathering = match config.text("DEFAULT_GATHERING").as_str() {
         "smart" => GatheringPolicy::Smart,
@@ -221,17 +224,17 @@ pub(super) fn facts(context: &CommandContext) -> FactSettings {
 }
 
 /// Where facts are kept when no setting names a folder. Ansible refuses `jsonfile` without one.
-pub(super) fn own_facts(context: &CommandContext) -> PathBuf {
+pub(crate) fn own_facts(context: &CommandContext) -> PathBuf {
     context.state().join("facts")
 }
 
 /// Where the facts are that an etcd keeps for several people.
-pub(super) fn shared_facts(context: &CommandContext) -> PathBuf {
+pub(crate) fn shared_facts(context: &CommandContext) -> PathBuf {
     context.state().join("shared-facts")
 }
 
 /// Runs the plays and records how they ended.
-pub(super) fn run(
+pub(crate) fn run(
     mut request: PlaybookRequest,
     connection: &ConnectionArgs,
     record: journal::RecordedRun,
@@ -259,7 +262,7 @@ pub(super) fn run(
 }
 
 /// Records the end, and gives Ansible's exit code.
-pub(super) fn finish(
+pub(crate) fn finish(
     result: Result<PlaybookSummary, PlayError>,
     record: &dyn EventSink,
 ) -> Result<u8, CliFailure> {
@@ -305,7 +308,7 @@ impl From<PlayError> for CliFailure {
 }
 
 /// Refuses a pattern and a limit that leave no host, as Ansible's commands do before they start.
-pub(super) fn some_hosts(
+pub(crate) fn some_hosts(
     inventory: &Inventory,
     pattern: &str,
     limit: Option<&str>,

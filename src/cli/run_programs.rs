@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 /// Runs a program with the environment of the command, from the current directory.
-pub(super) fn runner(context: &CommandContext) -> RunProgram {
+pub(crate) fn runner(context: &CommandContext) -> RunProgram {
     let directory = context.directory.clone();
     Arc::new(move |program, args| {
         let output = Command::new(program)
@@ -26,7 +26,7 @@ pub(super) fn runner(context: &CommandContext) -> RunProgram {
 }
 
 /// Runs a command line of `lookup('pipe')` by the shell, in a directory; what it writes to standard error is shown.
-pub(super) fn shell() -> RunCommand {
+pub(crate) fn shell() -> RunCommand {
     Arc::new(|line, directory| {
         let mut command = Command::new("/bin/sh");
         if directory.is_dir() {

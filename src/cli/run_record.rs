@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 /// The folder that holds the records of runs.
-pub(super) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
+pub(crate) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
     records
         .runs_dir
         .as_deref()
@@ -20,7 +20,7 @@ pub(super) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
 }
 
 /// Starts the record of a run of `verb`, drawn on standard output as it goes.
-pub(super) fn create(
+pub(crate) fn create(
     verb: &str,
     arguments: &[String],
     inventory: &[PathBuf],
@@ -39,7 +39,7 @@ pub(super) fn create(
 }
 
 /// The same paths from any directory.
-pub(super) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
     paths
         .iter()
         .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()))
@@ -47,7 +47,7 @@ pub(super) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
 }
 
 /// The record itself failed: nothing more may be done.
-pub(super) fn unwritable(error: io::Error) -> CliFailure {
+pub(crate) fn unwritable(error: io::Error) -> CliFailure {
     CliFailure::new(
         ExitKind::Broken,
         format!("the record of the run can't be written: {error}"),
@@ -55,7 +55,7 @@ pub(super) fn unwritable(error: io::Error) -> CliFailure {
 }
 
 /// The user of this machine, as far as the environment tells: also who SSH logs in as where nothing else is named.
-pub(super) fn login(context: &CommandContext) -> String {
+pub(crate) fn login(context: &CommandContext) -> String {
     ["SUDO_USER", "USER", "LOGNAME"]
         .iter()
         .find_map(|name| context.variable(name))
@@ -64,14 +64,14 @@ pub(super) fn login(context: &CommandContext) -> String {
 }
 
 /// The person for whom this is done: the user, or who has asked the daemon for it that has started this process.
-pub(super) fn user(context: &CommandContext) -> String {
+pub(crate) fn user(context: &CommandContext) -> String {
     let supervised = self_exec::is_supervised(context);
     let by = context.variable(BY).filter(|_| supervised);
     by.map_or_else(|| login(context), str::to_owned)
 }
 
 /// Draws events on standard output: for people, or one JSON object a line. `plays`: by the callback that settings name.
-pub(super) fn observer(context: &CommandContext, plays: bool) -> Result<EventObserver, CliFailure> {
+pub(crate) fn observer(context: &CommandContext, plays: bool) -> Result<EventObserver, CliFailure> {
     Ok(match context.format {
         OutputFormat::Json => {
             let begin = context.line_begin();

@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The process that closes the standard input of its children when they have to end. It names itself, since what a child
 /// starts inherits the variable, and may read its own input.
-pub(super) const SUPERVISED: &str = "KOPSRUN_SUPERVISED";
+pub(crate) const SUPERVISED: &str = "KOPSRUN_SUPERVISED";
 
 /// From words of a command line to the process that carries them out, with the inventory and the settings of this one.
-pub(super) fn commands(
+pub(crate) fn commands(
     operation: &OperationArgs,
     context: &CommandContext,
 ) -> Result<Arc<SpawnKopsrun>, CliFailure> {
@@ -39,13 +39,13 @@ pub(super) fn commands(
     }))
 }
 
-pub(super) fn is_supervised(context: &CommandContext) -> bool {
+pub(crate) fn is_supervised(context: &CommandContext) -> bool {
     let by = context.variable(SUPERVISED);
     by.is_some_and(|by| by.parse() == Ok(std::os::unix::process::parent_id()))
 }
 
 /// End as after Ctrl-C when standard input does: whoever has started this process wants it, or is gone.
-pub(super) fn end_with_input(cancel: CancellationToken) {
+pub(crate) fn end_with_input(cancel: CancellationToken) {
     std::thread::spawn(move || {
         let mut input = io::stdin();
         while matches!(input.read(&mut [0; 64]), Ok(1..)) {}

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Many processes")]
-pub(super) struct ShardArgs {
+pub(crate) struct ShardArgs {
     /// Only part I of the hosts in N parts, from 0; N processes with the same command are one run (docs/scale.md)
     #[arg(long, value_name = "I/N", value_parser = part, requires = "shard_etcd")]
     shard: Option<(u32, u32)>,
@@ -50,7 +50,7 @@ fn part(typed: &str) -> Result<(u32, u32), String> {
 
 impl ShardArgs {
     /// What was typed, for a request that is otherwise complete.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         request: &PlaybookRequest,
         record: &journal::RecordedRun,
@@ -72,7 +72,7 @@ impl ShardArgs {
 }
 
 /// To these addresses, with the certificates that etcdctl would take.
-pub(super) fn way(
+pub(crate) fn way(
     endpoints: Vec<String>,
     context: &CommandContext,
 ) -> Result<EtcdEndpoint, CliFailure> {

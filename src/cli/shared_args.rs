@@ -1,10 +1,10 @@
 //! Arguments that several verbs share, named as in ansible-playbook where it has them.
 
-use super::vault::secrets::VaultSecretArgs;
+use crate::cli::vault_secrets::VaultSecretArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
-pub(super) const EXIT_CODES: &str = "\
+pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  done, or nothing to do
   1  an error: a name or a file that isn't there, a password that doesn't fit, a full disk
@@ -19,7 +19,7 @@ Exit codes:
 
 /// How results are shown.
 #[derive(Debug, Clone, Args)]
-pub(super) struct OutputArgs {
+pub(crate) struct OutputArgs {
     /// For people or for machines (one object a line for runs, one document for lists)
     #[arg(long, global = true, value_enum, default_value_t = OutputStyle::Text, env = "KOPSRUN_OUTPUT")]
     pub output: OutputStyle,
@@ -36,7 +36,7 @@ pub(super) struct OutputArgs {
 
 /// What is written on standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum OutputStyle {
+pub(crate) enum OutputStyle {
     #[value(alias = "table")]
     Text,
     Json,
@@ -45,14 +45,14 @@ pub(super) enum OutputStyle {
 
 /// Who reads it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OutputFormat {
+pub(crate) enum OutputFormat {
     Text,
     /// As JSON or YAML: see `Context::print_json`.
     Json,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum ColorWhen {
+pub(crate) enum ColorWhen {
     Auto,
     Always,
     Never,
@@ -60,7 +60,7 @@ pub(super) enum ColorWhen {
 
 /// Which hosts there are, and which of them are meant.
 #[derive(Debug, Clone, Args)]
-pub(super) struct HostArgs {
+pub(crate) struct HostArgs {
     /// Inventory: a file (YAML or INI), a directory, or "host1,host2,"; may be given several times
     #[arg(
         short,
@@ -81,7 +81,7 @@ pub(super) struct HostArgs {
 /// How hosts are reached.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
-pub(super) struct ConnectionArgs {
+pub(crate) struct ConnectionArgs {
     /// Log in as this user where the inventory names none
     #[arg(short, long = "user", value_name = "USER")]
     pub user: Option<String>,
@@ -149,7 +149,7 @@ pub(super) struct ConnectionArgs {
 /// As whom tasks run.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Privileges")]
-pub(super) struct BecomeArgs {
+pub(crate) struct BecomeArgs {
     /// Become another user on the hosts
     #[arg(short = 'b', long = "become")]
     pub escalate: bool,
@@ -177,7 +177,7 @@ pub(super) struct BecomeArgs {
 
 /// Variables and modes of a run.
 #[derive(Debug, Clone, Args)]
-pub(super) struct RunArgs {
+pub(crate) struct RunArgs {
     /// Variables above all others: k=v, JSON, YAML, or @FILE; may be given several times
     #[arg(short = 'e', long = "extra-vars", value_name = "VARS")]
     pub extra_vars: Vec<String>,
@@ -191,14 +191,14 @@ pub(super) struct RunArgs {
 
 /// Where the records of runs are kept.
 #[derive(Debug, Clone, Args)]
-pub(super) struct RecordArgs {
+pub(crate) struct RecordArgs {
     /// Where the records of runs are kept
     #[arg(long = "runs-dir", value_name = "DIR", env = "KOPSRUN_RUNS")]
     pub runs_dir: Option<PathBuf>,
 }
 
 /// `-c` is the file of settings here, as in other daemons, and not the kind of connection as in Ansible.
-pub(super) fn settings_by_c(command: clap::Command) -> clap::Command {
+pub(crate) fn settings_by_c(command: clap::Command) -> clap::Command {
     let verbs: Vec<String> = command
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())

@@ -4,7 +4,7 @@ use crate::journal::{EventSink, RunEvent};
 use crate::output::result_text::escape_control;
 use std::io::{self, IsTerminal, Write};
 
-pub(super) struct StderrProgress;
+pub(crate) struct StderrProgress;
 
 impl EventSink for StderrProgress {
     fn emit(&self, event: RunEvent) {

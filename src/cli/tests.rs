@@ -1,6 +1,8 @@
 //! Every command that the documentation and the help show is one that kopsrun understands.
 
-use super::{ansible_argv, grammar, parse};
+use super::ansible_argv;
+use super::grammar;
+use super::parse;
 use clap::error::ErrorKind;
 use std::fs;
 use std::path::Path;

@@ -7,15 +7,15 @@ use std::io::{self, IsTerminal};
 use std::sync::PoisonError;
 
 /// Columns where standard error is no terminal.
-pub(super) const COLUMNS: usize = 79;
+pub(crate) const COLUMNS: usize = 79;
 
 /// `[WARNING]: text`, wrapped to the width of the terminal.
-pub(super) fn show(text: &str, context: &CommandContext) {
+pub(crate) fn show(text: &str, context: &CommandContext) {
     show_of(text, "", context);
 }
 
 /// The same with more behind it, where it is shown for the first time.
-pub(super) fn show_of(text: &str, more: &str, context: &CommandContext) {
+pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     let mut warned = context
         .warned
         .lock()
@@ -48,7 +48,7 @@ fn columns(context: &CommandContext) -> usize {
 }
 
 /// What a file of people says wrongly, as a warning: with its place and its line.
-pub(super) fn show_fault(fault: &Diagnostic, context: &CommandContext) {
+pub(crate) fn show_fault(fault: &Diagnostic, context: &CommandContext) {
     if fault.place.is_none() {
         return show(&fault.message, context);
     }

@@ -44,7 +44,7 @@ fn only_cli_reads_the_environment_and_the_terminal() {
         "process::exit",
     ];
     let mut wrong = Vec::new();
-    let cli = [root().join("src/cli"), root().join("src/main.rs")];
+    let cli = ["src/cli", "src/commands", "src/main.rs"].map(|path| root().join(path));
     for path in controller_sources() {
         if cli.iter().any(|place| path.starts_with(place)) {
             continue;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 /// One `key = value`; keys in small letters, as configparser has them.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::cli) struct IniEntry {
+pub(crate) struct IniEntry {
     pub section: String,
     pub key: String,
     pub value: String,
 }
 
 /// All entries, in order. Lines that are indented deeper go on with the value above them.
-pub(in crate::cli) fn parse(text: &str, file: &Path) -> Result<Vec<IniEntry>, Diagnostic> {
+pub(crate) fn parse(text: &str, file: &Path) -> Result<Vec<IniEntry>, Diagnostic> {
     let options = IniOptions {
         config_file: true,
         ..IniOptions::default()

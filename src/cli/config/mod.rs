@@ -1,11 +1,8 @@
 //! Settings of ansible.cfg and of ANSIBLE_* variables: found as Ansible finds them, each with its origin.
 
-mod dump;
-pub(super) mod ini;
-mod table;
+pub(crate) mod ini;
+pub(crate) mod table;
 mod unsupported;
-
-pub(super) use dump::{ConfigArgs as Verb, run};
 
 use super::failure::{CliFailure, ExitKind};
 use super::resource_limits;
@@ -18,7 +15,7 @@ use table::{SETTINGS, SettingKind as Type};
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum SettingOrigin {
+pub(crate) enum SettingOrigin {
     Default,
     File(PathBuf),
     Environment(String),
@@ -43,7 +40,7 @@ struct GivenValue {
 
 /// What was set and has no meaning here.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct IgnoredSetting {
+pub(crate) struct IgnoredSetting {
     /// `[section] key`, or the name of the variable.
     pub name: String,
     pub origin: SettingOrigin,
@@ -53,7 +50,7 @@ pub(super) struct IgnoredSetting {
 
 /// All settings.
 #[derive(Debug, Clone, Default)]
-pub(super) struct AnsibleConfig {
+pub(crate) struct AnsibleConfig {
     pub file: Option<PathBuf>,
     given: BTreeMap<&'static str, GivenValue>,
     pub ignored: Vec<IgnoredSetting>,
@@ -65,7 +62,7 @@ pub(super) struct AnsibleConfig {
 
 impl AnsibleConfig {
     /// Reads the file that Ansible would read, and the environment, which wins over it.
-    pub(super) fn load(
+    pub(crate) fn load(
         environment: &BTreeMap<String, String>,
         directory: &Path,
         home: &Path,
@@ -204,23 +201,23 @@ impl AnsibleConfig {
     }
 
     /// A value that somebody set; None where the default holds.
-    pub(super) fn given_value(&self, name: &str) -> Option<String> {
+    pub(crate) fn given_value(&self, name: &str) -> Option<String> {
         let given = self.given.get(name)?;
         Some(unquoted(&given.text).to_owned())
     }
 
-    pub(super) fn origin(&self, name: &str) -> SettingOrigin {
+    pub(crate) fn origin(&self, name: &str) -> SettingOrigin {
         let given = self.given.get(name);
         given.map_or(SettingOrigin::Default, |given| given.origin.clone())
     }
 
     /// True when a value came from this variable of the environment.
-    pub(super) fn is_from(&self, name: &str, variable: &str) -> bool {
+    pub(crate) fn is_from(&self, name: &str, variable: &str) -> bool {
         self.origin(name) == SettingOrigin::Environment(variable.to_owned())
     }
 
     /// A value, or its default.
-    pub(super) fn text(&self, name: &str) -> String {
+    pub(crate) fn text(&self, name: &str) -> String {
         self.given_value(name).unwrap_or_else(|| {
             if name == "DEFAULT_FORKS" {
                 return resource_limits::forks().to_string();
@@ -231,17 +228,17 @@ impl AnsibleConfig {
     }
 
     /// A switch, by Ansible's words for true.
-    pub(super) fn flag(&self, name: &str) -> bool {
+    pub(crate) fn flag(&self, name: &str) -> bool {
         is_true(&self.text(name))
     }
 
     /// A whole number that somebody set.
-    pub(super) fn integer(&self, name: &str) -> Option<i64> {
+    pub(crate) fn integer(&self, name: &str) -> Option<i64> {
         self.text(name).trim().parse().ok()
     }
 
     /// Words between commas.
-    pub(super) fn list(&self, name: &str) -> Vec<String> {
+    pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name);
         let words = text.split(',').map(|word| unquoted(word.trim()).to_owned());
         words.filter(|word| !word.is_empty()).collect()
@@ -249,14 +246,14 @@ impl AnsibleConfig {
 
     /// A path, or its default: `~` and `{{CWD}}` resolved; relative ones from the file that names them, or from the
     /// current directory when a variable does.
-    pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
+    pub(crate) fn path(&self, name: &str) -> Option<PathBuf> {
         let text = self.text(name);
         let path = Some(text).filter(|text| !text.is_empty())?;
         Some(self.resolve(&path, &self.base(name)))
     }
 
     /// Every setting under its name, as `lookup('config')` gives it.
-    pub(super) fn values(&self) -> BTreeMap<String, Value> {
+    pub(crate) fn values(&self) -> BTreeMap<String, Value> {
         let texts =
             |texts: Vec<String>| Value::list(texts.into_iter().map(Value::untrusted).collect());
         let path = |path: PathBuf| path.to_string_lossy().into_owned();
@@ -283,7 +280,7 @@ impl AnsibleConfig {
     }
 
     /// Paths, or their default, between colons (`pathspec`) or commas (`pathlist`).
-    pub(super) fn paths(&self, name: &str) -> Vec<PathBuf> {
+    pub(crate) fn paths(&self, name: &str) -> Vec<PathBuf> {
         let separator = match table::find(name).map(|setting| setting.kind) {
             Some(Type::PathList) => ',',
             _ => ':',
@@ -374,7 +371,7 @@ fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
 }
 
 /// Ansible's words for true.
-fn is_true(text: &str) -> bool {
+pub(crate) fn is_true(text: &str) -> bool {
     matches!(
         text.trim().to_ascii_lowercase().as_str(),
         "y" | "yes" | "on" | "1" | "true" | "t" | "1.0"

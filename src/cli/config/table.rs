@@ -2,7 +2,7 @@
 
 /// How a value is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum SettingKind {
+pub(crate) enum SettingKind {
     Text,
     Bool,
     Integer,
@@ -17,7 +17,7 @@ pub(super) enum SettingKind {
 }
 
 /// One setting, under its name in `ansible-config dump`.
-pub(super) struct SettingSpec {
+pub(crate) struct SettingSpec {
     pub name: &'static str,
     /// Section and key; of several the last one that is set wins.
     pub ini: &'static [(&'static str, &'static str)],
@@ -77,7 +77,7 @@ const CACHES: SettingKind = SettingKind::OneOf(&[
 
 /// In order of name.
 #[rustfmt::skip]
-pub(super) const SETTINGS: &[SettingSpec] = &[
+pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("ANSIBLE_FORCE_COLOR", &[("defaults", "force_color")], &["ANSIBLE_FORCE_COLOR"], SettingKind::Bool, "False"),
     setting("ANSIBLE_HOME", &[("defaults", "home")], &["ANSIBLE_HOME"], SettingKind::Path, "~/.ansible"),
     setting("ANSIBLE_NOCOLOR", &[("defaults", "nocolor")], &["ANSIBLE_NOCOLOR", "NO_COLOR"], SettingKind::Bool, "False"),
@@ -169,6 +169,6 @@ pub(super) const SETTINGS: &[SettingSpec] = &[
     setting("show_task_path_on_failure", &[("defaults", "show_task_path_on_failure")], &["ANSIBLE_SHOW_TASK_PATH_ON_FAILURE"], SettingKind::Bool, "False"),
 ];
 
-pub(super) fn find(name: &str) -> Option<&'static SettingSpec> {
+pub(crate) fn find(name: &str) -> Option<&'static SettingSpec> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }

@@ -1,7 +1,7 @@
 //! Settings of Ansible that have no meaning here, each with the reason.
 
 /// A setting under its name in `ansible-config list`.
-pub(super) struct UnsupportedSetting {
+pub(crate) struct UnsupportedSetting {
     /// For people who read this table, and for its test.
     #[cfg_attr(not(test), expect(dead_code, reason = "read by the tests"))]
     pub name: &'static str,
@@ -19,7 +19,7 @@ const fn setting(
 
 /// Reasons, and the settings that each is for.
 #[rustfmt::skip]
-pub(super) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
+pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
     ("A salt that is known weakens a vault; each has its own.", &[
         setting("VAULT_ENCRYPT_SALT", &[("defaults", "vault_encrypt_salt")], &["ANSIBLE_VAULT_ENCRYPT_SALT"]),
     ]),
@@ -233,7 +233,7 @@ pub(super) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
 ];
 
 /// Why a setting that fits is ignored; None: there is none.
-pub(super) fn reason(fits: impl Fn(&UnsupportedSetting) -> bool) -> Option<&'static str> {
+pub(crate) fn reason(fits: impl Fn(&UnsupportedSetting) -> bool) -> Option<&'static str> {
     let found = MEANINGLESS
         .iter()
         .find(|(_, settings)| settings.iter().any(&fits));

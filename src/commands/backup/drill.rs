@@ -1,0 +1,96 @@
+//! `kopsrun backup drill`: proves that a set can be restored.
+
+use super::{begin, nowhere};
+use crate::backup::DrillVerification;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::journal::{EventSink, RunEnd, RunEvent};
+use crate::operations::backup::backup_locations;
+use crate::operations::backup::drill::{self, DrillPrograms};
+use clap::Args;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun backup drill -i inventory.yml
+  kopsrun backup drill -i inventory.yml cluster-20261121-093000 --programs /opt/etcd-v3.5.16
+
+A throwaway etcd is started on this machine from the set, behind sockets that only you can open. It must serve a linearizable
+read, the revision and the number of keys of the set, and the hash that the member had. Then the set is VERIFIED: list shows
+it, prune keeps it, restore takes it. Whatever fails takes an earlier proof away.";
+
+/// Start a throwaway etcd from a set and compare what it serves; exit code 2 when it fails
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct DrillArgs {
+    /// Name of the set; otherwise the newest of this cluster with a snapshot
+    set: Option<String>,
+    /// Directory with etcd and etcdutl (before 3.5: etcdctl); otherwise those of PATH, else those of a node
+    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
+    programs: Option<PathBuf>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let set = block_on(context, async {
+        let found = match &args.set {
+            Some(name) => backup_locations::find_set(&site.places(), name, &StderrProgress).await?,
+            None => drill::newest(&site, &StderrProgress).await?,
+        };
+        Ok(found)
+    })?;
+    let set = set.ok_or_else(|| match &args.set {
+        Some(name) => nowhere(name),
+        None => CliFailure::new(
+            ExitKind::Input,
+            "there is no backup set of this cluster with a snapshot of etcd",
+        )
+        .hint("take one: kopsrun backup create"),
+    })?;
+    let wanted = DrillPrograms {
+        configured: args.programs.as_deref().map(|dir| context.path(dir)),
+        path: context
+            .variable("PATH")
+            .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
+    };
+    let record = begin("backup drill", &args.operation, context)?;
+    block_on(context, async {
+        let name = &set.manifest.set;
+        let proven = drill::drill(&site, &set, &wanted, &record).await;
+        let (end, exit_code, message, next) = match &proven {
+            Ok(mark) => (RunEnd::Done, 0, sentence(name, mark), Vec::new()),
+            Err(why) => (
+                RunEnd::Failed,
+                ExitKind::Failed.code(),
+                format!("{name} is NOT verified: {}", why.message),
+                why.hints.clone(),
+            ),
+        };
+        record
+            .emit_synced(RunEvent::RunFinished {
+                end,
+                exit_code,
+                message: Some(message),
+                next,
+            })
+            .map_err(run_record::unwritable)?;
+        Ok(exit_code)
+    })
+}
+
+fn sentence(name: &str, mark: &DrillVerification) -> String {
+    let hash = match mark.hash_compared {
+        true => "the member's hash",
+        false => "no hash to compare with",
+    };
+    format!(
+        "VERIFIED {name}: etcd {} served {} keys at revision {}, {hash}, ready after {:.1} s",
+        mark.etcd_version, mark.keys, mark.revision, mark.seconds
+    )
+}

@@ -1,0 +1,270 @@
+//! `kopsrun backup`: takes backup sets, keeps them, proves them.
+
+mod copy;
+mod create;
+mod diff;
+mod drill;
+mod list;
+mod prune;
+mod trust;
+mod verify;
+
+use crate::backup::store::CopyOutcome;
+use crate::backup::{self, BackupError, BackupSet};
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::journal::{EventSink, RecordedRun, RunEnd, RunEvent};
+use crate::language::inventory::UnknownNamePolicy;
+use crate::language::source_location::Diagnostic;
+use crate::operations::backup::backup_locations::{self, BackupLocations};
+use crate::operations::certs::backup_certs;
+use crate::operations::engine;
+use crate::operations::engine::cluster_site::ClusterSite;
+use clap::{Args, Subcommand};
+
+/// Take backup sets, list them, prove them
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    #[command(subcommand)]
+    verb: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    Create(create::CreateBackupArgs),
+    Certs(BackupCertsArgs),
+    List(list::ListBackupsArgs),
+    Show(list::ShowBackupArgs),
+    Diff(diff::DiffSetsArgs),
+    Cat(diff::CatArgs),
+    Verify(verify::VerifyBackupArgs),
+    Copy(copy::CopyBackupArgs),
+    Drill(drill::DrillArgs),
+    Prune(prune::PruneBackupsArgs),
+    Fetch(list::FetchBackupArgs),
+    Trust(trust::TrustArgs),
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun backup certs -i inventory.yml
+  kopsrun backup certs -i inventory.yml -l etcd --path /etc/ssl/etcd/ssl
+  kopsrun backup list";
+
+/// Archive the certificates and keys of all nodes, with a manifest
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+struct BackupCertsArgs {
+    /// A file or directory to archive, instead of the usual ones; may be given several times
+    #[arg(long = "path", value_name = "PATH")]
+    paths: Vec<String>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        BackupCommand::Create(args) => create::run(args, context),
+        BackupCommand::Certs(args) => take(args, context),
+        BackupCommand::List(args) => list::list(args, context),
+        BackupCommand::Show(args) => list::show(args, context),
+        BackupCommand::Diff(args) => diff::diff(args, context),
+        BackupCommand::Cat(args) => diff::cat(args, context),
+        BackupCommand::Verify(args) => verify::run(args, context),
+        BackupCommand::Copy(args) => copy::run(args, context),
+        BackupCommand::Drill(args) => drill::run(args, context),
+        BackupCommand::Prune(args) => prune::run(args, context),
+        BackupCommand::Fetch(args) => list::fetch(args, context),
+        BackupCommand::Trust(args) => trust::run(args, context),
+    }
+}
+
+fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let hosts = hosts(&site, &args.operation)?;
+    let paths = if args.paths.is_empty() {
+        backup::PATHS.iter().map(|&path| path.to_owned()).collect()
+    } else {
+        args.paths.clone()
+    };
+    let record = begin("backup", &args.operation, context)?;
+    block_on(context, async {
+        let taken = backup_certs::take(&site, &hosts, &paths, &record).await;
+        finish(&record, &site.places(), taken, |set| {
+            format!(
+                "{} nodes in {}",
+                set.manifest.nodes.len(),
+                set.dir.display()
+            )
+        })
+        .await
+    })
+}
+
+/// Hosts of the inventory that `--limit` leaves; without one that only keeps copies and is no part of the cluster.
+fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, CliFailure> {
+    let limit = operation.hosts.limit.as_deref();
+    let chosen = site
+        .inventory
+        .select("all", limit, UnknownNamePolicy::Fault)?;
+    let keeps = |host: &str| {
+        let store = site.stores.iter().any(|store| store.host() == Some(host));
+        store
+            && site
+                .inventory
+                .groups_of(host)
+                .iter()
+                .all(|group| &**group == "ungrouped")
+    };
+    let hosts = chosen.hosts.iter().map(ToString::to_string);
+    Ok(hosts.filter(|host| !keeps(host)).collect())
+}
+
+/// The record of a run of `verb`.
+fn begin(
+    verb: &str,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<RecordedRun, CliFailure> {
+    let sources = context.named_sources(&operation.hosts);
+    run_record::create(verb, &context.typed, &sources, &operation.records, context)
+}
+
+/// The file of a run that says where the set is that it has taken.
+pub(super) const TAKEN: &str = "set";
+
+/// Copy the new set into the stores, and write the end into the record. A set that lacks nodes, or isn't in every store, is
+/// a failure that leaves something.
+async fn finish(
+    record: &RecordedRun,
+    places: &BackupLocations,
+    taken: Result<BackupSet, engine::StepFailure>,
+    sentence: impl Fn(&BackupSet) -> String,
+) -> Result<u8, CliFailure> {
+    let mut next = Vec::new();
+    let (end, exit_code, message) = match &taken {
+        Ok(set) => {
+            let place = set.dir.display().to_string();
+            let kept = record.write_file(TAKEN, place.as_bytes());
+            kept.map_err(run_record::unwritable)?;
+            let (copies, everywhere) =
+                describe_copies(&backup_locations::copy(places, set, record).await);
+            if !everywhere {
+                next.push(format!("kopsrun backup copy {}", set.manifest.set));
+            }
+            let missing = set.manifest.missing.iter();
+            let missing: Vec<_> = missing
+                .map(|m| format!("{}: {}", m.node, m.reason))
+                .collect();
+            let mut message = match missing.as_slice() {
+                [] => sentence(set),
+                missing => format!(
+                    "PARTIAL set in {}; missing: {}",
+                    set.dir.display(),
+                    missing.join("; ")
+                ),
+            };
+            if !copies.is_empty() {
+                message = format!("{message}; {copies}");
+            }
+            match missing.is_empty() && everywhere {
+                true => (RunEnd::Done, 0, message),
+                false => (RunEnd::Failed, ExitKind::Failed.code(), message),
+            }
+        }
+        Err(error) => (
+            RunEnd::Failed,
+            ExitKind::Failed.code(),
+            error.message.clone(),
+        ),
+    };
+    let finished = RunEvent::RunFinished {
+        end,
+        exit_code,
+        message: Some(message),
+        next,
+    };
+    record
+        .emit_synced(finished)
+        .map_err(run_record::unwritable)?;
+    taken.map(|_| exit_code).map_err(|error| CliFailure {
+        kind: ExitKind::Failed,
+        ..CliFailure::from(error)
+    })
+}
+
+/// Where copies are and where not; and whether they are everywhere.
+fn describe_copies(
+    copies: &[(String, Result<CopyOutcome, engine::StepFailure>)],
+) -> (String, bool) {
+    let well = copies.iter().all(|(_, copied)| copied.is_ok());
+    let lines: Vec<String> = copies
+        .iter()
+        .map(|(store, copied)| match copied {
+            Ok(CopyOutcome::New) => format!("copied to {store}"),
+            Ok(CopyOutcome::There) => format!("whole in {store} already"),
+            Ok(CopyOutcome::Mended) => format!("was damaged in {store}, copied anew"),
+            Err(why) => {
+                let why = std::iter::once(&why.message).chain(&why.hints);
+                let why: Vec<&str> = why.map(String::as_str).collect();
+                format!("NOT COPIED: {}", why.join("; "))
+            }
+        })
+        .collect();
+    (lines.join("; "), well)
+}
+
+/// The set of this name; one that is in a store only is brought here.
+fn find_set(
+    operation: &OperationArgs,
+    name: &str,
+    context: &CommandContext,
+) -> Result<BackupSet, CliFailure> {
+    let places = operation.places(context)?;
+    let found = block_on(context, async {
+        Ok(backup_locations::find_set(&places, name, &StderrProgress).await?)
+    });
+    found?.ok_or_else(|| nowhere(name))
+}
+
+fn nowhere(name: &str) -> CliFailure {
+    CliFailure::new(ExitKind::Input, format!("there is no backup set {name}"))
+        .hint("list them: kopsrun backup list")
+}
+
+/// Stores that couldn't be looked into, told after what the others have.
+fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
+    if closed.is_empty() {
+        return Ok(0);
+    }
+    let faults = closed
+        .into_iter()
+        .flat_map(|why| CliFailure::from(why).faults);
+    Err(CliFailure {
+        kind: ExitKind::Failed,
+        faults: faults.collect(),
+    })
+}
+
+/// Sets that can't be read are told after those that can.
+fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure> {
+    if damaged.is_empty() {
+        return Ok(0);
+    }
+    let told = damaged.into_iter().map(|(name, error)| match error {
+        // It isn't known who has made it.
+        BackupError::Refused { message, hints } => hints
+            .into_iter()
+            .fold(Diagnostic::new(message), Diagnostic::hint),
+        error => Diagnostic::new(format!("the set {name} is damaged: {error}"))
+            .hint("nothing can be restored from it; if no copy of it is elsewhere, remove it"),
+    });
+    Err(CliFailure {
+        kind: ExitKind::Failed,
+        faults: told.collect(),
+    })
+}

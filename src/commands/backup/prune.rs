@@ -1,0 +1,178 @@
+//! `kopsrun backup prune`: removes old sets.
+
+use super::{begin, open};
+use crate::backup::retention::{RetentionDecision, RetentionPolicy};
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::shared_args::OutputFormat;
+use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
+use crate::operations::backup::prune::{self, PrunePlan, PruneResult};
+use crate::output::table::TextTable;
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun backup prune -i inventory.yml --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12 --dry-run
+  kopsrun backup prune -i inventory.yml --keep-daily 14 --keep-verified 3
+
+Of each hour, day, week and month that has sets, the newest is kept, for so many of them. Sets of other clusters stay, and so
+do the newest verified ones; while fewer than --keep-verified are verified, nothing goes (kopsrun backup drill verifies).
+Each store is judged by itself. What it refuses to remove, as a bucket with locked objects does, stays and is told.";
+
+/// Remove sets that are too old by the rules that are given
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct PruneBackupsArgs {
+    /// Keep the last N
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_last: usize,
+    /// Keep one of each of the last N hours that have sets
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_hourly: usize,
+    /// Keep one of each of the last N days that have sets
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_daily: usize,
+    /// Keep one of each of the last N weeks that have sets
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_weekly: usize,
+    /// Keep one of each of the last N months that have sets
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    keep_monthly: usize,
+    /// Keep at least N verified ones, whatever else is said
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    keep_verified: usize,
+    /// Show what would go and remove nothing
+    #[arg(long, short = 'C', visible_alias = "check")]
+    dry_run: bool,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let policy = RetentionPolicy {
+        last: args.keep_last,
+        hourly: args.keep_hourly,
+        daily: args.keep_daily,
+        weekly: args.keep_weekly,
+        monthly: args.keep_monthly,
+        verified: args.keep_verified,
+    };
+    block_on(context, async {
+        let (all, closed) = prune::plan_prune(&site, &policy).await?;
+        show(&all, context)?;
+        let nothing = all.iter().all(|pruning| pruning.going().next().is_none());
+        if args.dry_run || nothing {
+            return open(closed);
+        }
+        let record = begin("backup prune", &args.operation, context)?;
+        let removed = prune::remove(&site, &all, &LockHolder::of(record.meta())).await;
+        let (end, exit_code, message) = match &removed {
+            Ok(places) => {
+                let (well, lines) = describe_removed(places);
+                match well {
+                    true => (RunEnd::Done, 0, lines),
+                    false => (RunEnd::Failed, ExitKind::Failed.code(), lines),
+                }
+            }
+            Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),
+        };
+        let finished = RunEvent::RunFinished {
+            end,
+            exit_code,
+            message: Some(message),
+            next: Vec::new(),
+        };
+        record
+            .emit_synced(finished)
+            .map_err(run_record::unwritable)?;
+        open(closed)?;
+        Ok(exit_code)
+    })
+}
+
+/// What went and what was refused, by place; and whether nothing was refused.
+fn describe_removed(places: &[PruneResult]) -> (bool, String) {
+    let mut lines = Vec::new();
+    for place in places {
+        let from = match place.place.as_str() {
+            "here" => String::new(),
+            store => format!(" from {store}"),
+        };
+        if !place.names.is_empty() {
+            lines.push(format!("removed {}{from}", place.names.join(", ")));
+        }
+        if !place.refused.is_empty() {
+            lines.push(format!("NOT REMOVED: {}", place.refused.join("; ")));
+        }
+    }
+    (
+        places.iter().all(|p| p.refused.is_empty()),
+        lines.join("; "),
+    )
+}
+
+fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
+    let word = |fate: &RetentionDecision| match fate {
+        RetentionDecision::Keep(_) | RetentionDecision::Foreign => "keep",
+        RetentionDecision::Remove => "REMOVE",
+    };
+    let rows = all.iter().flat_map(|pruning| {
+        pruning.sets().map(move |(set, fate)| {
+            let name = &set.manifest.set;
+            let why = match fate {
+                RetentionDecision::Keep(reasons) => reasons.join(", "),
+                RetentionDecision::Remove => String::new(),
+                RetentionDecision::Foreign => {
+                    let found = pruning.foreign.iter().find(|(set, _)| set == name);
+                    found.map_or_else(String::new, |(_, why)| format!("another cluster's: {why}"))
+                }
+            };
+            let proof = match set.mark() {
+                Some(_) => "VERIFIED",
+                None => "unverified",
+            };
+            (
+                name.clone(),
+                pruning.location_listing.place(),
+                proof,
+                word(fate),
+                why,
+            )
+        })
+    });
+    if context.format == OutputFormat::Json {
+        let rows: Vec<_> = rows
+            .map(|(set, place, state, fate, why)| {
+                serde_json::json!({ "set": set, "place": place, "state": state, "fate": fate.to_lowercase(), "why": why })
+            })
+            .collect();
+        return context.print_json(&rows.into());
+    }
+    let mut table = TextTable::new(["SET", "PLACE", "STATE", "", "WHY"]);
+    for (set, place, state, fate, why) in rows {
+        table.row([
+            set,
+            place.to_owned(),
+            state.to_owned(),
+            fate.to_owned(),
+            why,
+        ]);
+    }
+    let mut text = table.text();
+    for pruning in all {
+        for (name, _) in &pruning.location_listing.found.damaged {
+            text.push_str(&format!(
+                "{name} ({}) can't be read and stays\n",
+                pruning.location_listing.place()
+            ));
+        }
+    }
+    if all.iter().all(|pruning| pruning.going().next().is_none()) {
+        text.push_str("nothing goes\n");
+    }
+    context.print(&text)
+}

@@ -1,0 +1,34 @@
+//! `kopsrun certs`: looks at certificates and makes them anew.
+
+mod check;
+mod diff;
+mod list;
+mod renew;
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use clap::{Args, Subcommand};
+
+/// Look at the certificates of all nodes, compare them, make them anew
+#[derive(Debug, Args)]
+pub(crate) struct CertsArgs {
+    #[command(subcommand)]
+    verb: CertsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertsCommand {
+    List(list::ListCertsArgs),
+    Check(check::CheckCertsArgs),
+    Diff(diff::DiffCertsArgs),
+    Renew(renew::RenewCertsArgs),
+}
+
+pub(super) fn run(args: &CertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        CertsCommand::List(args) => list::run(args, context),
+        CertsCommand::Check(args) => check::run(args, context),
+        CertsCommand::Diff(args) => diff::run(args, context),
+        CertsCommand::Renew(args) => renew::run(args, context),
+    }
+}

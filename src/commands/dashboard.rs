@@ -1,0 +1,50 @@
+//! `kopsrun dashboard`: the Kubernetes dashboard on this machine.
+
+use super::tunnel::listen;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::operation_args::OperationArgs;
+use crate::operations::{dashboard, tunnel};
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun dashboard -i inventory.yml
+  kopsrun dashboard -i inventory.yml --role cluster-admin      may change things, too
+
+It has to be installed in the cluster. The token is good for an hour and ends with this command.";
+
+/// Open the Kubernetes dashboard here, with a token that ends with this command
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct DashboardArgs {
+    /// The port on this machine; otherwise a free one
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = 0,
+        hide_default_value = true
+    )]
+    port: u16,
+    /// What the token allows: a ClusterRole
+    #[arg(long, value_name = "ROLE", default_value = "view")]
+    role: String,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    block_on(context, async {
+        let (listener, port) = listen(args.port).await?;
+        let open = dashboard::open(&site, &args.role).await?;
+        context.print(&format!(
+            "https://127.0.0.1:{port}/   (Ctrl-C ends it)\ntoken: {}\n",
+            open.temporary_account.token.expose()
+        ))?;
+        tunnel::carry(listener, open.dialer.clone(), &context.cancel).await;
+        open.close().await?;
+        Ok(0)
+    })
+}

@@ -1,0 +1,58 @@
+//! `kopsrun etcd`: looks at etcd, takes snapshots, changes its members, keeps it small, brings it back.
+
+mod members;
+mod recover;
+mod snapshot;
+mod status;
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use clap::{Args, Subcommand};
+
+/// Look at etcd, take snapshots, change its members
+#[derive(Debug, Args)]
+pub(crate) struct EtcdArgs {
+    #[command(subcommand)]
+    verb: EtcdCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum EtcdCommand {
+    Status(status::StatusArgs),
+    Members(members::MembersArgs),
+    Quorum(members::QuorumArgs),
+    #[command(name = "hashkv")]
+    HashKv(members::HashKvArgs),
+    Alarms(members::AlarmsArgs),
+    Snapshot(snapshot::SnapshotArgs),
+    Add(members::AddMemberArgs),
+    /// Make a learner a voter, once it has caught up
+    Promote(members::OfMember),
+    /// Hand the leadership to a member
+    MoveLeader(members::OfMember),
+    /// Remove a member by name or id, where the quorum bears it; its data stay on its disk
+    Remove(members::OfMember),
+    Compact(members::CompactArgs),
+    Defrag(members::DefragArgs),
+    Recover(recover::RecoverArgs),
+    Coldstart(recover::ColdstartArgs),
+}
+
+pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        EtcdCommand::Status(args) => status::run(args, context),
+        EtcdCommand::Snapshot(args) => snapshot::run(args, context),
+        EtcdCommand::Members(args) => members::list(args, context),
+        EtcdCommand::Quorum(args) => members::quorum(args, context),
+        EtcdCommand::HashKv(args) => members::hashkv(args, context),
+        EtcdCommand::Alarms(args) => members::alarms(args, context),
+        EtcdCommand::Add(args) => members::add(args, context),
+        EtcdCommand::Promote(args) => members::promote(args, context),
+        EtcdCommand::MoveLeader(args) => members::move_leader(args, context),
+        EtcdCommand::Remove(args) => members::remove(args, context),
+        EtcdCommand::Compact(args) => members::compact(args, context),
+        EtcdCommand::Defrag(args) => members::defrag(args, context),
+        EtcdCommand::Recover(args) => recover::recover(args, context),
+        EtcdCommand::Coldstart(args) => recover::coldstart(args, context),
+    }
+}

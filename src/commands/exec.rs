@@ -1,0 +1,96 @@
+//! `kopsrun exec`: one task on some hosts.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::profile::ProfileFormat;
+use crate::cli::run_playbooks;
+use crate::cli::run_record;
+use crate::cli::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs, RunArgs};
+use crate::language::inventory::UnknownNamePolicy;
+use crate::runner::{PlaySource, PlaybookRequest};
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun exec etcd -i inventory.yml -a uptime
+  kopsrun exec 'kube_node:!node5' -i inventory.yml -m service -a 'name=containerd state=restarted' -b
+  kopsrun exec all -i inventory.yml -m setup -a 'filter=ansible_distribution*' -v";
+
+/// Run one module on the hosts of a pattern
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ExecArgs {
+    /// The hosts: all, a group, a host, or a pattern such as 'etcd:!node3'
+    pattern: String,
+    /// The module to run
+    #[arg(
+        short,
+        long = "module-name",
+        visible_alias = "module",
+        value_name = "MODULE",
+        default_value = "command"
+    )]
+    module: String,
+    /// Its arguments: k=v, JSON, or a command line
+    #[arg(
+        short,
+        long,
+        value_name = "ARGS",
+        default_value = "",
+        allow_hyphen_values = true
+    )]
+    args: String,
+    /// List the hosts that are meant, and do nothing else
+    #[arg(long = "list-hosts")]
+    list_hosts: bool,
+    #[command(flatten)]
+    hosts: HostArgs,
+    #[command(flatten)]
+    run: RunArgs,
+    #[command(flatten)]
+    escalation: BecomeArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    records: RecordArgs,
+}
+
+pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let inventory = context.inventory_or_none(&args.hosts)?;
+    let limit = args.hosts.limit.as_deref();
+    let selection = inventory.select(&args.pattern, limit, UnknownNamePolicy::Fault)?;
+    if args.list_hosts {
+        let names = selection.hosts.iter().map(|host| format!("    {host}\n"));
+        let names: String = names.collect();
+        context.print(&format!("  hosts ({}):\n{names}", selection.hosts.len()))?;
+        return Ok(0);
+    }
+    let task = PlaySource::Task {
+        pattern: args.pattern.clone(),
+        module: args.module.clone(),
+        args: args.args.clone(),
+    };
+    let mut request = PlaybookRequest::new(task, inventory);
+    request.limit.clone_from(&args.hosts.limit);
+    run_playbooks::fill(
+        &mut request,
+        &args.run,
+        &args.connection,
+        &args.escalation,
+        context,
+    )?;
+    let record = run_record::create(
+        "exec",
+        &context.typed,
+        &context.named_sources(&args.hosts),
+        &args.records,
+        context,
+    )?;
+    run_playbooks::run(
+        request,
+        &args.connection,
+        record,
+        &ProfileFormat::Nothing,
+        context,
+    )
+}

@@ -1,0 +1,198 @@
+//! `kopsrun explain`: what a message or an exit code means, from the page of the book about it.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::language::textwrap::fill;
+use clap::Args;
+
+const PAGE: &str = include_str!("../../docs/troubleshooting.md");
+
+/// Explain an exit code or a message of kopsrun's, and what to do about it
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun explain 3\n  kopsrun explain stuck\n  kopsrun explain 'node4: 10.0.0.14:22 refused the connection'"
+)]
+pub(crate) struct ExplainArgs {
+    /// An exit code, a word, or the message itself; without one, all that can be explained
+    #[arg(value_name = "CODE")]
+    words: Vec<String>,
+}
+
+/// One part of the page.
+struct PageSection {
+    /// A code, a word, or both.
+    names: &'static str,
+    text: &'static str,
+}
+
+pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let asked = args.words.join(" ");
+    if asked.is_empty() {
+        let all = sections().map(|section| format!("{}\n", section.names));
+        context.print(&all.collect::<String>())?;
+        return Ok(0);
+    }
+    let Some(section) = find(&asked) else {
+        return Err(
+            CliFailure::new(ExitKind::Input, format!("nothing is known about '{asked}'"))
+                .hint("`kopsrun explain` lists what can be explained"),
+        );
+    };
+    let text = paragraphs(section.text, context.columns().min(WIDEST));
+    context.print(&format!("{}\n\n{text}\n", section.names))?;
+    Ok(0)
+}
+
+/// Lines longer than this are hard to read, however wide the terminal is.
+const WIDEST: usize = 100;
+
+/// The text without what it is found by, broken for the terminal: paragraphs and the items of lists on their own.
+fn paragraphs(text: &str, width: usize) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    let mut goes_on = false;
+    for line in text.lines().filter(|line| !line.starts_with("> ")) {
+        let item = line.starts_with("- ") || line.starts_with(|c: char| c.is_ascii_digit());
+        match parts.last_mut() {
+            Some(last) if goes_on && !item && !line.is_empty() => *last += &format!(" {line}"),
+            _ => parts.push(line.to_owned()),
+        }
+        goes_on = !line.is_empty();
+    }
+    let lines = parts.iter().map(|part| fill(part, width));
+    lines.collect::<Vec<_>>().join("\n").trim().to_owned()
+}
+
+fn sections() -> impl Iterator<Item = PageSection> {
+    PAGE.split("\n## ").skip(1).filter_map(|part| {
+        let (names, text) = part.split_once('\n')?;
+        // Headings above stand at the end of the part before.
+        let text = text.split("\n# ").next().unwrap_or(text);
+        Some(PageSection { names, text })
+    })
+}
+
+/// By name, or by what it says: the quoted lines of the page, in which `…` is anything.
+fn find(asked: &str) -> Option<PageSection> {
+    let asked = asked.to_lowercase();
+    let named = |section: &PageSection| section.names.split(", ").any(|name| name == asked);
+    let says = |section: &PageSection| {
+        let said = section
+            .text
+            .lines()
+            .filter_map(|line| line.strip_prefix("> "));
+        let fits = said.filter(|line| holds(&asked, &line.to_lowercase()));
+        // The longer the text, the less it fits by chance.
+        fits.map(str::len).max()
+    };
+    sections().find(named).or_else(|| {
+        let fitting = sections().filter_map(|section| Some((says(&section)?, section)));
+        fitting
+            .max_by_key(|(length, _)| *length)
+            .map(|(_, section)| section)
+    })
+}
+
+fn holds(text: &str, pattern: &str) -> bool {
+    let mut rest = text;
+    pattern
+        .split('…')
+        .map(str::trim)
+        .all(|part| match rest.split_once(part) {
+            Some((_, after)) => {
+                rest = after;
+                true
+            }
+            None => false,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connection::LinkError;
+    use std::time::Duration;
+
+    #[test]
+    fn texts_are_broken_for_the_terminal() {
+        let text = "> said\n\none two\nthree\n\n- four five\n- six\n";
+        assert_eq!(paragraphs(text, 9), "one two\nthree\n\n- four\nfive\n- six");
+    }
+
+    #[test]
+    fn every_exit_code_is_explained() {
+        let lines = crate::cli::shared_args::EXIT_CODES.lines();
+        let words = lines.filter_map(|line| line.split_whitespace().next());
+        let codes: Vec<&str> = words.filter(|word| word.parse::<u8>().is_ok()).collect();
+        assert!(codes.len() > 5);
+        for code in codes {
+            assert!(find(code).is_some(), "{code}");
+        }
+        for word in ["stuck", "refused", "locked", "interrupted"] {
+            assert!(find(word).is_some(), "{word}");
+        }
+        assert!(find("whatever else").is_none());
+    }
+
+    #[test]
+    fn what_hosts_do_is_found_by_its_message() {
+        let (host, address) = ("node1".to_owned(), "10.0.0.1:22".to_owned());
+        let limit = Duration::from_secs(10);
+        let errors = [
+            (
+                LinkError::Refused {
+                    host: host.clone(),
+                    address: address.clone(),
+                },
+                "refused connection",
+            ),
+            (
+                LinkError::Timeout {
+                    host: host.clone(),
+                    address: address.clone(),
+                    limit,
+                },
+                "timeout",
+            ),
+            (
+                LinkError::Frozen {
+                    host: host.clone(),
+                    address,
+                    limit,
+                },
+                "frozen",
+            ),
+            (
+                LinkError::HostKeyChanged {
+                    host: host.clone(),
+                    name: "node1".to_owned(),
+                    expected: Vec::new(),
+                    algorithm: "ssh-ed25519".into(),
+                    fingerprint: "SHA256:x".to_owned(),
+                },
+                "changed host key",
+            ),
+            (
+                LinkError::AuthFailed {
+                    host: host.clone(),
+                    user: "root".to_owned(),
+                    tried: Vec::new(),
+                    offered: Vec::new(),
+                    notes: Box::default(),
+                },
+                "login",
+            ),
+            (
+                LinkError::SudoPassword {
+                    host,
+                    doing: "x".to_owned(),
+                    reason: "y".to_owned(),
+                },
+                "sudo password",
+            ),
+        ];
+        for (error, name) in errors {
+            let section = find(&error.to_string()).map(|section| section.names);
+            assert_eq!(section, Some(name), "{error}");
+        }
+    }
+}

@@ -1,0 +1,427 @@
+//! The daemon itself, one round of it, and its reasons.
+
+use super::{HealAgentArgs, HealExplainArgs, HealRunArgs};
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::self_exec;
+use crate::cli::shared_args::OutputFormat;
+use crate::cluster::kube::KubeClient;
+use crate::healing::policy::{Diagnosis, Evaluation, NextAction, NodeDecision};
+use crate::healing::settings::{self, HealMode, HealSettings};
+use crate::healing::{
+    HealerDependencies, SpawnCommand, StartedHealer, describe, restart_api_servers, start,
+};
+use crate::journal::{LockHolder, RunMeta};
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::node;
+use crate::output::table::TextTable;
+use crate::secret::Secret;
+use serde_json::{Value, json};
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Names of DigitalOcean's token and cluster in the environment: the seed systems have both spellings.
+const TOKENS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
+const CLUSTERS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
+const PASSWORDS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
+/// A lease of a daemon that has died is respected for 20 s.
+const SETTLED: Duration = Duration::from_secs(45);
+/// Between two tries to reach the cluster when the daemon starts.
+const AGAIN: Duration = Duration::from_secs(5);
+
+pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let Some(config) = &args.config else {
+        return Err(CliFailure::new(
+            ExitKind::Usage,
+            "the settings are missing: -c heal.yml",
+        ));
+    };
+    let settings = read(config, context)?;
+    if args.plan {
+        return plan(settings, &args.operation, context);
+    }
+    log(context);
+    let site = args.operation.site_or_none(context)?;
+    block_on(context, async {
+        if !args.once {
+            heal_beside(settings, &site, &args.operation, None, context).await?;
+            return Ok(0);
+        }
+        let mut started = open(settings, &site, &args.operation, None, false, context).await?;
+        let settled = tokio::time::timeout(SETTLED, started.wait_leader_known()).await;
+        if settled.is_err() {
+            let why = "who leads can't be found out: the API server doesn't answer";
+            return Err(CliFailure::new(ExitKind::Failed, why));
+        }
+        let code = match started.healer.reconcile_once().await {
+            Some(_) => 0,
+            None => ExitKind::Failed.code(),
+        };
+        started.end().await;
+        Ok(code)
+    })
+}
+
+pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let settings = read(&args.config, context)?;
+    log(context);
+    let mut operation = args.operation.clone();
+    // Its own machine is reached without SSH.
+    operation.hosts.inventory = vec![format!("{},", args.node).into()];
+    operation.connection.connection = Some("local".to_owned());
+    let site = operation.site(context)?;
+    let own = Some(args.node.clone());
+    block_on(context, async {
+        heal_beside(settings, &site, &operation, own, context).await?;
+        Ok(0)
+    })
+}
+
+pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings, CliFailure> {
+    let file = context.path(path);
+    let text = fs::read_to_string(&file).map_err(|error| {
+        CliFailure::new(ExitKind::Input, format!("{}: {error}", file.display()))
+    })?;
+    let mut settings = settings::read(&text, &file).map_err(|faults| CliFailure {
+        kind: ExitKind::Input,
+        faults,
+    })?;
+    for cloud in settings.clouds.values_mut() {
+        if cloud["kind"] == "digitalocean"
+            && cloud.get("cluster").is_none()
+            && let Some(id) = first(&CLUSTERS, context)
+        {
+            cloud["cluster"] = id.into();
+        }
+    }
+    Ok(settings)
+}
+
+fn first(names: &[&str], context: &CommandContext) -> Option<String> {
+    let mut values = names.iter().filter_map(|name| context.variable(name));
+    values.next().map(str::to_owned)
+}
+
+/// Heal until cancelled, also beside other work. `own`: only this node.
+pub(crate) async fn heal_beside(
+    settings: HealSettings,
+    site: &ClusterSite,
+    operation: &OperationArgs,
+    own: Option<String>,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    tokio::select! {
+        // It ends only where nothing is to be revived.
+        () = async { restart_api_servers(site, &settings).await; std::future::pending().await } => Ok(()),
+        ended = heal(&settings, site, operation, own, context) => ended,
+    }
+}
+
+async fn heal(
+    settings: &HealSettings,
+    site: &ClusterSite,
+    operation: &OperationArgs,
+    own: Option<String>,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let mut has_run = false;
+    loop {
+        let (settings, own) = (settings.clone(), own.clone());
+        let mut started = match patiently(settings, site, operation, own, context).await {
+            Ok(Some(started)) => started,
+            Ok(None) => return Ok(()),
+            // What was right once will be again: a port is in use for a moment, or a disk is full.
+            Err(why) if has_run => {
+                let told = why.faults.first().map(|fault| fault.message.clone());
+                tracing::error!("it can't begin anew yet: {}", told.unwrap_or_default());
+                let pause = tokio::time::sleep(AGAIN);
+                context.cancel.run_until_cancelled(pause).await;
+                continue;
+            }
+            Err(why) => return Err(why),
+        };
+        has_run = true;
+        started.healer.run(&context.cancel).await;
+        started.end().await;
+        if context.cancel.is_cancelled() {
+            return Ok(());
+        }
+        tracing::warn!("the cluster couldn't be seen for minutes: it is looked for anew");
+    }
+}
+
+/// A daemon's log goes to standard error: a line for people, or an object for machines.
+pub(crate) fn log(context: &CommandContext) {
+    let level = match context.verbosity {
+        0 => "kopsrun=info",
+        1 => "kopsrun=debug",
+        _ => "debug",
+    };
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(level)
+        .with_writer(std::io::stderr)
+        .with_target(false)
+        .with_ansi(context.color);
+    let _set_before = match context.format {
+        OutputFormat::Json => builder.json().try_init(),
+        OutputFormat::Text => builder.try_init(),
+    };
+}
+
+/// The cluster may be what is sick: a daemon waits for it.
+async fn patiently(
+    settings: HealSettings,
+    site: &ClusterSite,
+    operation: &OperationArgs,
+    own: Option<String>,
+    context: &CommandContext,
+) -> Result<Option<StartedHealer>, CliFailure> {
+    if settings.mode == HealMode::Plan {
+        tracing::warn!("it only plans: `mode: act` in the settings lets it heal");
+    }
+    loop {
+        let kube = tokio::select! {
+            kube = kube(site) => kube,
+            () = context.cancel.cancelled() => return Ok(None),
+        };
+        match kube {
+            Ok(kube) => {
+                let parts = parts(site, kube, operation, own, false, &settings, context)?;
+                return started(settings, parts).await.map(Some);
+            }
+            Err(why) => {
+                let told = why.faults.first().map(|fault| fault.message.clone());
+                tracing::warn!("waiting for the cluster: {}", told.unwrap_or_default());
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(AGAIN) => {}
+            () = context.cancel.cancelled() => return Ok(None),
+        }
+    }
+}
+
+async fn open(
+    settings: HealSettings,
+    site: &ClusterSite,
+    operation: &OperationArgs,
+    own: Option<String>,
+    plan_only: bool,
+    context: &CommandContext,
+) -> Result<StartedHealer, CliFailure> {
+    let kube = kube(site).await?;
+    let parts = parts(site, kube, operation, own, plan_only, &settings, context)?;
+    started(settings, parts).await
+}
+
+async fn started(
+    settings: HealSettings,
+    parts: HealerDependencies,
+) -> Result<StartedHealer, CliFailure> {
+    let started = start(settings, parts).await;
+    started.map_err(|error| CliFailure::new(ExitKind::Input, error.to_string()))
+}
+
+/// Through the control plane's hosts, with a kubeconfig, or as a pod of the cluster.
+pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
+    if site.kubeconfig.is_some() || !node::planes(site).is_empty() {
+        return Ok(node::open(site).await?);
+    }
+    KubeClient::inside().await.map_err(|error| {
+        CliFailure::new(
+            ExitKind::Input,
+            format!("this is no pod of a cluster: {error}"),
+        )
+        .hint("name an inventory with -i, or a kubeconfig with --kubeconfig")
+    })
+}
+
+fn parts(
+    site: &ClusterSite,
+    kube: KubeClient,
+    operation: &OperationArgs,
+    own: Option<String>,
+    plan_only: bool,
+    settings: &HealSettings,
+    context: &CommandContext,
+) -> Result<HealerDependencies, CliFailure> {
+    let mut meta = RunMeta::new("heal", &context.typed, Vec::new());
+    meta.user = run_record::user(context);
+    let tokens = settings.clouds.iter().filter_map(|(name, cloud)| {
+        let names = match cloud["kind"].as_str()? {
+            "digitalocean" => &TOKENS,
+            "magnum" => &PASSWORDS,
+            _ => return None,
+        };
+        Some((name.clone(), Secret::new(first(names, context)?)))
+    });
+    Ok(HealerDependencies {
+        site: site.clone(),
+        kube,
+        launch: launch(operation, context)?,
+        holder: LockHolder::of(&meta),
+        tokens: tokens.collect(),
+        own,
+        plan_only,
+    })
+}
+
+/// Playbooks and operations run as processes of their own, which end with the step that wanted them.
+fn launch(
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<Arc<SpawnCommand>, CliFailure> {
+    let commands = self_exec::commands(operation, context)?;
+    Ok(Arc::new(move |words: Vec<String>| {
+        let mut command = commands(&words);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        Box::pin(async move {
+            let output = command.output().await.map_err(|error| error.to_string())?;
+            if output.status.success() {
+                return Ok(());
+            }
+            let said = [output.stdout, output.stderr].concat();
+            let said = String::from_utf8_lossy(&said);
+            let lines: Vec<&str> = said
+                .lines()
+                .filter(|line| !line.trim().is_empty())
+                .collect();
+            let last = lines[lines.len().saturating_sub(4)..].join("; ");
+            Err(format!("kopsrun {}: {}: {last}", words[0], output.status))
+        })
+    }))
+}
+
+fn plan(
+    settings: HealSettings,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let (settings, round) = evaluate_once(settings, operation, context)?;
+    let would = |decision: &&NodeDecision| matches!(decision.course, NextAction::Do { .. });
+    match context.format {
+        OutputFormat::Json => context.print_json(&document(&settings, &round))?,
+        OutputFormat::Text => context.print(&table(&settings, &round))?,
+    }
+    let any = round.decisions.iter().any(|decision| would(&decision));
+    Ok(if any { ExitKind::Failed.code() } else { 0 })
+}
+
+/// One round that changes nothing.
+fn evaluate_once(
+    mut settings: HealSettings,
+    operation: &OperationArgs,
+    context: &CommandContext,
+) -> Result<(HealSettings, Evaluation), CliFailure> {
+    settings.mode = HealMode::Plan;
+    let site = operation.site_or_none(context)?;
+    block_on(context, async {
+        let mut started = open(settings.clone(), &site, operation, None, true, context).await?;
+        let round = started.healer.reconcile_until_decided().await;
+        started.end().await;
+        let blind =
+            || CliFailure::new(ExitKind::Failed, "the API server says nothing of its nodes");
+        Ok((settings, round.ok_or_else(blind)?))
+    })
+}
+
+fn step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
+    match &decision.course {
+        NextAction::Do { record, act } => Some(describe(settings, record, *act)),
+        _ => None,
+    }
+}
+
+fn table(settings: &HealSettings, round: &Evaluation) -> String {
+    let mut table = TextTable::new(["NODE", "RULE", "VERDICT", "STEP", "HELD BACK BY"]);
+    for decision in &round.decisions {
+        let blocked = decision.blocked.first();
+        table.row([
+            decision.node.clone(),
+            settings.rules[decision.rule].name.clone(),
+            decision.verdict.to_string(),
+            step(settings, decision).unwrap_or_else(|| "-".to_owned()),
+            blocked.map_or_else(String::new, |b| format!("{}: {}", b.guard, b.why)),
+        ]);
+    }
+    let storm = match round.storm {
+        true => "\nToo much is sick at once: nothing is begun until it is calm.\n",
+        false => "",
+    };
+    format!("{}{storm}", table.text())
+}
+
+fn document(settings: &HealSettings, round: &Evaluation) -> Value {
+    let nodes = round.decisions.iter().map(|decision| {
+        let verdict = match &decision.verdict {
+            Diagnosis::Well => "well",
+            Diagnosis::Suspect(_) => "suspect",
+            Diagnosis::Sick { .. } => "sick",
+            Diagnosis::Unknown(_) => "unknown",
+            Diagnosis::Gone => "gone",
+        };
+        json!({
+            "node": decision.node,
+            "rule": settings.rules[decision.rule].name,
+            "verdict": verdict,
+            "why": decision.verdict.to_string(),
+            "step": step(settings, decision),
+            "blocked": decision.blocked,
+        })
+    });
+    json!({ "storm": round.storm, "nodes": nodes.collect::<Vec<_>>() })
+}
+
+pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (settings, round) = evaluate_once(read(&args.config, context)?, &args.operation, context)?;
+    let mut decisions = round.decisions.iter();
+    let Some(decision) = decisions.find(|decision| decision.node == args.node) else {
+        let known: Vec<&str> = round.decisions.iter().map(|d| d.node.as_str()).collect();
+        let failure = format!("no rule is about a node {}", args.node);
+        return Err(CliFailure::new(ExitKind::Input, failure)
+            .hint(format!("rules are about {}", known.join(", "))));
+    };
+    if context.format == OutputFormat::Json {
+        let one = Evaluation {
+            decisions: vec![decision.clone()],
+            storm: round.storm,
+        };
+        context.print_json(&document(&settings, &one)["nodes"][0])?;
+        return Ok(0);
+    }
+    let rule = &settings.rules[decision.rule];
+    let mut text = format!("{} is {}\n", args.node, decision.verdict);
+    text.push_str(&format!("rule      {}\n", rule.name));
+    match (&decision.course, step(&settings, decision)) {
+        (NextAction::Do { .. }, Some(step)) if decision.blocked.is_empty() => {
+            text.push_str(&format!("next      {step}\n"));
+        }
+        (_, Some(step)) => {
+            text.push_str(&format!("next      {step}, once nothing holds it back:\n"));
+            for blocked in &decision.blocked {
+                text.push_str(&format!(
+                    "  {:<7} {}\n",
+                    blocked.guard.to_string(),
+                    blocked.why
+                ));
+            }
+        }
+        _ if decision.verdict == Diagnosis::Well => text.push_str("next      nothing\n"),
+        _ => text.push_str("next      nothing by itself: kopsrun heal status tells why\n"),
+    }
+    if settings.mode == HealMode::Plan && read(&args.config, context)?.mode == HealMode::Plan {
+        text.push_str("mode      plan: nothing is done until `mode: act` is written\n");
+    }
+    context.print(&text)?;
+    Ok(0)
+}

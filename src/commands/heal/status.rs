@@ -1,0 +1,266 @@
+//! What healing has written down in the cluster, and what people write there for it. The daemon needn't run.
+
+use super::daemon::kube;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::shared_args::OutputFormat;
+use crate::healing::policy::{
+    FleetState, HealRequest, HealingPause as Written, IncidentPhase, PauseScope,
+};
+use crate::healing::state_store::{HealingStateStore, HealingStatus as Found};
+use crate::operations::node;
+use crate::output::table::TextTable;
+use clap::Args;
+use jiff::{SignedDuration, Timestamp};
+
+#[derive(Debug, Args)]
+struct FleetArgs {
+    /// Where the lease and the ledger of healing lie
+    #[arg(long, value_name = "NAMESPACE", default_value = "kube-system")]
+    namespace: String,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+/// Show incidents, pauses and who leads
+#[derive(Debug, Args)]
+pub(super) struct HealStatusArgs {
+    #[command(flatten)]
+    fleet: FleetArgs,
+}
+
+/// Heal nothing for a while: all nodes, one, or those of a rule
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun heal pause --for 2h -m 'switches are replaced' -i inventory.yml\n  kopsrun heal pause node4 -m 'I debug it' -i inventory.yml"
+)]
+pub(super) struct PauseArgs {
+    /// Only this node
+    node: Option<String>,
+    /// Only the nodes of this rule
+    #[arg(long, value_name = "RULE", conflicts_with = "node")]
+    rule: Option<String>,
+    /// For how long: 30m, 2h; until `heal resume` without it
+    #[arg(long = "for", value_name = "TIME")]
+    lasting: Option<SignedDuration>,
+    /// Why, for whoever finds it
+    #[arg(short, long, value_name = "WHY")]
+    message: String,
+    #[command(flatten)]
+    fleet: FleetArgs,
+}
+
+/// End pauses: of everything, of one node, or of a rule
+#[derive(Debug, Args)]
+pub(super) struct ResumeHealingArgs {
+    node: Option<String>,
+    #[arg(long, value_name = "RULE", conflicts_with = "node")]
+    rule: Option<String>,
+    #[command(flatten)]
+    fleet: FleetArgs,
+}
+
+/// Have a node healed in the next round, whatever its checks, its last attempts and the window say
+#[derive(Debug, Args)]
+pub(super) struct HealNowArgs {
+    node: String,
+    #[command(flatten)]
+    fleet: FleetArgs,
+}
+
+fn scope(node: Option<&String>, rule: Option<&String>) -> Option<PauseScope> {
+    let rule = rule.map(|rule| PauseScope::Rule(rule.clone()));
+    node.map(|node| PauseScope::Node(node.clone())).or(rule)
+}
+
+/// Changes the ledger, where `node` is one of the cluster.
+fn change(
+    fleet: &FleetArgs,
+    node: Option<&String>,
+    context: &CommandContext,
+    change: impl Fn(&mut FleetState) + Send + Sync,
+) -> Result<(), CliFailure> {
+    let site = fleet.operation.site_or_none(context)?;
+    block_on(context, async {
+        let healing_store = HealingStateStore {
+            kube: kube(&site).await?,
+            namespace: fleet.namespace.clone(),
+        };
+        if let Some(node) = node {
+            let all = healing_store
+                .kube
+                .nodes()
+                .await
+                .map_err(crate::operations::engine::StepFailure::from)?;
+            if !all.iter().any(|one| node::name(one) == node) {
+                let names: Vec<&str> = all.iter().map(node::name).collect();
+                return Err(
+                    CliFailure::new(ExitKind::Input, format!("there is no node {node}"))
+                        .hint(format!("there are {}", names.join(", "))),
+                );
+            }
+        }
+        healing_store
+            .update(change)
+            .await
+            .map_err(|why| CliFailure::new(ExitKind::Failed, why))
+    })
+}
+
+pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let until = args
+        .lasting
+        .map(|long| Timestamp::now().saturating_add(long));
+    let until = until.transpose();
+    let until = until.map_err(|error| CliFailure::new(ExitKind::Input, error.to_string()))?;
+    let pause = Written {
+        of: scope(args.node.as_ref(), args.rule.as_ref()).unwrap_or(PauseScope::Fleet),
+        until,
+        why: args.message.clone(),
+        by: run_record::user(context),
+    };
+    change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
+        fleet_state.pause(&pause);
+    })?;
+    context.print(&format!("{}\n", paused(&pause)))?;
+    Ok(0)
+}
+
+fn paused(pause: &Written) -> String {
+    let until = match &pause.until {
+        Some(until) => format!("until {}", until.strftime("%F %T UTC")),
+        None => "until somebody resumes it".to_owned(),
+    };
+    format!(
+        "nothing is done to {} {until} ({}: {})",
+        pause.of, pause.by, pause.why
+    )
+}
+
+pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let scope = scope(args.node.as_ref(), args.rule.as_ref());
+    change(&args.fleet, None, context, |fleet_state| {
+        fleet_state.resume(scope.as_ref());
+    })?;
+    let what = scope.unwrap_or(PauseScope::Fleet);
+    context.print(&format!("healing goes on for {what}\n"))?;
+    Ok(0)
+}
+
+pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let wish = HealRequest {
+        by: run_record::user(context),
+        at: Timestamp::now(),
+    };
+    change(&args.fleet, Some(&args.node), context, |fleet_state| {
+        fleet_state.requests.insert(args.node.clone(), wish.clone());
+    })?;
+    let node = &args.node;
+    context.print(&format!(
+        "{node} is healed in the next round of the daemon, if pauses, quorum and brake allow it within ten minutes\n"
+    ))?;
+    Ok(0)
+}
+
+pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.fleet.operation.site_or_none(context)?;
+    let found = block_on(context, async {
+        let healing_store = HealingStateStore {
+            kube: kube(&site).await?,
+            namespace: args.fleet.namespace.clone(),
+        };
+        let found = healing_store.fleet().await;
+        found.map_err(|why| CliFailure::new(ExitKind::Failed, why))
+    })?;
+    match context.format {
+        OutputFormat::Json => context.print_json(
+            &serde_json::to_value(&found)
+                .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?,
+        )?,
+        OutputFormat::Text => context.print(&text(&found, Timestamp::now()))?,
+    }
+    Ok(0)
+}
+
+fn text(found: &Found, now: Timestamp) -> String {
+    let mut text = match &found.leader {
+        Some(leader) => format!("leader        {leader}\n"),
+        None => "leader        none by a lease of Kubernetes\n".to_owned(),
+    };
+    for pause in found.pauses.iter().filter(|pause| pause.is_valid(now)) {
+        text.push_str(&format!("PAUSED        {}\n", paused(pause)));
+    }
+    if let Some(storm) = found.storm {
+        let at = storm.strftime("%F %T UTC");
+        text.push_str(&format!(
+            "storm         too much was sick at once, last at {at}\n"
+        ));
+    }
+    if found.incidents.is_empty() {
+        text.push_str("incidents     none\n");
+        return text;
+    }
+    let mut table = TextTable::new(["NODE", "STATE", "SINCE (UTC)", "RULE", "WHY"]);
+    for (node, record) in &found.incidents {
+        let state = match &record.phase {
+            IncidentPhase::NeedsHuman { why } => format!("NEEDS A PERSON: {why}"),
+            phase if record.well.is_some() => format!("{}, well again", phase.name()),
+            phase => phase.name().to_owned(),
+        };
+        let since = record.since.strftime("%F %T").to_string();
+        table.row([
+            node.clone(),
+            state,
+            since,
+            record.rule.clone(),
+            record.why.clone(),
+        ]);
+    }
+    format!("{text}\n{}", table.text())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::healing::policy::{AppliedChanges, NodeIncident};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn it_reads_well_at_three_in_the_morning() {
+        let now: Timestamp = "2026-12-18T03:00:00Z".parse().expect("a time");
+        let pauses = vec![Written {
+            of: PauseScope::Node("node7".to_owned()),
+            until: Some("2026-12-18T05:00:00Z".parse().expect("a time")),
+            why: "I debug it".to_owned(),
+            by: "alice".to_owned(),
+        }];
+        let record = NodeIncident {
+            rule: "workers".to_owned(),
+            why: "Ready: Ready is Unknown (NodeStatusUnknown)".to_owned(),
+            since: "2026-12-18T02:41:00Z".parse().expect("a time"),
+            phase: IncidentPhase::NeedsHuman {
+                why: "no step is left to try".to_owned(),
+            },
+            ours: AppliedChanges::default(),
+            boot: None,
+            well: None,
+            asked: false,
+        };
+        let found = Found {
+            leader: Some("ops@one_1".to_owned()),
+            incidents: BTreeMap::from([("node4".to_owned(), record)]),
+            pauses,
+            storm: None,
+        };
+        insta::assert_snapshot!(text(&found, now), @"
+        leader        ops@one_1
+        PAUSED        nothing is done to node7 until 2026-12-18 05:00:00 UTC (alice: I debug it)
+
+        NODE   STATE                                   SINCE (UTC)          RULE     WHY
+        node4  NEEDS A PERSON: no step is left to try  2026-12-18 02:41:00  workers  Ready: Ready is Unknown (NodeStatusUnknown)
+        ");
+    }
+}

@@ -1,0 +1,126 @@
+//! What `init` finds out by itself, and what it asks a person.
+
+use super::{InstallerKind, read};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::language::inventory::import::{self, ImportedInventory, ImportedMachine};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+/// The files of another tool in this directory.
+pub(super) fn find_installer_files(dir: &Path) -> Option<(InstallerKind, PathBuf)> {
+    let (cluster, inventories) = (dir.join("cluster.yml"), dir.join("inventory"));
+    if read(&cluster, import::rke, "nodes").is_ok() {
+        return Some((InstallerKind::Rke, cluster));
+    }
+    // Kubespray's cluster.yml is a playbook.
+    if cluster.is_file() && inventories.is_dir() {
+        return Some((InstallerKind::Kubespray, dir.to_owned()));
+    }
+    let files = ["k0sctl.yaml", "k0sctl.yml"].map(|name| dir.join(name));
+    let file = files.into_iter().find(|file| file.is_file())?;
+    Some((InstallerKind::K0sctl, file))
+}
+
+/// Which machines there are, from who sits at the terminal.
+pub(super) fn ask(context: &CommandContext) -> Result<ImportedInventory, CliFailure> {
+    if !context.interactive {
+        return Err(CliFailure::new(
+            ExitKind::Usage,
+            "there is no terminal at which to ask for the machines",
+        )
+        .hint("say which tool has made the cluster: --from kubeadm, kubespray, rke or k0sctl"));
+    }
+    context
+        .print("Machines are names that SSH knows, or NAME=ADDRESS, with spaces between them.\n")?;
+    let planes = loop {
+        let planes = answer("Control planes: ")?;
+        if !planes.is_empty() {
+            break planes;
+        }
+    };
+    let members = answer("Members of etcd [the control planes]: ")?;
+    let workers = answer("Workers: ")?;
+    let user = answer("User to log in as [the one that SSH takes]: ")?;
+    let members = if members.is_empty() {
+        planes.clone()
+    } else {
+        members
+    };
+    let mut machines: Vec<ImportedMachine> = Vec::new();
+    for word in [&planes, &members, &workers]
+        .into_iter()
+        .flat_map(|line| line.split_whitespace())
+    {
+        let (name, address) = word.split_once('=').unwrap_or((word, ""));
+        if machines.iter().any(|machine| machine.name == name) {
+            continue;
+        }
+        let is_in = |line: &str| {
+            line.split_whitespace()
+                .any(|other| other.split('=').next() == Some(name))
+        };
+        let machine = ImportedMachine {
+            name: name.to_owned(),
+            plane: is_in(&planes),
+            etcd: is_in(&members),
+            worker: is_in(&workers),
+            ..ImportedMachine::default()
+        };
+        machines.push(
+            machine
+                .with("ansible_host", Some(address.to_owned()))
+                .with("ansible_user", Some(user.clone())),
+        );
+    }
+    Ok(ImportedInventory {
+        machines,
+        notes: Vec::new(),
+    })
+}
+
+fn answer(question: &str) -> Result<String, CliFailure> {
+    let mut line = String::new();
+    let read = write!(io::stderr(), "{question}").and_then(|()| io::stdin().read_line(&mut line));
+    match read {
+        Ok(0) => Err(CliFailure::new(
+            ExitKind::Interrupted,
+            "nothing was written",
+        )),
+        Ok(_) => Ok(line.trim().to_owned()),
+        Err(error) => Err(CliFailure::new(
+            ExitKind::Broken,
+            format!("the terminal can't be read: {error}"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_other_tools_are_recognised() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let is = |from: Option<(InstallerKind, PathBuf)>| from.map(|(from, _)| format!("{from:?}"));
+        let write =
+            |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("written");
+        assert_eq!(is(find_installer_files(dir.path())), None);
+        write("k0sctl.yaml", "spec: {}\n");
+        assert_eq!(
+            is(find_installer_files(dir.path())).as_deref(),
+            Some("K0sctl")
+        );
+        write("cluster.yml", "- import_playbook: playbooks/cluster.yml\n");
+        std::fs::create_dir(dir.path().join("inventory")).expect("made");
+        assert_eq!(
+            is(find_installer_files(dir.path())).as_deref(),
+            Some("Kubespray")
+        );
+        write(
+            "cluster.yml",
+            "nodes: [{address: 10.0.0.1, role: [worker]}]\n",
+        );
+        assert_eq!(is(find_installer_files(dir.path())).as_deref(), Some("Rke"));
+    }
+}

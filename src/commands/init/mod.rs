@@ -1,0 +1,181 @@
+//! `kopsrun init`: the first inventory, from a cluster that is there already.
+
+mod ask;
+
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::language::inventory::Inventory;
+use crate::language::inventory::import::{self, ImportedInventory};
+use crate::language::value::{TextOrigin, Value};
+use crate::language::yaml::{self, YamlNode};
+use crate::operations::{checks::discover, node::PLANES, node::replace};
+use clap::{Args, ValueEnum};
+use host::files::FileAttributes;
+use indexmap::IndexMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Who made the cluster.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum InstallerKind {
+    /// The live cluster tells: name a host of its control plane with --host
+    Kubeadm,
+    /// A checkout or an inventory of kubespray, which is taken as it is
+    Kubespray,
+    /// Rancher's RKE 1: its cluster.yml
+    Rke,
+    /// k0sctl: its file
+    K0sctl,
+}
+
+/// Write an inventory for a cluster that is there already: from another tool's files, from the cluster, or by questions
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun init                                           looks at this directory, or asks\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root     reads nodes and members of etcd there\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray              says which inventory to use\n\nThen: kopsrun doctor"
+)]
+pub(crate) struct InitArgs {
+    /// Who made the cluster; without it the files of this directory tell, or you do
+    #[arg(long)]
+    from: Option<InstallerKind>,
+    /// What the other tool works with
+    #[arg(value_name = "PATH", required_if_eq_any([("from", "rke"), ("from", "k0sctl"), ("from", "kubespray")]))]
+    path: Option<PathBuf>,
+    /// A host of the control plane, as SSH finds it
+    #[arg(long, value_name = "ADDRESS", required_if_eq("from", "kubeadm"))]
+    host: Option<String>,
+    /// The file to write; it must not be there yet
+    #[arg(long, value_name = "FILE", default_value = "inventory.yml")]
+    to: PathBuf,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let to = context.path(&args.to);
+    let must_be_free = || match to.exists() {
+        false => Ok(()),
+        true => {
+            let what = format!("{} is there already, and stays as it is", to.display());
+            Err(CliFailure::new(ExitKind::Refused, what).hint("write another one: --to FILE"))
+        }
+    };
+    let path = args.path.as_deref().map(|path| context.path(path));
+    let (tool, path) = match args.from {
+        Some(from) => (Some(from), path),
+        None => ask::find_installer_files(path.as_deref().unwrap_or(&context.directory)).unzip(),
+    };
+    if !matches!(tool, Some(InstallerKind::Kubespray)) {
+        must_be_free()?;
+    }
+    let path = path.as_deref().unwrap_or(Path::new(""));
+    let (draft, from) = match tool {
+        None => (ask::ask(context)?, "your own words".to_owned()),
+        Some(InstallerKind::Kubespray) => return kubespray(path, context),
+        Some(InstallerKind::Kubeadm) => {
+            let host = args.host.as_deref().unwrap_or_default();
+            (live(args, host, context)?, format!("the cluster of {host}"))
+        }
+        Some(InstallerKind::Rke) => (
+            read(path, import::rke, "nodes")?,
+            path.display().to_string(),
+        ),
+        Some(InstallerKind::K0sctl) => (
+            read(path, import::k0sctl, "spec.hosts")?,
+            path.display().to_string(),
+        ),
+    };
+    // To read a cluster takes its time.
+    must_be_free()?;
+    host::files::write(&to, draft.text(&from).as_bytes(), FileAttributes::default())
+        .map_err(|error| wrong(&to, &error.to_string()))?;
+    let file = args.to.display();
+    context.print(&format!(
+        "{file}: {} hosts\nSee whether all is well: kopsrun doctor -i {file}\n",
+        draft.machines.len()
+    ))?;
+    Ok(0)
+}
+
+/// What another tool's file says.
+fn read(
+    path: &Path,
+    tool: fn(&YamlNode) -> Option<ImportedInventory>,
+    key: &str,
+) -> Result<ImportedInventory, CliFailure> {
+    let text = fs::read_to_string(path).map_err(|error| wrong(path, &error.to_string()))?;
+    let root = yaml::parse_one(&text, &Arc::from(path), &mut Vec::new())?;
+    tool(&root).ok_or_else(|| wrong(path, &format!("there is no `{key}` in it")))
+}
+
+/// What the cluster itself says.
+fn live(
+    args: &InitArgs,
+    host: &str,
+    context: &CommandContext,
+) -> Result<ImportedInventory, CliFailure> {
+    let mut inventory = Inventory::default();
+    let text = |text: &str| Value::written(text, TextOrigin::CommandLine);
+    let vars = IndexMap::from([("ansible_host".to_owned(), text(host))]);
+    inventory.add_host(host, vars)?;
+    for group in [PLANES[0], replace::GROUP] {
+        inventory.add_to_group(group, host)?;
+    }
+    let site = args
+        .operation
+        .site_of(Arc::new(inventory), host.to_owned(), context)?;
+    let found = block_on(context, async { Ok(discover::discover(&site).await) })?;
+    let mut draft = found.map_err(|why| {
+        let failure = CliFailure::new(ExitKind::Failed, why.message);
+        why.hints.into_iter().fold(failure, CliFailure::hint)
+    })?;
+    // The others are entered in the same way.
+    let way = &args.operation.connection;
+    let key = way.private_key.as_deref().map(|key| context.path(key));
+    for machine in &mut draft.machines {
+        *machine = std::mem::take(machine)
+            .with("ansible_user", way.user.clone())
+            .with(
+                "ansible_ssh_private_key_file",
+                key.as_ref().map(|key| key.display().to_string()),
+            )
+            .with("ansible_ssh_common_args", way.ssh_common_args.clone());
+    }
+    Ok(draft)
+}
+
+/// Its inventories work as they are: says which there are.
+fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
+    const NAMES: [&str; 5] = [
+        "hosts.yaml",
+        "hosts.yml",
+        "inventory.ini",
+        "hosts.ini",
+        "inventory.yml",
+    ];
+    let beside = |dir: &Path| {
+        let mut files = NAMES.iter().map(|name| dir.join(name));
+        files.find(|file| file.is_file())
+    };
+    let named = path.is_file().then(|| path.to_owned());
+    let mut found: Vec<PathBuf> = named.or_else(|| beside(path)).into_iter().collect();
+    let below = fs::read_dir(path.join("inventory")).into_iter().flatten();
+    found.extend(below.filter_map(|entry| beside(&entry.ok()?.path())));
+    found.retain(|file| !file.parent().is_some_and(|dir| dir.ends_with("sample")));
+    found.sort();
+    if found.is_empty() {
+        return Err(wrong(path, "no inventory of kubespray is here").hint(
+            "name the checkout, or the directory that holds its hosts.yaml or inventory.ini",
+        ));
+    }
+    for file in &found {
+        let hosts = Inventory::load(std::slice::from_ref(file))?.hosts().len();
+        let file = file.display();
+        context.print(&format!(
+            "{file}: {hosts} hosts, which kopsrun takes as it is: kopsrun doctor -i {file}\n"
+        ))?;
+    }
+    Ok(0)
+}

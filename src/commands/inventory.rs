@@ -1,0 +1,171 @@
+//! `kopsrun inventory`: the hosts, groups and variables that an inventory means.
+
+use super::vault::files;
+use crate::cli::context::CommandContext;
+use crate::cli::extra_vars;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::shared_args::{HostArgs, OutputFormat};
+use crate::language::inventory::output::{self, InventoryOutput};
+use crate::language::inventory::{Inventory as Loaded, UnknownNamePolicy};
+use crate::language::value::Value;
+use crate::language::yaml;
+use clap::Args;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun inventory -i inventory.yml --graph
+  kopsrun inventory -i inventory.yml --list -l 'kube_node:!node5'
+  kopsrun inventory -i inventory.ini --list --yaml --export --output inventory.yml
+  kopsrun inventory -i inventory.yml --host node1";
+
+/// Show the hosts, groups and variables that an inventory means
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct InventoryArgs {
+    #[command(flatten)]
+    hosts: HostArgs,
+    #[command(flatten)]
+    what: InventoryView,
+    #[command(flatten)]
+    form: InventoryFormat,
+    /// Read group_vars/ and host_vars/ beside the playbooks in this directory too
+    #[arg(long, value_name = "DIR")]
+    playbook_dir: Option<PathBuf>,
+    /// Variables of every host: name=value, JSON, YAML or @FILE
+    #[arg(short, long = "extra-vars", value_name = "VARS")]
+    extra_vars: Vec<String>,
+}
+
+/// One of these.
+#[derive(Debug, Args)]
+struct InventoryView {
+    /// All groups and all variables of all hosts, as JSON
+    #[arg(long)]
+    list: bool,
+    /// The groups as a tree, from all or from GROUP
+    #[arg(long, value_name = "GROUP", num_args = 0..=1, default_missing_value = "all")]
+    graph: Option<String>,
+    /// The variables of one host, as JSON
+    #[arg(long, value_name = "HOST")]
+    host: Option<String>,
+    /// The names of the hosts that a pattern means, one a line
+    #[arg(long, value_name = "PATTERN")]
+    hosts_of: Option<String>,
+}
+
+#[derive(Debug, Args)]
+struct InventoryFormat {
+    /// With --list or --host: YAML instead of JSON
+    #[arg(short, long)]
+    yaml: bool,
+    /// With --list: variables stand with the group or host that they are written for
+    #[arg(long)]
+    export: bool,
+    /// With --list: write into this file; `--output FILE` means the same, unless FILE is text, json or yaml
+    #[arg(long, value_name = "FILE")]
+    output_file: Option<PathBuf>,
+    /// With --graph: the variables of hosts and groups too
+    #[arg(long)]
+    vars: bool,
+}
+
+pub(super) fn run(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let what = &args.what;
+    let chosen = [
+        what.list,
+        what.graph.is_some(),
+        what.host.is_some(),
+        what.hosts_of.is_some(),
+    ];
+    let message = match chosen.into_iter().filter(|chosen| *chosen).count() {
+        0 => "No action selected, at least one of --host, --graph or --list needs to be specified.",
+        1 => return show(args, context),
+        _ => {
+            "Conflicting options used, only one of --host, --graph or --list can be used at the same time."
+        }
+    };
+    Err(CliFailure::new(ExitKind::Usage, message))
+}
+
+fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let mut inventory = context.inventory_or_none(&args.hosts)?;
+    if let Some(dir) = &args.playbook_dir {
+        inventory = inventory.with_playbook_dir(&context.path(dir))?.into();
+    }
+    let extra = extra_vars::parse(&args.extra_vars, context)?;
+    let limit = args.hosts.limit.as_deref();
+    let limit = limit
+        .map(|limit| inventory.select("all", Some(limit), UnknownNamePolicy::Fault))
+        .transpose()?;
+    let shown = InventoryOutput {
+        limit: limit.as_ref().map(|selection| &*selection.hosts),
+        export: args.form.export,
+        extra: Some(&extra),
+    };
+    let what = &args.what;
+    if let Some(host) = &what.host {
+        inventory.select(host, None, UnknownNamePolicy::Fault)?;
+        let vars = output::host(&inventory, host, &shown);
+        context.print(&args.form.document(&vars)?)?;
+    } else if let Some(group) = &what.graph {
+        context.print(&format!("{}\n", inventory.graph(group, args.form.vars)?))?;
+    } else if let Some(pattern) = &what.hosts_of {
+        names(&inventory, pattern, args, context)?;
+    } else {
+        let text = match args.form.yaml {
+            true => yaml_text(&output::tree(&inventory, &shown))?,
+            false => json(&output::list(&inventory, &shown)),
+        };
+        match &args.form.output_file {
+            // As ansible-inventory writes it: without the last line's end.
+            Some(file) => files::write(file, text.trim_end_matches('\n').as_bytes(), context)?,
+            None => context.print(&text)?,
+        }
+    }
+    Ok(0)
+}
+
+fn names(
+    inventory: &Loaded,
+    pattern: &str,
+    args: &InventoryArgs,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let limit = args.hosts.limit.as_deref();
+    let hosts = inventory
+        .select(pattern, limit, UnknownNamePolicy::Fault)?
+        .hosts;
+    match context.format {
+        OutputFormat::Json => context.print_json(&hosts.iter().map(ToString::to_string).collect()),
+        OutputFormat::Text => {
+            let lines = hosts.iter().map(|host| format!("{host}\n"));
+            context.print(&lines.collect::<String>())
+        }
+    }
+}
+
+impl InventoryFormat {
+    fn document(&self, value: &Value) -> Result<String, CliFailure> {
+        match self.yaml {
+            true => yaml_text(value),
+            false => Ok(json(&output::json(value))),
+        }
+    }
+}
+
+/// JSON as ansible-inventory indents it.
+fn json(json: &serde_json::Value) -> String {
+    format!("{}\n", crate::output::json::indented(json))
+}
+
+fn yaml_text(value: &Value) -> Result<String, CliFailure> {
+    let style = yaml::DumpStyle {
+        flow: Some(false),
+        ..yaml::DumpStyle::YAML
+    };
+    Ok(format!(
+        "{}\n",
+        yaml::dump(value, &style)?.trim_end_matches('\n')
+    ))
+}

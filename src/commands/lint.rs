@@ -1,0 +1,240 @@
+//! `kopsrun lint`: what had better be written otherwise.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::run_playbooks;
+use crate::cli::shared_args::{HostArgs, OutputFormat};
+use crate::language::lint::{LintFinding, LintLevel, LintRule, RULES};
+use crate::language::source_location::{Diagnostic, SourceLocation};
+use crate::language::yaml;
+use crate::output::snippet;
+use crate::output::table::TextTable;
+use crate::runner::{PlaySource, PlaybookRequest, lint};
+use clap::Args;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun lint site.yml
+  kopsrun lint site.yml upgrade.yml -x 'name[missing],no-handler'
+  kopsrun lint site.yml --sarif lint.sarif     for GitHub and others that show findings beside the code
+  kopsrun lint --rules
+
+Rules have the names of ansible-lint. `# noqa: RULE` on a line of a task silences one there, `skip_list` in .ansible-lint
+everywhere.
+Exit codes: 0 nothing found, or notes only; 2 warnings or errors.";
+
+/// Look for mistakes and risks in playbooks, their roles and what they include; connects to nothing
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct LintArgs {
+    #[arg(required_unless_present = "rules", value_name = "PLAYBOOK")]
+    playbooks: Vec<PathBuf>,
+    /// List the rules
+    #[arg(long)]
+    rules: bool,
+    /// Leave these rules out
+    #[arg(
+        short = 'x',
+        long = "skip-list",
+        value_name = "RULES",
+        value_delimiter = ','
+    )]
+    skip: Vec<String>,
+    /// Write the findings into this file too, as SARIF 2.1.0
+    #[arg(long, value_name = "FILE")]
+    sarif: Option<PathBuf>,
+    /// Variables above all others: k=v, JSON, YAML, or @FILE; may be given several times
+    #[arg(short = 'e', long = "extra-vars", value_name = "VARS")]
+    extra_vars: Vec<String>,
+    #[command(flatten)]
+    hosts: HostArgs,
+}
+
+pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if args.rules {
+        return list(context);
+    }
+    check_rule_names(&args.skip)?;
+    // The playbooks may be anybody's, and the settings beside them too.
+    context.only_reads.store(true, Ordering::Relaxed);
+    let playbooks = args.playbooks.iter().map(|path| context.path(path));
+    let source = PlaySource::Playbooks(playbooks.collect());
+    // Hosts matter only to names of files that are made of groups.
+    let inventory = match context.named_sources(&args.hosts).is_empty() {
+        true => Arc::default(),
+        false => context.inventory(&args.hosts)?,
+    };
+    let mut request = PlaybookRequest::new(source, inventory);
+    run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;
+    let mut findings = lint(&request);
+    let skip = [args.skip.clone(), configured(context)?].concat();
+    findings.retain(|finding| !skip.iter().any(|rule| rule == finding.rule.name));
+    if let Some(file) = &args.sarif {
+        let file = context.path(file);
+        let text = format!("{:#}\n", sarif(&findings, context));
+        host::files::write(
+            &file,
+            text.as_bytes(),
+            host::files::FileAttributes::default(),
+        )
+        .map_err(|error| {
+            CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
+        })?;
+    }
+    match context.format {
+        OutputFormat::Json => context.print_json(&findings.iter().map(document).collect())?,
+        OutputFormat::Text => print_findings(&findings, context)?,
+    }
+    let bad = findings
+        .iter()
+        .any(|found| found.rule.level > LintLevel::Note);
+    Ok(if bad { ExitKind::Failed.code() } else { 0 })
+}
+
+/// Refuses rules that nobody has: a mistyped one would silence nothing.
+fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
+    let unknown = skip
+        .iter()
+        .find(|name| RULES.iter().all(|rule| rule.name != **name));
+    match unknown {
+        None => Ok(()),
+        Some(name) => Err(
+            CliFailure::new(ExitKind::Usage, format!("there is no rule {name}"))
+                .hint("`kopsrun lint --rules` lists all"),
+        ),
+    }
+}
+
+/// `skip_list` of ansible-lint's own settings, where they lie.
+fn configured(context: &CommandContext) -> Result<Vec<String>, CliFailure> {
+    let files = [".ansible-lint", ".config/ansible-lint.yml"];
+    let mut files = files.iter().map(|name| context.directory.join(name));
+    let Some(file) = files.find(|file| file.is_file()) else {
+        return Ok(Vec::new());
+    };
+    let text = std::fs::read_to_string(&file).map_err(|error| {
+        CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
+    })?;
+    let settings = yaml::parse_one(&text, &Arc::from(file), &mut Vec::new())?;
+    let rules = settings.get("skip_list").and_then(|list| list.as_seq());
+    let rules = rules.into_iter().flatten().filter_map(|rule| rule.as_str());
+    Ok(rules.map(str::to_owned).collect())
+}
+
+fn list(context: &CommandContext) -> Result<u8, CliFailure> {
+    if context.format == OutputFormat::Json {
+        context.print_json(&RULES.iter().map(about).collect())?;
+        return Ok(0);
+    }
+    let mut table = TextTable::new(["RULE", "LEVEL", "WHAT TO DO"]);
+    for rule in RULES {
+        table.row([rule.name, level(rule), rule.advice].map(str::to_owned));
+    }
+    context.print(&table.text())?;
+    Ok(0)
+}
+
+fn print_findings(findings: &[LintFinding], context: &CommandContext) -> Result<(), CliFailure> {
+    for finding in findings {
+        let fault = Diagnostic {
+            message: format!("[{}] {}", finding.rule.name, finding.message),
+            place: finding.place.clone().map(|place| relative(place, context)),
+            hints: finding.hints.clone(),
+            ..Diagnostic::new("")
+        };
+        context.print(&match finding.rule.level {
+            LintLevel::Error => snippet::draw(&fault, context.color),
+            LintLevel::Warning | LintLevel::Note => snippet::draw_warning(&fault, context.color),
+        })?;
+    }
+    let count = |level| {
+        findings
+            .iter()
+            .filter(|found| found.rule.level == level)
+            .count()
+    };
+    context.print(&format!(
+        "{} errors, {} warnings, {} notes\n",
+        count(LintLevel::Error),
+        count(LintLevel::Warning),
+        count(LintLevel::Note)
+    ))
+}
+
+/// As people write it: from the directory where they are.
+fn relative(place: SourceLocation, context: &CommandContext) -> SourceLocation {
+    match place.file.strip_prefix(&context.directory) {
+        Ok(file) => SourceLocation {
+            file: file.into(),
+            ..place
+        },
+        Err(_) => place,
+    }
+}
+
+fn level(rule: &LintRule) -> &'static str {
+    match rule.level {
+        LintLevel::Note => "note",
+        LintLevel::Warning => "warning",
+        LintLevel::Error => "error",
+    }
+}
+
+fn document(finding: &LintFinding) -> Value {
+    json!({
+        "rule": finding.rule.name,
+        "level": level(finding.rule),
+        "message": finding.message,
+        "file": finding.place.as_ref().map(|place| place.file.display().to_string()),
+        "line": finding.place.as_ref().map(|place| place.line),
+        "column": finding.place.as_ref().map(|place| place.column),
+        "hints": finding.hints,
+    })
+}
+
+fn about(rule: &LintRule) -> Value {
+    json!({ "rule": rule.name, "level": level(rule), "advice": rule.advice })
+}
+
+/// Static Analysis Results Interchange Format 2.1.0, as GitHub takes it:
+/// <https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html>.
+fn sarif(findings: &[LintFinding], context: &CommandContext) -> Value {
+    let rules = RULES.iter().map(|rule| {
+        json!({
+            "id": rule.name,
+            "shortDescription": { "text": rule.name },
+            "help": { "text": rule.advice },
+            "defaultConfiguration": { "level": level(rule) },
+        })
+    });
+    let results = findings.iter().map(|finding| {
+        let place = finding.place.clone().map(|place| relative(place, context));
+        let location = place.map(|place| {
+            let region =
+                json!({ "startLine": place.line.max(1), "startColumn": place.column.max(1) });
+            let file = json!({ "uri": place.file.display().to_string() });
+            json!({ "physicalLocation": { "artifactLocation": file, "region": region } })
+        });
+        json!({
+            "ruleId": finding.rule.name,
+            "level": level(finding.rule),
+            "message": { "text": finding.message },
+            "locations": location.into_iter().collect::<Vec<_>>(),
+        })
+    });
+    let driver = json!({
+        "name": "kopsrun",
+        "version": env!("CARGO_PKG_VERSION"),
+        "informationUri": env!("CARGO_PKG_REPOSITORY"),
+        "rules": rules.collect::<Vec<_>>(),
+    });
+    json!({
+        "$schema": "https://json.schemastore.org/sarif-2.1.0.json",
+        "version": "2.1.0",
+        "runs": [{ "tool": { "driver": driver }, "results": results.collect::<Vec<_>>() }],
+    })
+}

@@ -1,0 +1,124 @@
+//! One file or folder a command: its arguments, and `run`. A new command is a file and three lines here.
+#![expect(clippy::print_stderr, reason = "commands talk to the terminal")]
+#![expect(clippy::disallowed_methods, reason = "commands read the environment")]
+
+mod add_node;
+mod agent;
+mod backup;
+mod certs;
+mod completions;
+mod config;
+mod dashboard;
+mod doc;
+mod doctor;
+mod etcd;
+mod exec;
+mod explain;
+mod facts;
+mod heal;
+mod init;
+mod inventory;
+mod kubeconfig;
+mod lab;
+mod lint;
+mod man;
+mod node;
+mod play;
+mod remove_node;
+mod replace_node;
+mod restore;
+mod resume;
+mod runs;
+mod schedule;
+mod schema;
+mod serve;
+mod status;
+mod top;
+mod tunnel;
+mod upgrade;
+mod vault;
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CliCommand {
+    Play(play::PlayArgs),
+    Exec(exec::ExecArgs),
+    Lint(lint::LintArgs),
+    Status(status::ClusterStatusArgs),
+    Doctor(doctor::DoctorArgs),
+    Node(node::NodeArgs),
+    ReplaceNode(replace_node::ReplaceNode),
+    AddNode(add_node::AddNode),
+    RemoveNode(remove_node::RemoveNode),
+    Upgrade(upgrade::UpgradeArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
+    Etcd(etcd::EtcdArgs),
+    Certs(certs::CertsArgs),
+    Tunnel(tunnel::TunnelArgs),
+    Dashboard(dashboard::DashboardArgs),
+    Kubeconfig(kubeconfig::KubeconfigArgs),
+    Init(Box<init::InitArgs>),
+    Inventory(inventory::InventoryArgs),
+    Vault(vault::VaultArgs),
+    Config(config::ConfigArgs),
+    Facts(facts::FactsArgs),
+    Schedule(schedule::ScheduleArgs),
+    Heal(Box<heal::HealArgs>),
+    Serve(Box<serve::ServeArgs>),
+    Top(top::TopArgs),
+    Runs(runs::RunsArgs),
+    Resume(resume::ResumeArgs),
+    Doc(doc::DocArgs),
+    Explain(explain::ExplainArgs),
+    Completions(completions::CompletionsArgs),
+    Man(man::ManArgs),
+    Schema(schema::SchemaArgs),
+    Lab(lab::LabArgs),
+    #[command(hide = true)]
+    Agent(agent::AgentArgs),
+}
+
+/// Runs a command; its exit code.
+pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8, CliFailure> {
+    match verb {
+        CliCommand::Play(args) => play::run(args, context),
+        CliCommand::Exec(args) => exec::run(args, context),
+        CliCommand::Init(args) => init::run(args, context),
+        CliCommand::Inventory(args) => inventory::run(args, context),
+        CliCommand::ReplaceNode(args) => replace_node::run(args, context),
+        CliCommand::AddNode(args) => add_node::run(args, context),
+        CliCommand::Status(args) => status::run(args, context),
+        CliCommand::Doctor(args) => doctor::run(args, context),
+        CliCommand::Node(args) => node::run(args, context),
+        CliCommand::RemoveNode(args) => remove_node::run(args, context),
+        CliCommand::Upgrade(args) => upgrade::run(args, context),
+        CliCommand::Tunnel(args) => tunnel::run(args, context),
+        CliCommand::Dashboard(args) => dashboard::run(args, context),
+        CliCommand::Kubeconfig(args) => kubeconfig::run(args, context),
+        CliCommand::Backup(args) => backup::run(args, context),
+        CliCommand::Restore(args) => restore::run(args, context),
+        CliCommand::Etcd(args) => etcd::run(args, context),
+        CliCommand::Certs(args) => certs::run(args, context),
+        CliCommand::Facts(args) => facts::run(args, context),
+        CliCommand::Resume(args) => resume::run(args, context),
+        CliCommand::Schedule(args) => schedule::run(args, context),
+        CliCommand::Heal(args) => heal::run(args, context),
+        CliCommand::Serve(args) => serve::run(args, context),
+        CliCommand::Top(args) => top::run(args, context),
+        CliCommand::Runs(args) => runs::run(args, context),
+        CliCommand::Explain(args) => explain::run(args, context),
+        CliCommand::Doc(args) => doc::run(args, context),
+        CliCommand::Completions(args) => completions::run(args, context),
+        CliCommand::Man(args) => man::run(args, context),
+        CliCommand::Schema(args) => schema::run(args, context),
+        CliCommand::Lint(args) => lint::run(args, context),
+        CliCommand::Lab(args) => lab::run(args, context),
+        CliCommand::Vault(args) => vault::run(args, context),
+        CliCommand::Config(args) => config::run(args, context),
+        CliCommand::Agent(args) => agent::run(args),
+    }
+}

@@ -1,0 +1,120 @@
+//! `kopsrun node cordon`, `uncordon`, `label` and `taint`: single changes of nodes.
+
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::journal::RunMeta;
+use crate::operations::node::{self, maintenance_cordon, parse_labels};
+use clap::Args;
+
+#[derive(Debug, Args)]
+pub(super) struct NodesArgs {
+    /// Nodes, by their names in the inventory or in Kubernetes
+    #[arg(required = true)]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+/// Set labels of a node, or take them away
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun node label node4 disk=ssd zone- -i inventory.yml")]
+pub(super) struct LabelArgs {
+    node: String,
+    /// key=value sets one, key- takes one away
+    #[arg(required = true)]
+    labels: Vec<String>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+/// Set taints of a node, or take them away
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun node taint node4 dedicated=db:NoSchedule -i inventory.yml\n  kopsrun node taint node4 dedicated- -i inventory.yml"
+)]
+pub(super) struct TaintArgs {
+    node: String,
+    /// key=value:EFFECT sets one, key- or key:EFFECT- takes it away
+    #[arg(required = true)]
+    taints: Vec<String>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn cordon(
+    args: &NodesArgs,
+    on: bool,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let by = format!(
+        "{}@{}",
+        run_record::user(context),
+        RunMeta::new("", &[], Vec::new()).host
+    );
+    block_on(context, async {
+        let kube = node::open(&site).await?;
+        let all = kube.nodes().await.map_err(unreached)?;
+        let chosen: Result<Vec<&str>, _> = args
+            .nodes
+            .iter()
+            .map(|node| node::require_node(&site, &all, node).map(node::name))
+            .collect();
+        for node in chosen? {
+            if on {
+                kube.cordon(node, &by).await.map_err(unreached)?;
+            } else {
+                // With all that a run has left on it which nobody goes on with.
+                maintenance_cordon::release(&kube, node).await?;
+                kube.uncordon(node).await.map_err(unreached)?;
+            }
+            let what = if on {
+                "takes no new pods"
+            } else {
+                "takes pods"
+            };
+            context.print(&format!("{node} {what}\n"))?;
+        }
+        Ok(0)
+    })
+}
+
+pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let labels = parse_labels::labels(&args.labels)?;
+    let site = args.operation.site(context)?;
+    block_on(context, async {
+        let kube = node::open(&site).await?;
+        let all = kube.nodes().await.map_err(unreached)?;
+        let node = node::name(node::require_node(&site, &all, &args.node)?);
+        kube.label(node, &labels).await.map_err(unreached)?;
+        context.print(&format!("{node} is labelled\n"))?;
+        Ok(0)
+    })
+}
+
+pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    // What is wrong with the words shows before anything is connected.
+    parse_labels::taints(&[], &args.taints)?;
+    let site = args.operation.site(context)?;
+    block_on(context, async {
+        let kube = node::open(&site).await?;
+        let all = kube.nodes().await.map_err(unreached)?;
+        let node = node::require_node(&site, &all, &args.node)?;
+        let change = |now: &[_]| parse_labels::taints(now, &args.taints);
+        let taints = node::retaint(&kube, node::name(node), change).await?;
+        let each = taints.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let now = match each.as_slice() {
+            [] => "no taints".to_owned(),
+            each => each.join(", "),
+        };
+        context.print(&format!("{} has {now}\n", node::name(node)))?;
+        Ok(0)
+    })
+}
+
+fn unreached(error: crate::cluster::kube::KubeError) -> CliFailure {
+    crate::operations::engine::StepFailure::from(error).into()
+}

@@ -1,0 +1,38 @@
+//! `kopsrun node`: whether a node takes pods, its labels and taints.
+
+mod drain;
+mod edit;
+
+pub(super) use drain::DrainFlags;
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use clap::{Args, Subcommand};
+
+/// Cordon, drain, label and taint the nodes of Kubernetes
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgs {
+    #[command(subcommand)]
+    verb: NodeCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum NodeCommand {
+    /// Keep new pods off nodes; your name is noted on them
+    Cordon(edit::NodesArgs),
+    /// Let nodes take pods again
+    Uncordon(edit::NodesArgs),
+    Drain(drain::DrainArgs),
+    Label(edit::LabelArgs),
+    Taint(edit::TaintArgs),
+}
+
+pub(super) fn run(args: &NodeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        NodeCommand::Cordon(args) => edit::cordon(args, true, context),
+        NodeCommand::Uncordon(args) => edit::cordon(args, false, context),
+        NodeCommand::Drain(args) => drain::run(args, context),
+        NodeCommand::Label(args) => edit::label(args, context),
+        NodeCommand::Taint(args) => edit::taint(args, context),
+    }
+}

@@ -1,0 +1,154 @@
+//! `kopsrun restore`: puts archives back.
+
+mod etcd;
+
+use crate::backup::RestoreOptions;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::stderr_progress::StderrProgress;
+use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
+use crate::operations::backup::backup_locations;
+use crate::operations::certs::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
+use clap::{Args, Subcommand};
+
+/// Put backups back: certificates of a node, or etcd of a cluster that has lost its quorum
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    #[command(subcommand)]
+    verb: RestoreCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RestoreCommand {
+    Certs(RestoreCertsArgs),
+    Etcd(etcd::RestoreEtcdArgs),
+    Commit(etcd::CommitArgs),
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun restore certs node3 -i inventory.yml --check
+  kopsrun restore certs node3 -i inventory.yml --set certs-20261120-224000 --only /etc/ssl/etcd/ssl";
+
+/// Put the certificates of a node back, with their exact mode and owner
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+struct RestoreCertsArgs {
+    /// The node, as the inventory names it
+    node: String,
+    /// The set to take them from; otherwise the newest that has the node
+    #[arg(long, value_name = "SET")]
+    set: Option<String>,
+    /// Only what is at or below this path; may be given several times
+    #[arg(long, value_name = "PATH")]
+    only: Vec<String>,
+    /// Report what would change and change nothing
+    #[arg(short = 'C', long)]
+    check: bool,
+    /// Don't ask before the first change
+    #[arg(short, long)]
+    yes: bool,
+    /// Go on although the certificate authority isn't the one that the cluster uses now
+    #[arg(long = "force-ca")]
+    force_ca: bool,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &RestoreArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        RestoreCommand::Certs(args) => certs(args, context),
+        RestoreCommand::Etcd(args) => etcd::run(args, context),
+        RestoreCommand::Commit(args) => etcd::commit(args, context),
+    }
+}
+
+fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    if !site.inventory.has_host(&args.node) {
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            format!("the inventory has no host '{}'", args.node),
+        ));
+    }
+    block_on(context, async {
+        let set = args.set.as_deref();
+        Ok(backup_locations::fetch(&site, set, &args.node, &StderrProgress).await?)
+    })?;
+    let sources = context.sources(&args.operation.hosts)?;
+    let record = run_record::create(
+        "restore",
+        &context.typed,
+        &sources,
+        &args.operation.records,
+        context,
+    )?;
+    let wanted = Wanted {
+        node: args.node.clone(),
+        set: args.set.clone(),
+        options: RestoreOptions {
+            check: args.check,
+            only: args.only.clone(),
+            force_ca: args.force_ca,
+            keys: site.backup_keys.clone(),
+        },
+        yes: args.yes,
+    };
+    block_on(context, async {
+        let restored =
+            backup_certs::restore(&site, &wanted, &LockHolder::of(record.meta()), &record).await;
+        let (end, exit_code, message) = match &restored {
+            Ok(done) if done.declined => (
+                RunEnd::Refused,
+                ExitKind::Refused.code(),
+                "not confirmed (--yes goes ahead without asking)".to_owned(),
+            ),
+            Ok(done) => {
+                let would = if args.check {
+                    "would change"
+                } else {
+                    "changed"
+                };
+                (
+                    RunEnd::Done,
+                    0,
+                    format!(
+                        "{} files {would} on {} from {}",
+                        done.changed.len(),
+                        args.node,
+                        done.set
+                    ),
+                )
+            }
+            Err(error) => {
+                let (end, kind) = restore_end(error);
+                (end, kind.code(), error.failure().message.clone())
+            }
+        };
+        let finished = RunEvent::RunFinished {
+            end,
+            exit_code,
+            message: Some(message),
+            next: Vec::new(),
+        };
+        record
+            .emit_synced(finished)
+            .map_err(run_record::unwritable)?;
+        restored.map(|_| exit_code).map_err(|error| CliFailure {
+            kind: restore_end(&error).1,
+            ..CliFailure::from(error.failure().clone())
+        })
+    })
+}
+
+fn restore_end(error: &RestoreFailure) -> (RunEnd, ExitKind) {
+    match error {
+        RestoreFailure::Refused(_) => (RunEnd::Refused, ExitKind::Refused),
+        RestoreFailure::Unreachable(_) => (RunEnd::Failed, ExitKind::Input),
+        RestoreFailure::Locked(_) => (RunEnd::Refused, ExitKind::Locked),
+        RestoreFailure::Failed(_) => (RunEnd::Failed, ExitKind::Failed),
+    }
+}

@@ -1,0 +1,170 @@
+//! `kopsrun resume`: goes on with what was interrupted.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::shared_args::OutputFormat;
+use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState};
+use crate::operations;
+use clap::Args;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Go on with what was interrupted; what is already true is skipped
+///
+/// An operation (replace-node) goes on with the step that isn't true yet. A play is run again as it was typed, in the
+/// directory where it was typed: tasks whose goal is reached change nothing.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun resume last --yes\n  kopsrun resume 4f2a")]
+pub(crate) struct ResumeArgs {
+    /// The run: its id, the end of its id, or `last`
+    id: String,
+    /// Don't ask before the first change
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let root = run_record::root(&args.operation.records, context);
+    let id = journal::find(&root, &args.id)?;
+    let (meta, _) = journal::open(&root, &id)?;
+    if meta.is_repeated() {
+        return repeat(&root, &meta, context);
+    }
+    if meta.only_plans() {
+        let why = format!("the run {id} only showed its plan: there is nothing to go on with");
+        return Err(CliFailure::new(ExitKind::Refused, why)
+            .hint("to carry it out, type its command again without --plan"));
+    }
+    let ended = journal::summary(&root, &id).map(|run| run.state);
+    if ended == Some(RunState::Ended(RunEnd::Done)) {
+        if context.format == OutputFormat::Text {
+            context.print(&format!(
+                "the run {id} went to its end: there is nothing to go on with\n"
+            ))?;
+        }
+        return Ok(0);
+    }
+    let mut operation = args.operation.clone();
+    is_its_cluster(&operation.hosts.inventory, &meta, context)?;
+    if !meta.inventory.is_empty() {
+        operation.hosts.inventory.clone_from(&meta.inventory);
+    }
+    let site = operation.site(context)?;
+    let (run, _) = RecordedRun::reopen(
+        &root,
+        &id,
+        &run_record::user(context),
+        Some(run_record::observer(context, false)?),
+    )?;
+    let run = Arc::new(run);
+    crate::cli::block_on(context, async {
+        let report = operations::resume(&site, &run, args.yes, &context.cancel)
+            .await
+            .map_err(run_record::unwritable)??;
+        Ok(report.exit_code)
+    })
+}
+
+/// An operation goes on where it began. What the environment names is for new ones.
+fn is_its_cluster(
+    named: &[PathBuf],
+    meta: &RunMeta,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let usual = context.variable("KOPSRUN_INVENTORY").map(PathBuf::from);
+    if !is_another(named, usual.as_slice(), &meta.inventory) {
+        return Ok(());
+    }
+    let own: Vec<String> = meta
+        .inventory
+        .iter()
+        .map(|path| path.display().to_string())
+        .collect();
+    Err(CliFailure::new(
+        ExitKind::Refused,
+        format!(
+            "the run {} is of another inventory: {}",
+            meta.id,
+            own.join(", ")
+        ),
+    )
+    .hint(format!(
+        "without -i it goes on there: kopsrun resume {}",
+        meta.id
+    )))
+}
+
+/// One that was begun on another controller has none: each has its own inventory of the cluster.
+fn is_another(named: &[PathBuf], usual: &[PathBuf], own: &[PathBuf]) -> bool {
+    let is_said = !named.is_empty() && named != usual;
+    is_said && !own.is_empty() && run_record::absolute(named) != own
+}
+
+/// Runs what was typed again, unless it is running or went well.
+fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, CliFailure> {
+    let typed = format!("kopsrun {} {}", meta.command, meta.arguments.join(" "));
+    let runs = journal::list(root)?;
+    let state = runs.iter().find(|run| run.meta.id == meta.id);
+    match state.map(|run| run.state) {
+        Some(RunState::Running) => {
+            return Err(CliFailure::new(
+                ExitKind::Locked,
+                format!(
+                    "the run {} is still going on (process {})",
+                    meta.id, meta.pid
+                ),
+            )
+            .hint(format!("see what it does: kopsrun runs show {}", meta.id)));
+        }
+        Some(RunState::Ended(RunEnd::Done)) => {
+            return Err(CliFailure::new(
+                ExitKind::Refused,
+                format!(
+                    "the run {} went to its end: there is nothing to go on with",
+                    meta.id
+                ),
+            )
+            .hint(format!("to run it once more: {typed}")));
+        }
+        _ => {}
+    }
+    if meta
+        .arguments
+        .iter()
+        .any(|argument| argument.contains("***"))
+    {
+        return Err(CliFailure::new(
+            ExitKind::Refused,
+            "its command line held secrets, which the record doesn't keep",
+        )
+        .hint(format!("type it again, with them in place of ***: {typed}")));
+    }
+    let directory = meta.options.get("directory").and_then(|dir| dir.as_str());
+    let directory = directory.map_or_else(|| context.directory.clone(), PathBuf::from);
+    if context.format == OutputFormat::Text {
+        context.print(&format!("again, in {}: {typed}\n", directory.display()))?;
+    }
+    let words: Vec<String> = std::iter::once(meta.command.clone())
+        .chain(meta.arguments.iter().cloned())
+        .collect();
+    crate::cli::run_command_line(&words, &directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_stays_with_its_inventory() {
+        let [a, b] = ["/a.yml", "/b.yml"].map(|path| vec![PathBuf::from(path)]);
+        assert!(is_another(&b, &[], &a));
+        assert!(!is_another(&a, &[], &a));
+        assert!(!is_another(&[], &[], &a));
+        assert!(!is_another(&b, &b, &a), "the environment is for new runs");
+        assert!(!is_another(&b, &[], &[]), "taken over");
+    }
+}

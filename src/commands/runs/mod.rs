@@ -1,0 +1,134 @@
+//! `kopsrun runs`: what was done, when, by whom, and how it ended.
+
+mod diff;
+mod prune;
+mod report;
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::run_record;
+use crate::cli::shared_args::{OutputFormat, RecordArgs};
+use crate::journal::{self, RunState, RunSummary};
+use crate::output::table::TextTable;
+use crate::output::text::TextRenderer;
+use clap::{Args, Subcommand};
+use std::io;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun runs                 the runs, the latest last
+  kopsrun runs show last       draw the last run again
+  kopsrun runs show 4f2a -v    with the results of all tasks
+  kopsrun runs report last --to upgrade.html
+  kopsrun runs diff 4f2a last  what ended otherwise
+  kopsrun runs prune --keep-days 30";
+
+/// List past runs, or draw one again
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub(crate) struct RunsArgs {
+    #[command(flatten)]
+    records: RecordArgs,
+    #[command(subcommand)]
+    verb: Option<RunsCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum RunsCommand {
+    /// Draw one run again, from its record
+    Show {
+        /// The run: its id, the end of its id, or `last`
+        id: String,
+        #[command(flatten)]
+        records: RecordArgs,
+    },
+    Report(report::ReportArgs),
+    Diff(diff::DiffRunsArgs),
+    Prune(prune::PruneRunsArgs),
+}
+
+pub(super) fn run(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        None => list(&args.records, context),
+        Some(RunsCommand::Show { id, records }) => show(id, records, context),
+        Some(RunsCommand::Report(args)) => report::run(args, context),
+        Some(RunsCommand::Diff(args)) => diff::run(args, context),
+        Some(RunsCommand::Prune(args)) => prune::run(args, context),
+    }
+}
+
+fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let runs = journal::list(&run_record::root(records, context))?;
+    if context.format == OutputFormat::Json {
+        let rows: Vec<_> = runs
+            .iter()
+            .map(|run| {
+                serde_json::json!({
+                    "id": run.meta.id, "command": run.meta.command, "arguments": run.meta.arguments,
+                    "user": run.meta.user, "host": run.meta.host, "started": run.meta.started, "last": run.last,
+                    "state": state(run),
+                })
+            })
+            .collect();
+        context.print_json(&rows.into())?;
+        return Ok(0);
+    }
+    let mut table = TextTable::new(["RUN", "STARTED", "TOOK", "BY", "STATE", "COMMAND"]);
+    for run in &runs {
+        let took = run.last.duration_since(run.meta.started).as_secs_f64();
+        table.row([
+            run.meta.id.clone(),
+            run.meta
+                .started
+                .strftime("%Y-%m-%d %H:%M:%S UTC")
+                .to_string(),
+            format!("{took:.1} s"),
+            format!("{}@{}", run.meta.user, run.meta.host),
+            state(run).to_owned(),
+            run.meta.line(),
+        ]);
+    }
+    context.print(&if runs.is_empty() {
+        "no runs yet\n".to_owned()
+    } else {
+        table.text()
+    })?;
+    Ok(0)
+}
+
+fn state(run: &RunSummary) -> &'static str {
+    match run.state {
+        RunState::Killed => "killed: resume it",
+        state => state.name(),
+    }
+}
+
+fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (meta, events) = journal::open(&run_record::root(records, context), id)?;
+    if context.format == OutputFormat::Json {
+        for event in &events {
+            let line = serde_json::to_string(event)
+                .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+            context.print(&(line + "\n"))?;
+        }
+        return Ok(0);
+    }
+    context.print(&format!(
+        "{}\nby {}@{} at {}\n",
+        meta.line(),
+        meta.user,
+        meta.host,
+        meta.started.strftime("%Y-%m-%d %H:%M:%S UTC"),
+    ))?;
+    let mut human = TextRenderer::new(
+        io::stdout().lock(),
+        Box::new(io::stderr()),
+        context.style(false)?,
+    );
+    for event in &events {
+        if human.draw(event).is_err() {
+            break;
+        }
+    }
+    Ok(0)
+}

@@ -1,0 +1,159 @@
+//! One run of a job: take a set, prove it, let old ones go, tell how it went.
+
+use super::{broken, find_job, jobs};
+use crate::backup::{self, BackupSet};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::run_record;
+use crate::cli::shared_args::RecordArgs;
+use crate::commands::backup::TAKEN;
+use crate::journal;
+use crate::operations::backup::schedule::{JobHistory, ScheduledJob, metrics};
+use host::files::put;
+use jiff::Timestamp;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<u8, CliFailure> {
+    let jobs = jobs(context);
+    let job = find_job(&jobs, name)?;
+    if spread {
+        let delay = rand::random_range(0..=job.timing.jitter);
+        std::thread::sleep(Duration::from_secs(delay));
+    }
+    let Some(_lock) = jobs.lock(name).map_err(broken)? else {
+        return Err(CliFailure::new(
+            ExitKind::Locked,
+            format!("{name} is still running"),
+        ));
+    };
+    let mut history = jobs.history(name);
+    history.started = Some(Timestamp::now());
+    let begin = Instant::now();
+    let result = work(&job, &mut history, context);
+    history.seconds = begin.elapsed().as_secs_f64();
+    match &result {
+        Ok(()) => {
+            history.failures = 0;
+            history.message = "done".to_owned();
+        }
+        Err((_, why)) => {
+            history.failures += 1;
+            history.message.clone_from(why);
+        }
+    }
+    jobs.remember(name, &history).map_err(broken)?;
+    if let Some(file) = &job.metrics {
+        // Whoever collects them is another user.
+        put(file, metrics(name, &history).as_bytes(), 0o644)
+            .map_err(|e| CliFailure::new(ExitKind::Broken, format!("{}: {e}", file.display())))?;
+    }
+    match result {
+        Ok(()) => {
+            if let Some(url) = &job.ping {
+                ping(url)?;
+            }
+            Ok(0)
+        }
+        Err((code, why)) => {
+            context.print(&format!("{name} failed: {why}\n"))?;
+            Ok(code)
+        }
+    }
+}
+
+/// The commands of the job in their order; the exit code and the name of the first that fails.
+fn work(
+    job: &ScheduledJob,
+    history: &mut JobHistory,
+    context: &CommandContext,
+) -> Result<(), (u8, String)> {
+    let command = |words: &[String]| {
+        let failed = |code, why: String| (code, format!("{}: {why}", words[..2].join(" ")));
+        match crate::cli::run_command_line(words, &job.directory) {
+            Ok(0) => Ok(()),
+            Ok(code) => Err(failed(code, format!("exit code {code}"))),
+            Err(failure) => {
+                let why = failure.faults.first().map(|f| f.message.clone());
+                crate::cli::report(&failure, context);
+                Err(failed(failure.kind.code(), why.unwrap_or_default()))
+            }
+        }
+    };
+    let taken = command(&job.create);
+    let Some(set) = history
+        .started
+        .and_then(|then| set_taken_since(then, context))
+    else {
+        taken?;
+        return Err((ExitKind::Failed.code(), "no new set is there".to_owned()));
+    };
+    history.size = set.manifest.stored.iter().map(|s| s.size).sum();
+    let snapshot = set.manifest.snapshot.as_ref();
+    history.revision = snapshot.map_or(0, |s| s.summary.revision);
+    history.set = Some(set.manifest.set.clone());
+    if !set.manifest.missing.is_empty() {
+        return taken;
+    }
+    history.succeeded = Some(set.manifest.taken);
+    // A store that failed makes the run fail; the set is there all the same, and worth a proof.
+    if let Some(words) = &job.drill {
+        let name = std::slice::from_ref(&set.manifest.set);
+        command(&[words.as_slice(), name].concat())?;
+        history.verified = Some(Timestamp::now());
+    }
+    taken?;
+    // Old ones go only after a new one was taken, and proven where that was asked for.
+    if let Some(words) = &job.prune {
+        command(words)?;
+    }
+    Ok(())
+}
+
+/// The set that this process has taken since then, as its record says: other jobs take theirs at the same time.
+fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSet> {
+    let runs_dir = context.variable("KOPSRUN_RUNS").map(PathBuf::from);
+    let root = run_record::root(&RecordArgs { runs_dir }, context);
+    let runs = journal::list_since(&root, then).ok()?;
+    let pid = std::process::id();
+    let run = runs.iter().rev().find(|run| run.meta.pid == pid)?;
+    let place = std::fs::read_to_string(root.join(&run.meta.id).join(TAKEN)).ok()?;
+    backup::load(Path::new(&place)).ok()
+}
+
+/// By curl, and by its standard input: such URLs are secrets.
+fn ping(url: &str) -> Result<(), CliFailure> {
+    let failed = |why: String| CliFailure::new(ExitKind::Failed, format!("the ping failed: {why}"));
+    let mut child = Command::new("curl")
+        .args([
+            "-fsS",
+            "-m",
+            "20",
+            "--retry",
+            "3",
+            "-o",
+            "/dev/null",
+            "-K",
+            "-",
+        ])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(|error| failed(format!("curl: {error}")))?;
+    let quoted = url.replace('\\', "\\\\").replace('"', "\\\"");
+    if let Some(stdin) = child.stdin.as_mut() {
+        writeln!(stdin, "url = \"{quoted}\"").map_err(|error| failed(error.to_string()))?;
+    }
+    let output = child
+        .wait_with_output()
+        .map_err(|error| failed(error.to_string()))?;
+    match output.status.success() {
+        true => Ok(()),
+        false => Err(failed(
+            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        )),
+    }
+}

@@ -1,0 +1,397 @@
+//! `kopsrun schedule`: backups at their times.
+
+mod job;
+
+use crate::backup::store::BackupStore;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::operations::backup::schedule::{
+    self, CalendarTiming, JobDirectory, PodOptions, ScheduledJob, cronjob, crontab,
+};
+use crate::output::table::TextTable;
+use clap::{Args, Subcommand, ValueEnum};
+use host::files::put;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+const UNITS: &str = "/etc/systemd/system";
+
+/// Take backups at their times: systemd timers on this machine
+#[derive(Debug, Args)]
+pub(crate) struct ScheduleArgs {
+    #[command(subcommand)]
+    verb: ScheduleCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ScheduleCommand {
+    Add(Box<AddScheduleArgs>),
+    List(ListSchedulesArgs),
+    Run(RunScheduleArgs),
+    Remove(RemoveScheduleArgs),
+}
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --drill --keep-last 4 --keep-daily 14 \\
+      --metrics /var/lib/node_exporter/textfile/kopsrun.prom --ping https://hc.example.org/ping/etcd
+  kopsrun schedule add etcd-backup --cron '30 3 * * 1-5' -i inventory.yml --store s3://backups/prod?region=eu-central-1
+  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print cron
+  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
+
+A service and a timer are installed: hardened, with a random delay, never twice at once; a run that was missed while the
+machine was off is caught up. After each success the URL is asked for by curl: whoever waits there notices when it doesn't
+come.";
+
+/// Install a service and a timer that take complete backup sets
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+struct AddScheduleArgs {
+    /// Letters, digits and dashes
+    name: String,
+    /// 15m, 6h, 1d, 1w
+    #[arg(long, value_name = "TIME", required_unless_present_any = ["cron", "on_calendar"])]
+    every: Option<String>,
+    /// The five fields of a crontab instead: '30 3 * * 1-5'
+    #[arg(long, value_name = "FIELDS", conflicts_with = "every")]
+    cron: Option<String>,
+    /// A calendar expression of systemd instead: 'Mon..Fri 03:00'
+    #[arg(long, value_name = "SPEC", conflicts_with_all = ["every", "cron"])]
+    on_calendar: Option<String>,
+    /// Prove each set by starting etcd from it
+    #[arg(long)]
+    drill: bool,
+    /// Encrypt for this public key of age; may be given several times
+    #[arg(long = "recipient", value_name = "KEY")]
+    recipients: Vec<String>,
+    /// Let old sets go: keep the last N
+    #[arg(long, value_name = "N")]
+    keep_last: Option<usize>,
+    /// Keep one of each of the last N days
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<usize>,
+    /// Keep one of each of the last N weeks
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<usize>,
+    /// Keep one of each of the last N months
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<usize>,
+    /// Write how it went into this file, for node_exporter's textfile collector
+    #[arg(long, value_name = "FILE")]
+    metrics: Option<PathBuf>,
+    /// Ask for this URL after each success
+    #[arg(long, value_name = "URL")]
+    ping: Option<String>,
+    /// Print the units, a line for crontab or a CronJob of Kubernetes, and install nothing; the job is kept
+    #[arg(long, value_enum, value_name = "WHAT")]
+    print: Option<PrintFormat>,
+    /// With --print kubernetes: the image that holds kopsrun
+    #[arg(long, value_name = "IMAGE", required_if_eq("print", "kubernetes"))]
+    image: Option<String>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum PrintFormat {
+    Systemd,
+    Cron,
+    Kubernetes,
+}
+
+/// List the jobs and how they went
+#[derive(Debug, Args)]
+struct ListSchedulesArgs {}
+
+/// Run a job now, as its timer does
+#[derive(Debug, Args)]
+struct RunScheduleArgs {
+    name: String,
+    /// Wait for a random time first, as the timer of systemd does by itself
+    #[arg(long)]
+    spread: bool,
+}
+
+/// Remove a job with its units; its sets stay
+#[derive(Debug, Args)]
+struct RemoveScheduleArgs {
+    name: String,
+}
+
+pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    match &args.verb {
+        ScheduleCommand::Add(args) => add(args, context),
+        ScheduleCommand::List(_) => list(context),
+        ScheduleCommand::Run(args) => job::run(&args.name, args.spread, context),
+        ScheduleCommand::Remove(args) => remove(&args.name, context),
+    }
+}
+
+fn jobs(context: &CommandContext) -> JobDirectory {
+    JobDirectory(context.state().join("schedules"))
+}
+
+fn broken(error: impl ToString) -> CliFailure {
+    CliFailure::new(ExitKind::Broken, error.to_string())
+}
+
+fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if !JobDirectory::valid(&args.name) {
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            format!("'{}' is no name for a job", args.name),
+        )
+        .hint("letters, digits and dashes are"));
+    }
+    // What is wrong with the inventory or a key is told now, not at night.
+    let stores = args.operation.site(context)?.stores;
+    alone(&stores, context)?;
+    let job = describe(args, context)?;
+    job.fits(&jobs(context).list().map_err(broken)?)?;
+    let program = std::env::current_exe().map_err(broken)?;
+    let writable = writable(args, &stores, context);
+    let units = schedule::units(&job, &program, &state_directory(context)?, &writable);
+    match args.print {
+        Some(PrintFormat::Kubernetes) => {
+            let pod = PodOptions {
+                image: args.image.as_deref().unwrap_or_default(),
+                home: &state_directory(context)?,
+                files: &used(context),
+                state: &context.state(),
+            };
+            let manifest = cronjob(&job, &pod);
+            context.print(&manifest.map_err(|why| CliFailure::new(ExitKind::Input, why))?)?;
+        }
+        Some(PrintFormat::Cron) => {
+            let line = crontab(&job, &program).ok_or_else(|| {
+                CliFailure::new(
+                    ExitKind::Input,
+                    "cron has no such calendar: use --every or --cron",
+                )
+            })?;
+            context.print(&line)?;
+        }
+        Some(PrintFormat::Systemd) => {
+            for unit in &units {
+                context.print(&format!("# {UNITS}/{}\n{}\n", unit.name, unit.text))?;
+            }
+        }
+        None => {
+            // A store's directory may be on a disk that isn't mounted now.
+            let own = |path: &&PathBuf| !stores.iter().any(|store| store.directory() == Some(path));
+            for path in writable.iter().filter(own) {
+                std::fs::create_dir_all(path).map_err(|e| wrong(path, &e))?;
+            }
+            for unit in &units {
+                let path = Path::new(UNITS).join(&unit.name);
+                put(&path, unit.text.as_bytes(), 0o644).map_err(|e| wrong(&path, &e))?;
+            }
+        }
+    }
+    jobs(context).write(&job).map_err(broken)?;
+    if args.print.is_none() {
+        systemctl(&["daemon-reload"])?;
+        systemctl(&["enable", "--now", &units[1].name])?;
+        context.print(&format!(
+            "{} is installed; run it now: systemctl start {}\n",
+            units[1].name, units[0].name
+        ))?;
+    }
+    Ok(0)
+}
+
+fn wrong(path: &Path, error: &std::io::Error) -> CliFailure {
+    CliFailure::new(ExitKind::Broken, format!("{}: {error}", path.display()))
+}
+
+fn state_directory(context: &CommandContext) -> Result<PathBuf, CliFailure> {
+    let home = context.variable("HOME").map(PathBuf::from);
+    home.ok_or_else(|| CliFailure::new(ExitKind::Input, "HOME isn't set"))
+}
+
+/// Variables that decide which bucket is reached, and how.
+const AWS: [&str; 10] = [
+    "AWS_ACCESS_KEY_ID",
+    "AWS_PROFILE",
+    "AWS_REGION",
+    "AWS_DEFAULT_REGION",
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_S3",
+    "AWS_CA_BUNDLE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_CONFIG_FILE",
+    "AWS_ALLOW_HTTP",
+];
+
+/// A job has none of the environment in which it is set up.
+fn alone(stores: &[Arc<dyn BackupStore>], context: &CommandContext) -> Result<(), CliFailure> {
+    let bucket = stores.iter().any(|store| store.name().starts_with("s3://"));
+    let mut names = AWS.iter().filter(|_| bucket);
+    match names.find(|name| context.variable(name).is_some()) {
+        None => Ok(()),
+        Some(name) => Err(CliFailure::new(
+            ExitKind::Input,
+            format!("a scheduled job won't have {name} of your environment"),
+        )
+        .hint("write keys into ~/.aws/credentials, region, endpoint_url and ca_bundle into ~/.aws/config")
+        .hint("then unset AWS_… and run this again: it tries what the job will have")),
+    }
+}
+
+/// Files that every command reads without being told: of these, those that are there.
+fn used(context: &CommandContext) -> Vec<PathBuf> {
+    let usual = [
+        ".ssh/id_ed25519",
+        ".ssh/id_ecdsa",
+        ".ssh/id_rsa",
+        ".ssh/known_hosts",
+        ".ssh/config",
+        ".aws/credentials",
+        ".aws/config",
+    ];
+    let paths = usual.iter().map(|name| context.home.join(name));
+    paths.filter(|path| path.is_file()).collect()
+}
+
+/// Where a run writes.
+fn writable(
+    args: &AddScheduleArgs,
+    stores: &[Arc<dyn BackupStore>],
+    context: &CommandContext,
+) -> Vec<PathBuf> {
+    let disks = stores.iter().filter_map(|store| store.directory());
+    let mut paths: Vec<PathBuf> = disks.map(Path::to_owned).collect();
+    paths.extend([context.state(), args.operation.backups(context)]);
+    let metrics = args.metrics.as_deref().map(|file| context.path(file));
+    paths.extend(metrics.and_then(|file| file.parent().map(Path::to_owned)));
+    paths
+}
+
+fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<ScheduledJob, CliFailure> {
+    let timing = match (&args.every, &args.cron, &args.on_calendar) {
+        (Some(every), ..) => CalendarTiming::every(every),
+        (_, Some(fields), _) => CalendarTiming::cron(fields),
+        (.., Some(spec)) => Ok(CalendarTiming::calendar(spec)),
+        _ => Err("--every, --cron or --on-calendar is missing".to_owned()),
+    };
+    let timing = timing.map_err(|why| CliFailure::new(ExitKind::Input, why))?;
+    let keeps = [
+        ("--keep-last", args.keep_last),
+        ("--keep-daily", args.keep_daily),
+        ("--keep-weekly", args.keep_weekly),
+        ("--keep-monthly", args.keep_monthly),
+    ];
+    let keeps: Vec<String> = keeps
+        .iter()
+        .filter_map(|(name, count)| Some(format!("{name}={}", (*count)?)))
+        .collect();
+    let words = |verb: &str, more: &[String]| -> Vec<String> {
+        let own = ["backup".to_owned(), verb.to_owned()];
+        own.iter()
+            .chain(&args.operation.words(context))
+            .chain(more)
+            .cloned()
+            .collect()
+    };
+    let recipients: Vec<String> = args
+        .recipients
+        .iter()
+        .map(|key| format!("--recipient={key}"))
+        .collect();
+    Ok(ScheduledJob {
+        name: args.name.clone(),
+        timing,
+        directory: context.directory.clone(),
+        create: words("create", &recipients),
+        drill: args.drill.then(|| words("drill", &[])),
+        prune: (!keeps.is_empty()).then(|| words("prune", &keeps)),
+        metrics: args.metrics.as_deref().map(|file| context.path(file)),
+        ping: args.ping.clone(),
+    })
+}
+
+fn systemctl(words: &[&str]) -> Result<(), CliFailure> {
+    let output = Command::new("systemctl")
+        .args(words)
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| {
+            CliFailure::new(ExitKind::Broken, format!("systemctl: {error}"))
+                .hint("without systemd: --print cron gives a line for crontab")
+        })?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(CliFailure::new(
+        ExitKind::Failed,
+        format!("systemctl {}: {said}", words.join(" ")),
+    ))
+}
+
+fn list(context: &CommandContext) -> Result<u8, CliFailure> {
+    let jobs = jobs(context);
+    let all = jobs.list().map_err(broken)?;
+    if context.format == OutputFormat::Json {
+        let rows: Vec<_> = all
+            .iter()
+            .map(|job| serde_json::json!({ "job": job, "history": jobs.history(&job.name) }))
+            .collect();
+        context.print_json(&rows.into())?;
+        return Ok(0);
+    }
+    let mut table = TextTable::new(["JOB", "WHEN", "LAST SET", "TAKEN", "VERIFIED", "FAILURES"]);
+    let time = |at: Option<jiff::Timestamp>| {
+        at.map_or_else(
+            || "never".to_owned(),
+            |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+        )
+    };
+    for job in &all {
+        let history = jobs.history(&job.name);
+        table.row([
+            job.name.clone(),
+            job.timing.calendar.clone(),
+            history.set.unwrap_or_default(),
+            time(history.succeeded),
+            time(history.verified),
+            history.failures.to_string(),
+        ]);
+    }
+    context.print(&match all.is_empty() {
+        true => "no jobs yet\n".to_owned(),
+        false => table.text(),
+    })?;
+    Ok(0)
+}
+
+fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
+    let jobs = jobs(context);
+    find_job(&jobs, name)?;
+    let timer = format!("kopsrun-{name}.timer");
+    if Path::new(UNITS).join(&timer).exists() {
+        systemctl(&["disable", "--now", &timer])?;
+        for kind in ["service", "timer"] {
+            let path = Path::new(UNITS).join(format!("kopsrun-{name}.{kind}"));
+            std::fs::remove_file(&path).map_err(|e| wrong(&path, &e))?;
+        }
+        systemctl(&["daemon-reload"])?;
+    }
+    jobs.remove(name).map_err(broken)?;
+    context.print(&format!("{name} is removed; its sets stay\n"))?;
+    Ok(0)
+}
+
+/// The job of this name.
+fn find_job(jobs: &JobDirectory, name: &str) -> Result<ScheduledJob, CliFailure> {
+    let there = JobDirectory::valid(name)
+        .then(|| jobs.read(name).ok())
+        .flatten();
+    there.ok_or_else(|| {
+        CliFailure::new(ExitKind::Input, format!("there is no job {name}"))
+            .hint("list them: kopsrun schedule list")
+    })
+}

@@ -1,0 +1,84 @@
+//! `kopsrun schema`: what editors need to know of the files that people write.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::language::playbook;
+use crate::{healing, server};
+use clap::{Args, ValueEnum};
+use schemars::generate::SchemaSettings;
+use schemars::{JsonSchema, Schema};
+use serde_json::{Value, json};
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun schema playbook >~/.config/kopsrun/playbook.json
+  # then, in the first line of a playbook: # yaml-language-server: $schema=~/.config/kopsrun/playbook.json";
+
+/// Print a JSON Schema for editors, which then complete and check what you write
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct SchemaArgs {
+    #[arg(value_enum)]
+    of: SchemaKind,
+}
+
+/// Files that people write.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum SchemaKind {
+    /// Playbooks and files of tasks, with the arguments of all modules
+    Playbook,
+    /// Inventories in YAML
+    Inventory,
+    /// heal.yml, the settings of `kopsrun heal`
+    Heal,
+    /// serve.yml, the settings of `kopsrun serve`
+    Serve,
+}
+
+pub(super) fn run(args: &SchemaArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    context.print_json(&schema(args.of))?;
+    Ok(0)
+}
+
+fn schema(of: SchemaKind) -> Value {
+    match of {
+        SchemaKind::Playbook => playbook::schema(),
+        SchemaKind::Inventory => inventory(),
+        SchemaKind::Heal => settings::<healing::settings::HealSettings>("heal"),
+        SchemaKind::Serve => settings::<server::ServerSettings>("serve"),
+    }
+}
+
+/// Settings may stand in a file of their own, or below their name in a larger one.
+fn settings<T: JsonSchema>(name: &str) -> Value {
+    let mut generator = SchemaSettings::draft07().into_generator();
+    let own: Schema = generator.subschema_for::<T>();
+    let definitions = generator.take_definitions(true);
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": format!("{name}.yml of kopsrun"),
+        "if": { "required": [name] },
+        "then": { "properties": { name: own.clone() } },
+        "else": own,
+        "definitions": definitions,
+    })
+}
+
+/// Groups of hosts; all else in them is a mistake that Ansible passes over with a warning.
+fn inventory() -> Value {
+    let variables = json!({ "type": ["object", "null"] });
+    let hosts = json!({ "type": ["object", "null"], "additionalProperties": variables });
+    let groups = json!({ "type": ["object", "null"], "additionalProperties": { "$ref": "#/definitions/group" } });
+    let group = json!({
+        "type": ["object", "null"],
+        "properties": { "hosts": hosts, "vars": variables, "children": groups },
+        "additionalProperties": false,
+    });
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Inventory",
+        "type": "object",
+        "additionalProperties": { "$ref": "#/definitions/group" },
+        "definitions": { "group": group },
+    })
+}

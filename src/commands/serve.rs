@@ -1,0 +1,144 @@
+//! `kopsrun serve`: the daemon with its page, and tokens for people.
+
+use super::heal::daemon as heal;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::run_record;
+use crate::cli::self_exec;
+use crate::journal::{LockHolder, RunMeta};
+use crate::server::{self, ServerDependencies, ServerSettings};
+use clap::{Args, Subcommand, ValueEnum};
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun serve -i inventory.yml                   the page at http://127.0.0.1:8620, for whoever can read the token's file
+  kopsrun serve -c serve.yml -i inventory.yml      with schedules, people, TLS
+  kopsrun serve token alice --role viewer
+
+docs/serve.md tells of the settings, the API and several daemons that share the work.";
+
+/// Between two tries to begin with healing.
+const AGAIN: Duration = Duration::from_secs(30);
+
+/// Show the cluster, its backups and its runs on a page, and keep schedules
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+pub(crate) struct ServeArgs {
+    #[command(subcommand)]
+    verb: Option<ServeCommand>,
+    /// The settings: people, schedules, where it listens
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum ServeCommand {
+    Token(TokenArgs),
+}
+
+/// Make a token for a person or a program, and what the settings say of him
+#[derive(Debug, Args)]
+struct TokenArgs {
+    /// Who it is for
+    name: String,
+    #[arg(long, value_enum, default_value_t = TokenRole::Viewer)]
+    role: TokenRole,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum TokenRole {
+    Viewer,
+    Operator,
+}
+
+pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if let Some(ServeCommand::Token(args)) = &args.verb {
+        return token(args, context);
+    }
+    let settings = read(args.config.as_ref(), context)?;
+    heal::log(context);
+    let site = args.operation.site(context)?;
+    let healing = settings.heal.as_ref().map(|path| heal::read(path, context));
+    let healing = healing.transpose()?;
+    let mut meta = RunMeta::new("serve", &context.typed, Vec::new());
+    meta.user = run_record::user(context);
+    let commands = self_exec::commands(&args.operation, context)?;
+    let parts = ServerDependencies {
+        site: site.clone(),
+        spawn: Arc::new(move |words| {
+            let mut command = commands(words);
+            command.env(self_exec::SUPERVISED, std::process::id().to_string());
+            command
+        }),
+        holder: LockHolder::of(&meta),
+        state: context.state().join("serve"),
+        namespace: healing
+            .as_ref()
+            .map_or_else(|| "kube-system".to_owned(), |heal| heal.namespace.clone()),
+    };
+    let scheme = if settings.tls.is_some() {
+        "https"
+    } else {
+        "http"
+    };
+    block_on(context, async {
+        let served = server::start(settings, parts, context.cancel.clone()).await;
+        let served = served.map_err(|why| CliFailure::new(ExitKind::Broken, why))?;
+        tracing::info!("the page is at {scheme}://{}", served.address);
+        if let Some(print) = &served.fingerprint {
+            tracing::info!("its certificate has the SHA-256 {print}");
+        }
+        if let Some(file) = &served.token {
+            tracing::info!("sign in with the token in {}", file.display());
+        }
+        let heal = async {
+            let Some(settings) = healing else { return };
+            while let Err(why) =
+                heal::heal_beside(settings.clone(), &site, &args.operation, None, context).await
+            {
+                let why = why.faults.first().map(|fault| fault.message.clone());
+                let why = why.unwrap_or_default();
+                tracing::error!("nothing is healed, which is tried again soon: {why}");
+                let pause = tokio::time::sleep(AGAIN);
+                if context.cancel.run_until_cancelled(pause).await.is_none() {
+                    return;
+                }
+            }
+        };
+        tokio::join!(served.run(), heal);
+        Ok(0)
+    })
+}
+
+fn read(config: Option<&PathBuf>, context: &CommandContext) -> Result<ServerSettings, CliFailure> {
+    let Some(path) = config else {
+        return Ok(ServerSettings::default());
+    };
+    let file = context.path(path);
+    let text = fs::read_to_string(&file).map_err(|error| {
+        CliFailure::new(ExitKind::Input, format!("{}: {error}", file.display()))
+    })?;
+    Ok(server::read(&text, &file)?)
+}
+
+fn token(args: &TokenArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (token, hash) = server::new_token();
+    let role = match args.role {
+        TokenRole::Viewer => "viewer",
+        TokenRole::Operator => "operator",
+    };
+    let name = &args.name;
+    context.print(&format!(
+        "The token, which is shown once and kept nowhere:\n  {token}\n\n\
+         For the settings of kopsrun serve:\n  people:\n  - {{name: {name}, role: {role}, token: '{hash}'}}\n"
+    ))?;
+    Ok(0)
+}

@@ -1,0 +1,218 @@
+//! `kopsrun top`: the cluster on a terminal, all the time.
+
+mod source;
+
+use super::status;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use clap::Args;
+use jiff::Timestamp;
+use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
+use ratatui::layout::{Constraint, Layout};
+use ratatui::style::{Color, Modifier, Style};
+use ratatui::text::{Line, Text};
+use ratatui::widgets::{Block, Paragraph};
+use ratatui::{DefaultTerminal, Frame};
+use source::TopSource;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// Watch the cluster on the terminal: nodes, etcd, certificates, backups, runs; q ends it
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun top -i inventory.yml\n  kopsrun top --url https://controller1:8620 --token-file token --ca-file tls.crt    what a daemon sees (kopsrun serve)"
+)]
+pub(crate) struct TopArgs {
+    /// Ask a daemon (kopsrun serve) instead of the hosts
+    #[arg(long, value_name = "URL", requires = "token_file")]
+    url: Option<String>,
+    /// File with the token for it
+    #[arg(long = "token-file", value_name = "FILE", requires = "url")]
+    token_file: Option<PathBuf>,
+    /// File with the authority of its certificate, or with the certificate that it has made for itself
+    #[arg(long = "ca-file", value_name = "FILE", requires = "url")]
+    ca_file: Option<PathBuf>,
+    /// Seconds between two looks
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
+    every: u64,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+/// What is on the screen.
+#[derive(Default)]
+struct TopScreen {
+    text: String,
+    at: Option<Timestamp>,
+    scroll: u16,
+}
+
+enum TopUpdate {
+    Seen(String),
+    Key(KeyCode),
+    Redraw,
+}
+
+pub(super) fn run(args: &TopArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if !context.terminal || !context.interactive {
+        let why = "there is no terminal to draw on";
+        return Err(
+            CliFailure::new(ExitKind::Usage, why).hint("kopsrun status shows the same once")
+        );
+    }
+    let source = TopSource::new(args, context)?;
+    let every = Duration::from_secs(args.every);
+    block_on(context, async {
+        let (say, mut news) = mpsc::channel(16);
+        let keys = say.clone();
+        // Ends with the process: reading keys can't be cancelled.
+        std::thread::spawn(move || listen(&keys));
+        let looking = tokio::spawn(async move {
+            loop {
+                let text = match source.read_overview().await {
+                    Ok(overview) => status::text(&overview, Timestamp::now()),
+                    Err(why) => format!("PROBLEM       {why}\n"),
+                };
+                if say.send(TopUpdate::Seen(text)).await.is_err() {
+                    return;
+                }
+                tokio::time::sleep(every).await;
+            }
+        });
+        let mut terminal = ratatui::init();
+        let drawn = watch(&mut terminal, &mut news, context).await;
+        ratatui::restore();
+        looking.abort();
+        let failed = |error: std::io::Error| {
+            CliFailure::new(
+                ExitKind::Broken,
+                format!("the terminal can't be drawn on: {error}"),
+            )
+        };
+        drawn.map(|()| 0).map_err(failed)
+    })
+}
+
+fn listen(say: &mpsc::Sender<TopUpdate>) {
+    while let Ok(event) = event::read() {
+        let news = match event {
+            Event::Key(key) if key.kind != KeyEventKind::Press => continue,
+            // The terminal sends no signal while it is drawn on.
+            Event::Key(key) if key.modifiers.contains(KeyModifiers::CONTROL) => match key.code {
+                KeyCode::Char('c') => TopUpdate::Key(KeyCode::Esc),
+                _ => continue,
+            },
+            Event::Key(key) => TopUpdate::Key(key.code),
+            Event::Resize(..) => TopUpdate::Redraw,
+            _ => continue,
+        };
+        if say.blocking_send(news).is_err() {
+            return;
+        }
+    }
+}
+
+async fn watch(
+    terminal: &mut DefaultTerminal,
+    news: &mut mpsc::Receiver<TopUpdate>,
+    context: &CommandContext,
+) -> std::io::Result<()> {
+    let mut screen = TopScreen::default();
+    loop {
+        terminal.draw(|frame| draw(&screen, frame))?;
+        let news = tokio::select! {
+            news = news.recv() => news,
+            () = context.cancel.cancelled() => None,
+        };
+        match news {
+            None => return Ok(()),
+            Some(TopUpdate::Redraw) => {}
+            Some(TopUpdate::Seen(text)) => {
+                screen.text = text;
+                screen.at = Some(Timestamp::now());
+            }
+            Some(TopUpdate::Key(key)) => match key {
+                KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
+                KeyCode::Down | KeyCode::Char('j') => {
+                    screen.scroll = screen.scroll.saturating_add(1);
+                }
+                KeyCode::Up | KeyCode::Char('k') => screen.scroll = screen.scroll.saturating_sub(1),
+                KeyCode::PageDown => screen.scroll = screen.scroll.saturating_add(20),
+                KeyCode::PageUp => screen.scroll = screen.scroll.saturating_sub(20),
+                KeyCode::Home => screen.scroll = 0,
+                _ => {}
+            },
+        }
+    }
+}
+
+/// What needs a look is in words that stand out in `status` too.
+fn line(text: &str) -> Line<'_> {
+    let bad = [
+        "NOT READY",
+        "SILENT",
+        "PROBLEM",
+        "NOBODY LEADS",
+        "NONE HERE",
+        "END WITHIN",
+    ];
+    let warn = ["cordoned by", "waits ", "locked ", ", OLD", "none VERIFIED"];
+    let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
+    let style = match () {
+        () if has(&bad) => Style::new().fg(Color::Red).add_modifier(Modifier::BOLD),
+        () if has(&warn) => Style::new().fg(Color::Yellow),
+        () if text.starts_with("NODE ") => Style::new().add_modifier(Modifier::BOLD),
+        () => Style::new(),
+    };
+    Line::styled(text, style)
+}
+
+fn draw(screen: &TopScreen, frame: &mut Frame<'_>) {
+    let rows = Layout::vertical([Constraint::Min(1), Constraint::Length(1)]).split(frame.area());
+    let title = match screen.at {
+        Some(at) => format!(" kopsrun, seen at {} UTC ", at.strftime("%T")),
+        None => " kopsrun, looking at the cluster… ".to_owned(),
+    };
+    let text: Text<'_> = screen.text.lines().map(line).collect();
+    let last = u16::try_from(text.lines.len())
+        .unwrap_or(u16::MAX)
+        .saturating_sub(1);
+    let page = Paragraph::new(text)
+        .block(Block::bordered().title(title))
+        .scroll((screen.scroll.min(last), 0));
+    frame.render_widget(page, rows[0]);
+    frame.render_widget(Line::from(" q ends it, arrows move "), rows[1]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ratatui::Terminal;
+    use ratatui::backend::TestBackend;
+
+    #[test]
+    fn what_needs_a_look_stands_out() {
+        let mut terminal = Terminal::new(TestBackend::new(44, 7)).expect("a terminal");
+        let screen = TopScreen {
+            text: "NODE   STATE\nnode1  ready\nnode2  NOT READY\n".to_owned(),
+            at: Some(Timestamp::UNIX_EPOCH),
+            scroll: 0,
+        };
+        terminal.draw(|frame| draw(&screen, frame)).expect("drawn");
+        insta::assert_snapshot!(terminal.backend(), @r#"
+        "┌ kopsrun, seen at 00:00:00 UTC ───────────┐"
+        "│NODE   STATE                              │"
+        "│node1  ready                              │"
+        "│node2  NOT READY                          │"
+        "│                                          │"
+        "└──────────────────────────────────────────┘"
+        " q ends it, arrows move                     "
+        "#);
+        let buffer = terminal.backend().buffer();
+        assert_eq!(buffer[(1, 3)].fg, Color::Red);
+        assert_eq!(buffer[(1, 2)].fg, Color::Reset);
+    }
+}

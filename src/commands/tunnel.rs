@@ -1,0 +1,76 @@
+//! `kopsrun tunnel`: a way into the cluster for other programs.
+
+use super::kubeconfig;
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::operations::tunnel::{self, TunnelTarget};
+use clap::Args;
+use tokio::net::TcpListener;
+
+const TUNNEL: &str = "\
+Examples:
+  kopsrun tunnel api -i inventory.yml            then, as it says: export KUBECONFIG=...; kubectl get nodes
+  kopsrun tunnel etcd -i inventory.yml --port 2379
+  kopsrun tunnel node4:10250 -i inventory.yml
+
+Every connection goes through a host of the control plane that lives at that moment, so it may lose some of them. Ctrl-C ends
+it.";
+
+/// Open a port of this machine that leads to the API server, to etcd, or to an address in the cluster
+#[derive(Debug, Args)]
+#[command(after_help = TUNNEL)]
+pub(crate) struct TunnelArgs {
+    /// api, etcd, or HOST:PORT as the control plane's hosts see it
+    end: TunnelTarget,
+    /// The port on this machine; otherwise a free one
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = 0,
+        hide_default_value = true
+    )]
+    port: u16,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    block_on(context, async {
+        let (listener, port) = listen(args.port).await?;
+        let dialer = tunnel::open(&site, &args.end).await?;
+        context.print(&format!(
+            "127.0.0.1:{port} leads there, now through {}\n",
+            dialer.host()
+        ))?;
+        let mut access = None;
+        if args.end == TunnelTarget::Api {
+            let url = format!("https://127.0.0.1:{port}");
+            let text = tunnel::kubeconfig(&site, &url).await?;
+            let file = context.state().join(format!("tunnel-{port}.conf"));
+            kubeconfig::write(&file, &text, context)?;
+            context.print(&format!("export KUBECONFIG={}\n", file.display()))?;
+            access = Some(file);
+        }
+        tunnel::carry(listener, dialer, &context.cancel).await;
+        if let Some(file) = access {
+            std::fs::remove_file(&file).map_err(|error| wrong(&file, &error.to_string()))?;
+        }
+        Ok(0)
+    })
+}
+
+/// A port of this machine, for this machine alone; 0: a free one.
+pub(super) async fn listen(port: u16) -> Result<(TcpListener, u16), CliFailure> {
+    let listener = TcpListener::bind(("127.0.0.1", port)).await;
+    let listener = listener.map_err(|error| {
+        CliFailure::new(
+            ExitKind::Input,
+            format!("port {port} can't be opened: {error}"),
+        )
+    })?;
+    let port = listener.local_addr().map_or(port, |address| address.port());
+    Ok((listener, port))
+}
