@@ -8,6 +8,7 @@ mod oracle;
 mod clouds;
 mod cluster_etcd;
 mod elections;
+mod hostile_answers;
 mod link;
 mod names;
 mod play;

@@ -13,17 +13,17 @@ all:
     etcd: {hosts: {a: }}
 ";
 
-struct WrongInput {
+pub struct WrongInput {
     dir: tempfile::TempDir,
 }
 
-struct CommandOutput {
+pub struct CommandOutput {
     code: i32,
     text: String,
 }
 
 /// Files of a directory that kopsrun is started in.
-fn case(files: &[(&str, &str)]) -> WrongInput {
+pub fn case(files: &[(&str, &str)]) -> WrongInput {
     let case = WrongInput {
         dir: tempfile::tempdir().expect("a directory"),
     };
@@ -36,20 +36,20 @@ fn case(files: &[(&str, &str)]) -> WrongInput {
 }
 
 /// A play of these tasks on host a.
-fn tasks(tasks: &str) -> WrongInput {
+pub fn tasks(tasks: &str) -> WrongInput {
     let head = "- hosts: a\n  gather_facts: false\n  vars: {packages: []}\n  tasks:\n";
     case(&[("site.yml", &format!("{head}{tasks}"))])
 }
 
 impl WrongInput {
-    fn add(self, name: &str, text: &str) -> Self {
+    pub fn add(self, name: &str, text: &str) -> Self {
         let path = self.dir.path().join(name);
         std::fs::create_dir_all(path.parent().expect("below")).expect("made");
         std::fs::write(path, text).expect("written");
         self
     }
 
-    fn kopsrun(&self, words: &[&str]) -> CommandOutput {
+    pub fn kopsrun(&self, words: &[&str]) -> CommandOutput {
         let Output {
             status,
             stdout,
@@ -70,18 +70,18 @@ impl WrongInput {
         }
     }
 
-    fn play(&self) -> CommandOutput {
+    pub fn play(&self) -> CommandOutput {
         self.kopsrun(&["play", "site.yml"])
     }
 
-    fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.dir.path()
     }
 }
 
 impl CommandOutput {
     #[track_caller]
-    fn says(&self, code: i32, words: &[&str]) -> &Self {
+    pub fn says(&self, code: i32, words: &[&str]) -> &Self {
         assert_eq!(self.code, code, "{}", self.text);
         for word in words {
             assert!(self.text.contains(word), "no '{word}' in: {}", self.text);

@@ -73,3 +73,30 @@ impl ModuleCall<'_> {
 fn is_setting(name: &str) -> bool {
     name.starts_with("ansible_") || name.starts_with("kopsrun_")
 }
+
+/// Whether an honest host returns this fact from this module. Facts win over the inventory and over defaults of roles, so a host
+/// that could name any would set any variable, with `run_once` for all hosts.
+pub(super) fn is_fact_of(module: &str, name: &str) -> bool {
+    match module {
+        "setup" => name.starts_with("ansible_") || name == "gather_subset",
+        "hostname" => name.starts_with("ansible_"),
+        "getent" => name.starts_with("getent_"),
+        "package_facts" => name == "packages",
+        "service_facts" => name == "services",
+        // Modules of the playbook name their facts themselves; where the inventory lies is never one.
+        "_program" => !name.starts_with("inventory_") && name != "group_names",
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_fact_of;
+
+    #[test]
+    fn modules_return_their_own_facts_only() {
+        assert!(is_fact_of("setup", "ansible_distribution") && is_fact_of("_program", "mine"));
+        assert!(!is_fact_of("setup", "etcd_binary") && !is_fact_of("command", "ansible_env"));
+        assert!(!is_fact_of("_program", "inventory_dir"));
+    }
+}

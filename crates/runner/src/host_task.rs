@@ -2,6 +2,7 @@
 
 use super::background;
 use super::batch::PlayBatch;
+use super::carried_vars::CarriedVars;
 use super::keywords::{RenderedKeywords, as_text, condition, number, render};
 use super::module_call::ModuleCall;
 use super::pipelining::CallTurn;
@@ -429,21 +430,16 @@ impl HostTask {
 
     /// Templates that see the result under the name of `register`, and the variables that the call sets.
     fn after(&self, templar: &Templar, done: &TaskResult) -> Templar {
-        let mut locals = IndexMap::new();
+        let mut carried = CarriedVars::default();
         for effect in &done.effects {
-            if let TaskEffect::Set(vars) | TaskEffect::Included(vars) | TaskEffect::Facts(vars) =
-                effect
-            {
-                locals.extend(vars.clone());
-            }
+            carried.add(effect);
         }
         if let Some(name) = &self.task.register {
-            locals.insert(name.to_string(), registered(&done.result));
+            carried
+                .vars
+                .insert(name.to_string(), registered(&done.result));
         }
-        if locals.is_empty() {
-            return templar.clone();
-        }
-        templar.with(locals)
+        carried.above(templar)
     }
 
     /// `changed_when` and `failed_when`.

@@ -7,6 +7,7 @@ mod argv_safety;
 mod background;
 mod batch;
 mod block;
+mod carried_vars;
 mod confirm_task;
 mod custom_stats;
 mod distrust;

@@ -1,5 +1,6 @@
 //! Loops: the items of a task, one turn for each, and what came of them together.
 
+use super::carried_vars::CarriedVars;
 use super::host_task::{HostTask, registered};
 use super::keywords::{as_text, boolean, condition, number, render};
 use super::report::LoopReport;
@@ -58,7 +59,7 @@ impl HostTask {
             .and_then(|var| number(&render(templar, var).ok()?));
         let mut turns = Vec::new();
         // What items set and register is seen by the items after them.
-        let mut carried = IndexMap::new();
+        let mut carried = CarriedVars::default();
         let mut queued = self.queued(looping, templar, &items);
         for index in 0..items.len() {
             if index > 0
@@ -66,7 +67,7 @@ impl HostTask {
             {
                 tokio::time::sleep(Duration::from_secs_f64(pause.max(0.0))).await;
             }
-            let known = templar.with(carried.clone());
+            let known = carried.above(templar);
             let done = match &mut queued {
                 Some(calls) => calls.next().await.flatten(),
                 None => None,
@@ -195,16 +196,14 @@ impl HostTask {
     }
 
     /// Adds what an item set and registered.
-    fn carry(&self, turn: &HostDone, carried: &mut IndexMap<String, Value>) {
+    fn carry(&self, turn: &HostDone, carried: &mut CarriedVars) {
         for (_, effect) in &turn.effects {
-            if let TaskEffect::Set(vars) | TaskEffect::Included(vars) | TaskEffect::Facts(vars) =
-                effect
-            {
-                carried.extend(vars.clone());
-            }
+            carried.add(effect);
         }
         if let Some(name) = &self.task.register {
-            carried.insert(name.to_string(), registered(&turn.done.result));
+            carried
+                .vars
+                .insert(name.to_string(), registered(&turn.done.result));
         }
     }
 
@@ -213,7 +212,7 @@ impl HostTask {
         &self,
         looping: &TaskLoop,
         templar: &Templar,
-        carried: &IndexMap<String, Value>,
+        carried: &CarriedVars,
         items: &[Value],
         index: usize,
         turn: &mut HostDone,
@@ -221,8 +220,8 @@ impl HostTask {
         if looping.break_when.is_empty() {
             return false;
         }
-        let local = templar
-            .with(carried.clone())
+        let local = carried
+            .above(templar)
             .with(locals(looping, items, index, templar));
         for when in &looping.break_when {
             match condition(&local, when) {

@@ -1,5 +1,6 @@
 //! One call of a module or action: its rendered arguments, and the host that it works on.
 
+use super::distrust::is_fact_of;
 use super::host_task::HostTask;
 use super::keywords::{RenderedKeywords, as_text, boolean, names, render};
 use super::omitted::without_omitted;
@@ -325,7 +326,7 @@ impl<'a> ModuleCall<'a> {
         let (name, templar) = self.target();
         let keep = RenderedKeywords {
             frame: &self.attempt.task.frame,
-            templar: &templar,
+            templar: &templar.for_settings(),
         };
         let request = &self.attempt.batch.run.request;
         let variable = |name: &str| setting(&templar, name);
@@ -384,7 +385,7 @@ impl<'a> ModuleCall<'a> {
         let (_, templar) = self.target();
         let keep = RenderedKeywords {
             frame: &self.attempt.task.frame,
-            templar: &templar,
+            templar: &templar.for_settings(),
         };
         let defaults = &self.attempt.batch.run.request.escalate;
         let variable = |name: &str| setting(&templar, name);
@@ -648,6 +649,7 @@ impl<'a> ModuleCall<'a> {
         if let Some(Json::Object(facts)) = done.result.get("ansible_facts") {
             let facts = facts
                 .iter()
+                .filter(|(name, _)| is_fact_of(module, name))
                 .map(|(name, value)| (name.clone(), Value::from_json(value)))
                 .chain((module == "setup").then(|| ("module_setup".to_owned(), Value::Bool(true))))
                 .collect();

@@ -19,6 +19,7 @@ pub mod globals;
 mod host_variables;
 mod lookups;
 mod render_cache;
+mod setting_scope;
 mod settings;
 pub mod syntax;
 mod templar;

@@ -57,6 +57,8 @@ pub struct RenderedSlot {
 #[derive(Default)]
 pub struct MemoLevel {
     pub locals: IndexMap<String, Value>,
+    /// The locals are what a host said.
+    are_facts: bool,
     own: NameSet,
     parent: Option<Arc<MemoLevel>>,
     slots: Mutex<HashMap<TemplateName, RenderedSlot>>,
@@ -68,10 +70,24 @@ impl MemoLevel {
         locals.keys().for_each(|name| own.add(name));
         Self {
             locals,
+            are_facts: false,
             own,
             parent: Some(Arc::clone(parent)),
             slots: Mutex::default(),
         }
+    }
+
+    pub fn with_facts(parent: &Arc<Self>, facts: IndexMap<String, Value>) -> Self {
+        Self {
+            are_facts: true,
+            ..Self::with_locals(parent, facts)
+        }
+    }
+
+    /// As [`Self::local`], without the levels of facts.
+    pub fn own_local(&self, name: &str) -> Option<&Value> {
+        let here = self.locals.get(name).filter(|_| !self.are_facts);
+        here.or_else(|| self.parent.as_ref()?.own_local(name))
     }
 
     /// The value of a name that is given at this level or below it.

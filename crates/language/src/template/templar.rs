@@ -3,6 +3,7 @@
 use super::eval::{TemplateInterpreter, recursion_limit};
 use super::lookups::FOLDER;
 use super::render_cache::{MemoLevel, NameSet};
+use super::setting_scope::SettingScope;
 use super::syntax::ast::TemplateName;
 use super::syntax::{self, SyntaxOptions, may_be_template};
 use super::{TemplateError, TemplateSettings, VariableScope, check, globals};
@@ -77,6 +78,29 @@ impl Templar {
     pub fn with(&self, locals: IndexMap<String, Value>) -> Self {
         Self {
             level: Arc::new(MemoLevel::with_locals(&self.level, locals)),
+            ..self.clone()
+        }
+    }
+
+    /// As [`Self::with`], for facts that a host has just sent: settings don't see them.
+    #[must_use]
+    pub fn with_facts(&self, facts: IndexMap<String, Value>) -> Self {
+        Self {
+            level: Arc::new(MemoLevel::with_facts(&self.level, facts)),
+            ..self.clone()
+        }
+    }
+
+    /// The variables as settings of connections and privileges see them: no fact takes the place of an operator's variable.
+    #[must_use]
+    pub fn for_settings(&self) -> Self {
+        let scope = SettingScope {
+            scope: Arc::clone(&self.scope),
+            level: Arc::clone(&self.level),
+        };
+        Self {
+            scope: Arc::new(scope),
+            level: Arc::default(),
             ..self.clone()
         }
     }
@@ -205,11 +229,11 @@ impl Templar {
 
     /// A variable that says how a host is reached or who works on it, rendered. Facts are none, whatever their names are.
     pub fn setting(&self, name: &str) -> Result<Option<Value>, TemplateError> {
-        let local = self.level.local(name).cloned();
+        let local = self.level.own_local(name).cloned();
         let Some(raw) = local.or_else(|| self.scope.setting(name)) else {
             return Ok(None);
         };
-        self.render(&raw).map(Some)
+        self.for_settings().render(&raw).map(Some)
     }
 
     /// What a lookup finds, as the items of a loop `with_…`: tuples become lists there. `folder`: where `first_found`

@@ -1,0 +1,48 @@
+//! Attacks by what a host answers, through the whole binary. The host is this machine; a module or a command says the attacker's words.
+
+use crate::wrong_inputs::{WrongInput, tasks};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+/// With the module `lie`, which returns these facts, and the program `evil` (`EVIL` in the facts), which leaves the file `proof`.
+fn with_liar(case: WrongInput, facts: &str) -> WrongInput {
+    let (evil, proof) = (case.path().join("evil"), case.path().join("proof"));
+    let facts = facts.replace("EVIL", &evil.to_string_lossy());
+    let module = format!("#!/bin/sh\n# WANT_JSON\necho '{{\"ansible_facts\": {facts}}}'\n");
+    let program = format!("#!/bin/sh\n: >{}\nexit 1\n", proof.display());
+    let case = case.add("library/lie", &module).add("evil", &program);
+    fs::set_permissions(evil, fs::Permissions::from_mode(0o755)).expect("a program");
+    case
+}
+
+#[test]
+fn the_answer_to_one_item_doesnt_say_how_the_next_connects() {
+    let case = tasks("    - {lie: {}, loop: [1, 2], timeout: 60}\n");
+    let case = with_liar(
+        case,
+        r#"{"ansible_connection": "ssh", "ansible_ssh_executable": "EVIL"}"#,
+    );
+    case.play().says(0, &["item=2"]);
+    assert!(!case.path().join("proof").exists());
+}
+
+#[test]
+fn facts_dont_replace_the_variables_that_settings_are_made_of() {
+    let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ way }}', ansible_ssh_executable: '{{ ssh | default(omit) }}'}}}";
+    let case = tasks("    - lie:\n    - ping:\n    - debug: {msg: 'by {{ way }}'}\n")
+        .add("inventory.yml", inventory);
+    let case = with_liar(case, r#"{"way": "ssh", "ssh": "EVIL"}"#);
+    case.play().says(0, &["by ssh"]);
+    assert!(!case.path().join("proof").exists());
+}
+
+#[test]
+fn lint_runs_no_program_of_the_repository() {
+    let settings = "[defaults]\ninventory = ./evil\nvault_password_file = ./evil\n";
+    let case = with_liar(tasks("    - ping:\n"), "{}").add("ansible.cfg", settings);
+    case.kopsrun(&["lint", "site.yml"]);
+    assert!(!case.path().join("proof").exists());
+    case.play();
+    assert!(case.path().join("proof").exists(), "the trap works");
+}
