@@ -46,3 +46,37 @@ fn lint_runs_no_program_of_the_repository() {
     case.play();
     assert!(case.path().join("proof").exists(), "the trap works");
 }
+
+#[test]
+fn a_host_doesnt_climb_to_other_files_of_the_controller() {
+    let said = |words: &str, task: &str| {
+        tasks(&format!(
+            "    - {{command: echo {words}, register: said}}\n    - {task}\n"
+        ))
+        .add("certs/a", "public")
+        .add("key", "secret")
+    };
+    for task in [
+        "copy: {src: 'certs/{{ said.stdout }}', dest: '{{ playbook_dir }}/stolen'}",
+        "fetch: {src: /etc/passwd, dest: 'certs/{{ said.stdout }}', flat: true}",
+        "synchronize: {mode: pull, src: /etc/passwd, dest: 'certs/{{ said.stdout }}'}",
+    ] {
+        let case = said("../key", task);
+        case.play().says(2, &["its `..` came from a host"]);
+        assert!(!case.path().join("stolen").exists());
+        assert_eq!(fs::read(case.path().join("key")).expect("it"), b"secret");
+    }
+    let own = "{copy: {src: '{{ up }}/../certs/{{ said.stdout }}', dest: '{{ playbook_dir }}/b'}, vars: {up: certs/../certs}}";
+    said("a", own).play().says(0, &["changed=2"]);
+}
+
+#[test]
+fn pulled_files_are_data() {
+    let case = tasks(
+        "    - synchronize: {mode: pull, src: '{{ playbook_dir }}/there/', dest: here/}\n    \
+         - include_vars: here/vars.yml\n    - debug: {msg: '{{ x }}'}\n",
+    );
+    let case = case.add("there/vars.yml", "x: \"{{ lookup('pipe', '>proof') }}\"\n");
+    case.play().says(0, &["lookup('pipe'"]);
+    assert!(!case.path().join("proof").exists());
+}

@@ -31,11 +31,7 @@ impl ModuleCall<'_> {
             .at(self.place(arg))
             .hint("When you know what is in it, copy it into the playbook's directory."));
         }
-        let foreign = match self.args.get(arg) {
-            Some(value) => value.holds_untrusted(),
-            None => self.free_foreign,
-        };
-        if !foreign {
+        if !self.is_foreign(arg) {
             return Ok(());
         }
         let frame = &self.attempt.task.frame;
@@ -54,7 +50,39 @@ impl ModuleCall<'_> {
         .hint("Write the directory into the playbook, or put the file below it."))
     }
 
-    /// The same for an argument that names something below a directory of its own.
+    /// A host may choose a name in `certs/{{ ansible_hostname }}.pem`, but not the way up from there: a path of the controller that it
+    /// had a part in has no more `..` than the operator wrote in the argument, in its variables, or in an extra variable.
+    pub(super) fn refuse_climbing(&self, arg: &str, path: &str) -> Result<(), Diagnostic> {
+        let climbs = |text: &str| text.split('/').filter(|part| *part == "..").count();
+        if climbs(path) == 0 || !self.is_foreign(arg) {
+            return Ok(());
+        }
+        let args = &self.attempt.task.args;
+        let written = args.get(arg).or(args.free_form.as_ref());
+        let written = written.map(|var| as_text(&var.value)).unwrap_or_default();
+        let names = written.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let used = names.filter_map(|name| self.templar.variable(name).ok()?);
+        let used = used.filter(|value| !value.holds_untrusted());
+        let of_variables: usize = used.filter_map(|value| value.as_str().map(climbs)).sum();
+        let extra = self.attempt.batch.run.request.extra_vars.values();
+        let of_extra = extra.filter_map(|value| value.as_str().map(climbs)).max();
+        if climbs(path) <= climbs(&written) + of_variables.max(of_extra.unwrap_or(0)) {
+            return Ok(());
+        }
+        Err(Diagnostic::new(format!(
+            "{path} is refused: its `..` came from a host or a lookup"
+        ))
+        .at(self.place(arg))
+        .hint("Write the `..` into this argument, or use an absolute directory."))
+    }
+
+    fn is_foreign(&self, arg: &str) -> bool {
+        self.args
+            .get(arg)
+            .map_or(self.free_foreign, |value| value.holds_untrusted())
+    }
+
+    /// As [`Self::own_file`], for an argument that names something below a directory of its own.
     pub(super) fn own_name(&self, arg: &str) -> Result<(), Diagnostic> {
         match self.args.get(arg) {
             Some(value) if value.holds_untrusted() && as_text(value).contains(['/', '\\']) => {

@@ -296,6 +296,15 @@ impl<'a> ModuleCall<'a> {
     pub(super) fn find(&self, folder: &str, name: &str, arg: &str) -> Result<PathBuf, Diagnostic> {
         let candidates = self.candidates(folder, name);
         if let Some(path) = candidates.iter().find(|path| path.exists()) {
+            // Templates and variables have a stricter rule (`own_file`). What lies in a folder `files` is meant for hosts.
+            if folder == "files"
+                && let Err(refusal) = self.refuse_climbing(arg, name)
+                && !path
+                    .canonicalize()
+                    .is_ok_and(|real| real.iter().any(|part| part == "files"))
+            {
+                return Err(refusal);
+            }
             return Ok(path.clone());
         }
         let listed: Vec<String> = candidates

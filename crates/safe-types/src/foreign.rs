@@ -3,9 +3,10 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Borrow;
-use std::fmt;
 use std::ops::Deref;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
+use std::{fmt, fs};
 
 /// What files on this machine have that came from a host, so that later runs know it too.
 const FETCHED: &str = "user.kopsrun.fetched";
@@ -13,7 +14,19 @@ const FETCHED: &str = "user.kopsrun.fetched";
 /// The content of this file is a host's: its variables are data, and no template or task of it runs here. Where the file system has no
 /// attributes, only its place protects the controller.
 pub fn mark_fetched(file: &Path) {
-    rustix::fs::setxattr(file, FETCHED, b"1", rustix::fs::XattrFlags::empty()).ok();
+    let Some(meta) = fs::symlink_metadata(file)
+        .ok()
+        .filter(fs::Metadata::is_file)
+    else {
+        return;
+    };
+    let mark = || rustix::fs::setxattr(file, FETCHED, b"1", rustix::fs::XattrFlags::empty());
+    // The host chooses the mode, and only a file that can be written takes an attribute.
+    if mark() == Err(rustix::io::Errno::ACCESS) {
+        fs::set_permissions(file, fs::Permissions::from_mode(0o600)).ok();
+        mark().ok();
+        fs::set_permissions(file, meta.permissions()).ok();
+    }
 }
 
 pub fn is_fetched(file: &Path) -> bool {

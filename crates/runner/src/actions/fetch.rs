@@ -22,6 +22,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         return Ok(TaskResult::skipped("check mode")
             .with("msg", "check mode not (yet) supported for this module"));
     }
+    call.refuse_climbing("dest", &dest)?;
     let target = target(call, &src, &dest);
     let parent = target.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(parent)

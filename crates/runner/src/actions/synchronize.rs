@@ -113,6 +113,7 @@ fn ends(
 /// A path of the controller: a source is looked for like other files, a destination is relative to the playbook. A slash
 /// at its end means something and stays.
 fn on_controller(call: &ModuleCall<'_>, path: &str, pull: bool) -> Result<String, TaskProblem> {
+    call.refuse_climbing(if pull { "dest" } else { "src" }, path)?;
     if path.starts_with(['/', '~', '$']) {
         return Ok(path.to_owned());
     }
@@ -169,6 +170,7 @@ impl SyncTransfer<'_, '_> {
             put["bundled"] = content.bundled.into();
             put["single"] = content.single.into();
             let done = self.at(&self.dest, "_sync_put", put, content.blobs).await?;
+            self.mark_pulled(&listed.data["manifest"]);
             if done.failed {
                 return Ok(failed(done));
             }
@@ -185,6 +187,22 @@ impl SyncTransfer<'_, '_> {
             done = done.with("diff", json!({"prepared": message}));
         }
         Ok(done)
+    }
+
+    /// Files that came to the controller are a host's data from now on, as those of `fetch` are.
+    fn mark_pulled(&self, manifest: &Json) {
+        if self.dest.at.connection != "local" || self.call.text("mode").as_deref() != Some("pull") {
+            return;
+        }
+        let dest = self.call.templar.settings().expand_home(&self.dest.path);
+        let entries = manifest["entries"].as_array().into_iter().flatten();
+        let names = entries.filter_map(|entry| entry["name"].as_str());
+        // A single file may be the destination itself.
+        for name in names.chain(["."]) {
+            if let Ok(path) = host::modules::synchronize::path_in_root(&dest, name) {
+                kopsrun_safe_types::foreign::mark_fetched(&path);
+            }
+        }
     }
 
     /// Runs a module at one end.

@@ -128,6 +128,17 @@ impl<'a> CompareArgs<'a> {
 
     /// What is written below a name must be below a directory of the manifest: a link there could lead anywhere.
     fn check_parent(&self, entry: &SyncEntry) -> Result<(), ModuleFailure> {
+        // One file has one name, or it could be told of as a directory and as a link.
+        let is_plain = match entry.name.as_str() {
+            "." => entry.kind == SyncEntryKind::Directory,
+            name => !name.split('/').any(|part| matches!(part, "" | ".")),
+        };
+        if !is_plain {
+            return Err(ModuleFailure::new(format!(
+                "the source told of the name {:?}, which may lead out of the directory",
+                entry.name
+            )));
+        }
         match parent_of(&entry.name) {
             Some(above) if self.kinds.get(above) != Some(&SyncEntryKind::Directory) => {
                 Err(ModuleFailure::new(format!(

@@ -178,3 +178,14 @@ fn the_order_is_rsyncs() {
     let names: Vec<&str> = manifest.entries.iter().map(|entry| &*entry.name).collect();
     assert_eq!(names, [".", "z", "a", "a/zz", "a/z", "a/z/q", "b", "b/x"]);
 }
+
+#[test]
+fn another_hosts_list_cannot_replace_the_destination_by_a_link() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let inside = dir.path().join("in");
+    fs::create_dir(&inside).expect("made");
+    for name in [".", "./", "./."] {
+        assert!(put(&inside, &[entry(name, "link")]).failed, "{name}");
+        assert!(!inside.is_symlink(), "{name}");
+    }
+}
