@@ -342,6 +342,7 @@ struct TerminalAnswerer;
 
 impl PromptAnswerer for TerminalAnswerer {
     fn ask(&self, question: &str, echo: bool) -> io::Result<String> {
+        let question = crate::output::result_text::escape_control(question);
         if !echo {
             return rpassword::prompt_password(question);
         }

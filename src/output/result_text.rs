@@ -5,8 +5,11 @@ use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Colours and weights that kopsrun and Ansible's modules write. None of them hides text or moves the cursor.
-const COLOURS: &str = "0123456789;";
-const HIDES: [&str; 2] = ["8", "08"];
+const COLOURS: [&str; 14] = [
+    "0", "1", "2", "93", "31", "32", "33", "34", "35", "36", "91", "92", "94", "96",
+];
+/// Grey. Without its weight it is black, which hides text as white and backgrounds do.
+const GREY: &str = "1;30";
 
 /// A terminal gets what is written.
 static WATCHED: AtomicBool = AtomicBool::new(false);
@@ -57,9 +60,10 @@ fn harmless(text: &str) -> Cow<'_, str> {
 /// The length of the colour that the text begins with.
 fn colour(text: &str) -> Option<usize> {
     let codes = text.strip_prefix("\x1b[")?;
-    let end = codes.find(|c| !COLOURS.contains(c))?;
-    let hides = codes[..end].split(';').any(|code| HIDES.contains(&code));
-    (codes[end..].starts_with('m') && !hides).then_some(end + 3)
+    let end = codes.find(|c: char| !c.is_ascii_digit() && c != ';')?;
+    let shows =
+        &codes[..end] == GREY || codes[..end].split(';').all(|code| COLOURS.contains(&code));
+    (codes[end..].starts_with('m') && shows).then_some(end + 3)
 }
 
 #[cfg(test)]
@@ -76,6 +80,7 @@ mod tests {
             ("a\rb", "a\\rb"),
             ("a\r\nb", "a\nb"),
             ("\x1b[8mhidden", "\\u{1b}[8mhidden"),
+            ("\x1b[008m\x1b[30;40m", "\\u{1b}[008m\\u{1b}[30;40m"),
             ("\u{9b}2J", "\\u{9b}2J"),
             ("\u{202e}txt", "\\u{202e}txt"),
             ("\x1b[", "\\u{1b}["),

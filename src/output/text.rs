@@ -73,7 +73,9 @@ impl<W: Write> TextRenderer<W> {
         // On a terminal it stands below the line itself. Who has read enough of the lines may still want it.
         if !self.style.terminal && !self.ad_hoc {
             let aside = self.advice.stderr_lines(&record.event);
-            self.screen.err.write_all(aside.as_bytes())?;
+            self.screen
+                .err
+                .write_all(escape_control(&aside).as_bytes())?;
         }
         drawn
     }
@@ -100,7 +102,9 @@ impl<W: Write> TextRenderer<W> {
             }
             RunEvent::HostResult { hints, .. } if self.ad_hoc => {
                 let text = adhoc::draw(&record.event, self.callbacks.module(), self.paint);
-                self.screen.out.write_all(text.as_bytes())?;
+                self.screen
+                    .out
+                    .write_all(escape_control(&text).as_bytes())?;
                 for line in self.advice.new_lines(None, hints) {
                     self.line(LineTone::Plain, &format!("  {line}"))?;
                 }
@@ -133,7 +137,9 @@ impl<W: Write> TextRenderer<W> {
                 self.steps = steps.len();
                 self.step = 0;
                 let text = plan::draw(title, notes, steps, self.paint);
-                self.screen.out.write_all(text.as_bytes())?;
+                self.screen
+                    .out
+                    .write_all(escape_control(&text).as_bytes())?;
             }
             RunEvent::StepStarted { title, .. } => {
                 self.step += 1;
@@ -191,7 +197,11 @@ impl<W: Write> TextRenderer<W> {
     }
 
     fn line(&mut self, tone: LineTone, text: &str) -> io::Result<()> {
-        writeln!(self.screen.out, "{}", self.paint.text(tone, text))
+        writeln!(
+            self.screen.out,
+            "{}",
+            self.paint.text(tone, &escape_control(text))
+        )
     }
 
     fn run_started(&mut self, id: &str, command: &str) -> io::Result<()> {

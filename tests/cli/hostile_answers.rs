@@ -80,3 +80,25 @@ fn pulled_files_are_data() {
     case.play().says(0, &["lookup('pipe'"]);
     assert!(!case.path().join("proof").exists());
 }
+
+#[test]
+fn a_host_doesnt_move_the_cursor_of_a_terminal() {
+    let case = tasks("    - command: sh say\n").add("say", r"printf '\033[2Jgone'; exit 1");
+    for words in ["exec a -a 'sh say'", "play site.yml", "runs show last"] {
+        // `script` gives it a terminal.
+        let shown = Command::new("script")
+            .args([
+                "-qc",
+                &format!("{} {words}", env!("CARGO_BIN_EXE_kopsrun")),
+                "/dev/null",
+            ])
+            .current_dir(case.path())
+            .env("HOME", case.path())
+            .output();
+        let shown = String::from_utf8(shown.expect("script").stdout).expect("text");
+        assert!(
+            shown.contains("[2Jgone") && !shown.contains("\x1b[2J"),
+            "{words}: {shown:?}"
+        );
+    }
+}
