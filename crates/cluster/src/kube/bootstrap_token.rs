@@ -1,6 +1,7 @@
 //! How a machine gets in: a certificate for its kubelet, or a short-lived token with which kubeadm asks for one.
 
 use super::{KubeClient, KubeError, PAUSE, ignore_missing, made_once};
+use crate::pki::reissue::encode_pem;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
@@ -38,13 +39,13 @@ impl KubeClient {
     /// Have the cluster sign a request for the certificate of a kubelet, PEM in and out. It comes from a machine that isn't known yet, so
     /// it has to ask for nothing but its own name.
     pub async fn sign_kubelet(&self, node: &str, request: &str) -> Result<String, KubeError> {
-        asks_only_for(node, request).map_err(KubeError::Refused)?;
+        let request = asks_only_for(node, request).map_err(KubeError::Refused)?;
         let api: Api<CertificateSigningRequest> = Api::all(self.client.clone());
         let name = format!("kopsrun-{node}-{}", letters(6));
         let object = CertificateSigningRequest {
             metadata: object_meta(&name),
             spec: CertificateSigningRequestSpec {
-                request: ByteString(request.as_bytes().to_vec()),
+                request: ByteString(request.into_bytes()),
                 signer_name: SIGNER.to_owned(),
                 usages: Some(
                     ["digital signature", "key encipherment", "client auth"]
@@ -125,8 +126,9 @@ impl KubeClient {
     }
 }
 
-/// Whether a request (PEM) is for the kubelet of this node, and its machine has the key; else why not.
-fn asks_only_for(node: &str, request: &str) -> Result<(), String> {
+/// Whether a request (PEM) is for the kubelet of this node, and its machine has the key; else why not. Returns what was checked,
+/// encoded anew: of a text with several blocks, the cluster may read another one than we do.
+fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
     let wrong = |why: &str| format!("the request for {node}'s certificate isn't signed: {why}");
     let (_, pem) = parse_x509_pem(request.as_bytes()).map_err(|_| wrong("it isn't PEM"))?;
     let (rest, request) =
@@ -158,7 +160,8 @@ fn asks_only_for(node: &str, request: &str) -> Result<(), String> {
     }
     request
         .verify_signature()
-        .map_err(|_| wrong("whoever sent it doesn't have its key"))
+        .map_err(|_| wrong("whoever sent it doesn't have its key"))?;
+    Ok(encode_pem("CERTIFICATE REQUEST", &pem.contents))
 }
 
 fn object_meta(name: &str) -> ObjectMeta {
@@ -196,7 +199,11 @@ mod tests {
     #[test]
     fn a_machine_gets_its_own_certificate_only() {
         let own = request("system:nodes", "system:node:node4", &[]);
-        asks_only_for("node4", &own).expect("its own");
+        assert_eq!(asks_only_for("node4", &own).expect("its own"), own);
+        // Go passes over a block whose end has another label.
+        let two = own.replace("END CERTIFICATE REQUEST", "END X")
+            + &request("system:nodes", "system:node:node1", &[]);
+        assert_eq!(asks_only_for("node4", &two).expect("the first"), own);
         for (bad, why) in [
             (request("system:nodes", "system:node:node1", &[]), "node1"),
             (
