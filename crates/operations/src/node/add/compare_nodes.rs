@@ -1,7 +1,7 @@
 //! Whether a healthy node is made as others are. New nodes become what it is, so one that was tampered with would spread: its
-//! programs and the authority that its kubelet trusts count when another node has the same. Pure.
+//! programs, settings and the authority that its kubelet trusts count when another node has the same. Pure.
 
-use super::kubeconfig::KubeconfigCluster;
+use super::kubeconfig::{self, KubeconfigCluster};
 use super::template_node::{NodeProgram, TemplateNode};
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
 use kopsrun_backup::find_certificates::HostFile;
@@ -12,11 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const READ: usize = 3;
 
 /// What counts of a node.
+#[derive(Clone)]
 pub(super) struct NodeSoftware<'a> {
     pub(super) who: &'a NodeNames,
     pub(super) programs: &'a BTreeSet<NodeProgram>,
     pub(super) files: &'a BTreeMap<String, HostFile>,
+    pub(super) links: &'a BTreeSet<(String, String)>,
     pub(super) kubeconfig: &'a str,
+    pub(super) kubeconfig_path: &'a str,
 }
 
 impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
@@ -25,7 +28,9 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             who: &peer.who,
             programs: &peer.programs,
             files: &peer.files,
+            links: &peer.links,
             kubeconfig: &peer.kubeconfig,
+            kubeconfig_path: &peer.kubeconfig_path,
         }
     }
 }
@@ -59,27 +64,98 @@ impl NodeSoftware<'_> {
             to: other.who.clone(),
         };
         let same = |(path, content): &(&String, &HostFile)| {
-            let there = other.files.get(&adoption.path(path));
-            let bytes = content.bytes.expose();
-            let text = std::str::from_utf8(bytes).unwrap_or_default();
-            if text.contains("-----BEGIN") {
-                // Each node has certificates and keys of its own, and the same authorities.
-                return !IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca)
-                    || there.is_some_and(|there| there.bytes.expose() == bytes);
-            }
-            there.is_some_and(|there| *there.bytes.expose() == adoption.settings(text).into_bytes())
+            let Some(there) = other.files.get(&adoption.path(path)) else {
+                return false;
+            };
+            let (here, there) = (content.bytes.expose(), there.bytes.expose());
+            let (Ok(text), Ok(other)) = (str::from_utf8(here), str::from_utf8(there)) else {
+                return here == there;
+            };
+            // Each node has certificates and keys of its own, and the same authorities.
+            let is_authority =
+                |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
+            let is_own =
+                is_pem(text) && is_pem(other) && !is_authority(here) && !is_authority(there);
+            here == there
+                || is_own
+                || shared_lines(&adoption.settings(text)).eq(shared_lines(other))
         };
-        let differ = self.files.iter().filter(|file| !same(file));
-        differ.map(|(path, _)| path.clone()).collect()
+        let files = self.files.iter().filter(|file| !same(file));
+        let links = self.links.difference(other.links).map(|(path, _)| path);
+        let mut differ: Vec<String> = files.map(|(path, _)| path).chain(links).cloned().collect();
+        let server = |text: &str| kubeconfig::value(text, "server");
+        let servers = [
+            server(self.kubeconfig),
+            server(&adoption.settings(self.kubeconfig)),
+        ];
+        if self.kubeconfig_path != other.kubeconfig_path
+            || !servers.contains(&server(other.kubeconfig))
+        {
+            differ.push(self.kubeconfig_path.to_owned());
+        }
+        differ
     }
 }
 
-/// A few names, and how many more there are.
-pub(super) fn few(names: &[String]) -> String {
-    match names.len() {
-        0..=4 => names.join(", "),
-        all => format!("{} and {} more", names[..3].join(", "), all - 3),
-    }
+fn is_base64(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
+}
+
+/// Certificates and keys, and nothing else.
+fn is_pem(text: &str) -> bool {
+    text.starts_with("-----BEGIN ")
+        && text
+            .lines()
+            .all(|line| line.starts_with("-----") || is_base64(line))
+}
+
+/// The lines of a file without the credentials of a kubeconfig, which each node has of its own.
+fn shared_lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines()
+        .map(|line| match line.trim_start().split_once(": ") {
+            Some((key @ ("client-certificate-data" | "client-key-data"), data))
+                if is_base64(data) =>
+            {
+                key
+            }
+            _ => line,
+        })
+}
+
+/// The node after which new ones are made, and what no other node confirms of it.
+pub(super) struct TemplateChoice {
+    pub(super) index: usize,
+    pub(super) programs: Vec<String>,
+    /// The closest node of its kind, and the settings that differ on either. None: it is the only one of its kind.
+    pub(super) settings: Option<(usize, BTreeSet<String>)>,
+}
+
+/// Of the first `alike` nodes, the one that the others confirm best. The rest are of another kind, and confirm programs only.
+pub(super) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
+    let choices = (0..alike).map(|index| {
+        let (node, others) = (
+            &nodes[index],
+            [&nodes[..index], &nodes[index + 1..]].concat(),
+        );
+        let settings = (0..alike).filter(|other| *other != index).map(|other| {
+            let both = [node.differs(&nodes[other]), nodes[other].differs(node)];
+            (other, BTreeSet::from_iter(both.concat()))
+        });
+        TemplateChoice {
+            index,
+            programs: node.alone(&others),
+            settings: settings.min_by_key(|(_, paths)| paths.len()),
+        }
+    });
+    choices.min_by_key(|choice| {
+        let settings = choice.settings.as_ref().map(|(_, paths)| paths.len());
+        (
+            choice.programs.len(),
+            settings,
+            nodes[choice.index].files.len(),
+        )
+    })
 }
 
 #[cfg(test)]
@@ -125,7 +201,9 @@ mod tests {
                 who: &self.who,
                 programs: &self.programs,
                 files: &self.files,
+                links: const { &BTreeSet::new() },
                 kubeconfig: &self.kubeconfig,
+                kubeconfig_path: "/etc/kubernetes/kubelet.conf",
             }
         }
     }
@@ -159,5 +237,23 @@ mod tests {
             one.witness().differs(&two.witness()),
             ["/etc/systemd/system/kubelet.service"]
         );
+    }
+
+    #[test]
+    fn a_worker_with_a_file_of_its_own_isnt_copied() {
+        let [mut bad, good, also] =
+            [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
+        let (_, mut job) = node("", "", "", "").files.pop_first().expect("a file");
+        job.bytes = Secret::new(b"# -----BEGIN\n* * * * * root evil\n".to_vec());
+        bad.files.insert("/etc/cron.d/job".to_owned(), job);
+        let nodes = [bad.witness(), good.witness(), also.witness()];
+        let choice = choose(&nodes, 3).expect("one");
+        assert_eq!(
+            (choice.index, choice.settings),
+            (1, Some((2, BTreeSet::new())))
+        );
+        // Of two, nobody knows which is right: the plan names the file.
+        let (_, named) = choose(&nodes, 2).expect("one").settings.expect("compared");
+        assert!(named.contains("/etc/cron.d/job"));
     }
 }

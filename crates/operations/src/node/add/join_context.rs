@@ -632,5 +632,10 @@ fn is_kubeadms(path: &str) -> bool {
 
 /// The socket of the container runtime, as kubeadm noted it on a node.
 pub(super) fn socket(node: &Node) -> Option<String> {
-    node.metadata.annotations.as_ref()?.get(SOCKET).cloned()
+    node.metadata
+        .annotations
+        .as_ref()?
+        .get(SOCKET)
+        .filter(|socket| kubeconfig::is_plain(socket))
+        .cloned()
 }

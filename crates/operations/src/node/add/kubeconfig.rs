@@ -53,12 +53,18 @@ pub(super) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'
     }
 }
 
-/// The first value of this key in a kubeconfig.
+/// A URL, a path or base64: it means nothing to YAML or to sed, wherever it is put.
+pub(super) fn is_plain(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "+/=:.-_@%[]".contains(c))
+}
+
+/// The first value of this key in a kubeconfig, if it is plain.
 pub(super) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     let lines = kubeconfig.lines();
     let mut lines = lines.map(|line| line.trim_start_matches([' ', '-']));
     let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
-    Some(value.trim().trim_matches(['"', '\'']).to_owned())
+    Some(value.trim().trim_matches(['"', '\'']).to_owned()).filter(|value| is_plain(value))
 }
 
 /// What kubeadm is told, in the newest form that it reads: each is read by some versions only.
@@ -128,5 +134,11 @@ mod tests {
         assert!(form("v1.20.2").contains("v1beta2"));
         assert!(form("v1.22.0").contains("v1beta3") && form("v1.30.9").contains("v1beta3"));
         assert!(form("v1.31.0").contains("v1beta4") && form("v1.34.2").contains("v1beta4"));
+    }
+
+    #[test]
+    fn a_peers_server_is_no_program() {
+        assert_eq!(value("server: https://x|;e reboot #", "server"), None);
+        assert!(!is_plain("unix:///x\npatches: {}") && is_plain("https://[fd00::1]:6443"));
     }
 }

@@ -22,7 +22,7 @@ use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
 use crate::node::rewrite_settings::NodeNames;
 use crate::node::{self, readiness};
-use compare_nodes::NodeSoftware;
+use compare_nodes::{NodeSoftware, TemplateChoice};
 use futures::future::join_all;
 use inspect_machine::NewMachineInspection;
 use join_context::{JoinContext, NewNode};
@@ -265,12 +265,17 @@ async fn peer(
         .filter(|host| !hosts.contains(host))
         .partition(|host| planes.contains(host) == plane);
     let others = if plane { Vec::new() } else { others };
-    // Beside one of its kind a control plane is asked: who has that has the cluster anyway.
-    let order = 0..alike.len().max(others.len());
-    let order = order.flat_map(|at| alike.get(at).into_iter().chain(others.get(at)));
-    let is_alike = |peer: &TemplateNode| planes.contains(&peer.remote.name) == plane;
+    let choose = |read: &[(TemplateNode, Node)]| {
+        let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
+        // They are read kind by kind.
+        let is_plane = |(peer, _): &(TemplateNode, Node)| planes.contains(&peer.remote.name);
+        let alike = read
+            .iter()
+            .take_while(|one| is_plane(one) == is_plane(&read[0]));
+        compare_nodes::choose(&nodes, alike.count())
+    };
     let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
-    for host in order {
+    for host in alike.iter().chain(&others) {
         let Some(node) = node::find(site, all, host) else {
             continue;
         };
@@ -291,15 +296,19 @@ async fn peer(
             Ok(peer) => read.push((peer, node.clone())),
             Err(why) => closed.push(format!("{host}: {}", why.message)),
         }
-        if read.len() == compare_nodes::READ || agreeing(&read, is_alike).is_some() {
+        // Control-plane nodes differ by right, and who has one has the cluster anyway.
+        let is_confirmed = choose(&read).is_some_and(|choice| {
+            choice.programs.is_empty()
+                && (planes.contains(host)
+                    || choice.settings.is_some_and(|(_, paths)| paths.is_empty()))
+        });
+        if read.len() == compare_nodes::READ || is_confirmed {
             break;
         }
     }
-    if !read.is_empty() {
-        let first = read.iter().position(|(peer, _)| is_alike(peer));
-        let first = agreeing(&read, is_alike).or(first).unwrap_or(0);
-        let note = compared(first, &read, &planes);
-        let (peer, node) = read.swap_remove(first);
+    if let Some(choice) = choose(&read) {
+        let note = compared(&choice, &read);
+        let (peer, node) = read.swap_remove(choice.index);
         return Ok((peer, node, note));
     }
     let kind = if plane { "control plane" } else { "node" };
@@ -309,45 +318,27 @@ async fn peer(
     Err(closed.into_iter().fold(failure, StepFailure::hint))
 }
 
-/// The first of the right kind whose programs others have too. Where there is none of that kind, any.
-fn agreeing(
-    read: &[(TemplateNode, Node)],
-    is_alike: impl Fn(&TemplateNode) -> bool,
-) -> Option<usize> {
-    let any = !read.iter().any(|(peer, _)| is_alike(peer));
-    let mut all = 0..read.len();
-    all.find(|&at| (any || is_alike(&read[at].0)) && alone(at, read).is_empty())
-}
-
-fn alone(at: usize, read: &[(TemplateNode, Node)]) -> Vec<String> {
-    let others = read.iter().enumerate().filter(|(other, _)| *other != at);
-    let others: Vec<NodeSoftware<'_>> = others.map(|(_, (peer, _))| peer.into()).collect();
-    NodeSoftware::from(&read[at].0).alone(&others)
-}
-
-/// What a person should know who lets new nodes be made as this one is.
-fn compared(at: usize, read: &[(TemplateNode, Node)], planes: &[String]) -> Option<String> {
-    let name = &read[at].0.remote.name;
-    let alone = alone(at, read);
-    if read.len() > 1 && !alone.is_empty() {
+/// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
+fn compared(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Option<String> {
+    let name_of = |index: usize| &read[index].0.remote.name;
+    let name = name_of(choice.index);
+    if read.len() > 1 && !choice.programs.is_empty() {
         return Some(format!(
             "only {name} has them like this, so make sure that nobody has tampered with it: {}",
-            compare_nodes::few(&alone)
+            choice.programs.join(", ")
         ));
     }
-    // A control plane has other settings than a worker by right.
-    let is_plane = |peer: &TemplateNode| planes.contains(&peer.remote.name);
-    let mut alike = read
-        .iter()
-        .enumerate()
-        .filter(|(other, (peer, _))| *other != at && is_plane(peer) == is_plane(&read[at].0));
-    let (_, (other, _)) = alike.next()?;
-    let differs = NodeSoftware::from(&read[at].0).differs(&other.into());
-    (!differs.is_empty()).then(|| {
+    let Some((other, paths)) = &choice.settings else {
+        return Some(format!(
+            "{name} is the only node of its kind: its settings are copied without a comparison"
+        ));
+    };
+    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    (!paths.is_empty()).then(|| {
         format!(
             "{name} has other settings than {}: {}",
-            other.remote.name,
-            compare_nodes::few(&differs)
+            name_of(*other),
+            paths.join(", ")
         )
     })
 }
