@@ -123,6 +123,12 @@ async fn write(
             hints: vec!["name what you want: --only PATH; and look at that host: it sent more than it was asked for".to_owned()],
         });
     }
+    if let Some((entry, link)) = below_a_link(&chosen) {
+        return Err(BackupError::Refused {
+            message: format!("the backup of {} would write {entry} through the link {link}: nothing was written", remote.name),
+            hints: vec!["that host may have been tampered with; use an older backup set, or name what you want: --only PATH".to_owned()],
+        });
+    }
     for parent in parents(&chosen) {
         open_way(remote, parent, options.check).await?;
     }
@@ -145,6 +151,16 @@ async fn write(
         }
     }
     Ok(())
+}
+
+/// An entry, and a link of the same archive that would lead it anywhere. An honest host follows no link while it packs.
+fn below_a_link<'a>(chosen: &[&'a FileEntry]) -> Option<(&'a str, &'a str)> {
+    let mut links = chosen.iter().filter(|entry| entry.kind == EntryKind::Link);
+    links.find_map(|link| {
+        let mut others = chosen.iter().filter(|entry| !std::ptr::eq(**entry, *link));
+        let below = others.find(|entry| Path::new(&*entry.path).starts_with(&link.path))?;
+        Some((below.path.as_str(), link.path.as_str()))
+    })
 }
 
 /// Directories above the entries that the archive itself doesn't hold: a new machine has none of them.
@@ -206,4 +222,28 @@ async fn put(
     task.check = check;
     let outcome = remote.run(task, IndexMap::new()).await?;
     Ok(outcome.changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_is_restored_through_a_link_of_the_backup() {
+        let entry = |(path, kind)| -> FileEntry {
+            let entry = json!({"path": path, "kind": kind, "size": 0, "mode": "0644", "owner": "root", "group": "root"});
+            serde_json::from_value(entry).expect("an entry")
+        };
+        let [link, beside, below] = [
+            ("/pki/x", "link"),
+            ("/pki/x.crt", "file"),
+            ("/pki/x/job", "file"),
+        ]
+        .map(entry);
+        assert_eq!(below_a_link(&[&link, &beside]), None);
+        assert_eq!(
+            below_a_link(&[&link, &below]),
+            Some(("/pki/x/job", "/pki/x"))
+        );
+    }
 }

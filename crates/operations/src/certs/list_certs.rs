@@ -134,9 +134,20 @@ pub(crate) async fn files(
     remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
-    find_certificates::files(fetch(remote, paths).await?.expose()).map_err(|error| {
+    requested_files(fetch(remote, paths).await?.expose(), paths).map_err(|error| {
         StepFailure::new(format!("what {} sent can't be read: {error}", remote.name))
     })
+}
+
+/// A host may send more than it was asked for, and files are passed on to other nodes.
+fn requested_files(tar: &[u8], paths: &[&str]) -> io::Result<BTreeMap<String, HostFile>> {
+    let mut files = find_certificates::files(tar)?;
+    files.retain(|path, _| {
+        paths
+            .iter()
+            .any(|asked| std::path::Path::new(path).starts_with(asked))
+    });
+    Ok(files)
 }
 
 async fn list_host_certificates(
@@ -311,5 +322,34 @@ mod tests {
             assert_eq!((line.state, line.days), (state, days), "{end}");
             assert!(line.problems.is_empty());
         }
+    }
+
+    #[test]
+    fn an_evil_tar_brings_only_what_was_asked_for() {
+        let mut tar = tar::Builder::new(Vec::new());
+        for name in [
+            "etc/ssl/a",
+            "etc/cron.d/job",
+            "etc/ssl/../cron.d/job",
+            "etc/ssl2/b",
+        ] {
+            let mut header = tar::Header::new_gnu();
+            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
+            header.set_size(0);
+            header.set_mode(0o644);
+            header.set_uid(0);
+            header.set_gid(0);
+            header.set_cksum();
+            tar.append(&header, io::empty()).expect("an entry");
+        }
+        let files = requested_files(&tar.into_inner().expect("a tar"), &["/etc/ssl"]);
+        assert_eq!(Vec::from_iter(files.expect("read").keys()), ["/etc/ssl/a"]);
+    }
+
+    #[tokio::test]
+    async fn certificates_without_an_end_are_refused() {
+        use tokio::io::AsyncWriteExt;
+        let mut full = vec![0; MOST];
+        assert!(LimitedCertificate(&mut full).write_all(b"x").await.is_err());
     }
 }

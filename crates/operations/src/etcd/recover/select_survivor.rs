@@ -252,11 +252,13 @@ async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
         .entries()
         .map_err(unreadable)?
     {
+        let mut entry = entry.map_err(unreadable)?;
+        // A sparse entry of a few bytes may stand for any number of them.
+        if !entry.header().entry_type().is_file() {
+            continue;
+        }
         let mut bytes = Vec::new();
-        entry
-            .map_err(unreadable)?
-            .read_to_end(&mut bytes)
-            .map_err(unreadable)?;
+        entry.read_to_end(&mut bytes).map_err(unreadable)?;
         files.push(bytes);
     }
     let files: Vec<&[u8]> = files.iter().map(Vec::as_slice).collect();
