@@ -16,11 +16,19 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 
 /// Frames that wait to be written; more make their senders wait.
 const QUEUE: usize = 32;
+
+/// Bytes of an agent's frames that may wait here: more than all its tasks have credit for.
+const BACKLOG: usize = (host::MAX_TASKS + 32) * WINDOW as usize;
+/// Bytes that a frame or a name costs beside its content.
+const OVERHEAD: usize = 1024;
+
+/// Bytes of a host, and their room in the backlog.
+type FetchedBytes = (Bytes, OwnedSemaphorePermit);
 
 /// A running agent.
 pub(super) struct RemoteAgent {
@@ -44,6 +52,7 @@ struct SharedAgent {
     frames: mpsc::Sender<Vec<u8>>,
     tasks: Mutex<AgentTasks>,
     next: AtomicU64,
+    backlog: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -71,7 +80,7 @@ struct AgentTask {
     /// How many more bytes the agent takes.
     credit: Arc<SendWindow>,
     /// Where the bytes go that the agent sends.
-    fetched: Option<mpsc::UnboundedSender<Bytes>>,
+    fetched: Option<mpsc::UnboundedSender<FetchedBytes>>,
 }
 
 /// The number of a task that travels with the command that starts its agent.
@@ -116,7 +125,7 @@ fn prepare(
     id: u64,
     task: ModuleTask,
     blobs: Arc<dyn BlobSource>,
-    fetched: Option<mpsc::UnboundedSender<Bytes>>,
+    fetched: Option<mpsc::UnboundedSender<FetchedBytes>>,
 ) -> Result<(Vec<u8>, AgentTask, TaskReply), (String, WireError)> {
     let (reply, receiver) = oneshot::channel();
     let running = AgentTask {
@@ -164,6 +173,7 @@ impl RemoteAgent {
             frames,
             tasks: Mutex::new(tasks),
             next: AtomicU64::new(1),
+            backlog: Arc::new(Semaphore::new(BACKLOG)),
         });
         let AgentStreams {
             reader,
@@ -235,11 +245,11 @@ impl RemoteAgent {
         task: ModuleTask,
         into: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<ModuleOutcome, LinkError> {
-        let (sender, mut data) = mpsc::unbounded_channel::<Bytes>();
+        let (sender, mut data) = mpsc::unbounded_channel::<FetchedBytes>();
         let _turn = self.turns.acquire().await;
         let (guard, reply) = self.begin(task, Arc::new(()), Some(sender)).await?;
         // Ends when the task is over: then nobody holds the sender any more.
-        while let Some(bytes) = data.recv().await {
+        while let Some((bytes, _room)) = data.recv().await {
             into.write_all(&bytes)
                 .await
                 .map_err(|error| self.unwritable(&error))?;
@@ -268,7 +278,7 @@ impl RemoteAgent {
         &self,
         task: ModuleTask,
         blobs: Arc<dyn BlobSource>,
-        fetched: Option<mpsc::UnboundedSender<Bytes>>,
+        fetched: Option<mpsc::UnboundedSender<FetchedBytes>>,
     ) -> Result<(CancelGuard, TaskReply), LinkError> {
         let shared = &self.shared;
         let id = shared.next.fetch_add(1, Ordering::Relaxed);
@@ -365,7 +375,10 @@ impl SharedAgent {
         loop {
             loop {
                 match decoder.next_frame() {
-                    Ok(Some(frame)) => self.take(frame),
+                    Ok(Some(frame)) => match self.room_for(&frame) {
+                        Some(room) => self.take(frame, room),
+                        None => return "the agent sends more than it has credit for".to_owned(),
+                    },
                     Ok(None) => break,
                     Err(error) => return error.to_string(),
                 }
@@ -378,9 +391,22 @@ impl SharedAgent {
         }
     }
 
-    fn take(self: &Arc<Self>, frame: Frame) {
+    /// None: the agent ignores its credit, and would fill this machine's memory.
+    fn room_for(&self, frame: &Frame) -> Option<OwnedSemaphorePermit> {
+        let size = match frame {
+            Frame::Data(_, data) => data.len(),
+            Frame::Control(ControlMessage::Need { names, .. }) => {
+                names.iter().map(|name| name.len() + OVERHEAD).sum()
+            }
+            Frame::Control(_) => 0,
+        };
+        let size = u32::try_from(size + OVERHEAD).ok()?;
+        Arc::clone(&self.backlog).try_acquire_many_owned(size).ok()
+    }
+
+    fn take(self: &Arc<Self>, frame: Frame, room: OwnedSemaphorePermit) {
         match frame {
-            Frame::Data(id, data) => self.take_data(id, data),
+            Frame::Data(id, data) => self.take_data(id, data, room),
             Frame::Control(ControlMessage::Done { id, outcome }) => self.finish(id, Ok(outcome)),
             Frame::Control(ControlMessage::Refused { id, refusal }) => {
                 let doing = lock(&self.tasks)
@@ -390,7 +416,7 @@ impl SharedAgent {
                     .unwrap_or_default();
                 self.finish(id, Err(refused(&self.host, &doing, &refusal)));
             }
-            Frame::Control(ControlMessage::Need { id, names }) => self.serve(id, names),
+            Frame::Control(ControlMessage::Need { id, names }) => self.serve(id, names, room),
             Frame::Control(ControlMessage::More { id, bytes }) => {
                 if let Some(running) = lock(&self.tasks).running.get(&id) {
                     running.credit.more(bytes);
@@ -401,20 +427,20 @@ impl SharedAgent {
         }
     }
 
-    fn take_data(self: &Arc<Self>, id: u64, data: Vec<u8>) {
-        let size = data.len() as u64;
-        let taken = lock(&self.tasks)
-            .running
-            .get(&id)
-            .and_then(|running| running.fetched.as_ref())
-            .is_some_and(|fetched| fetched.send(data.into()).is_ok());
-        if !taken {
-            // Of a task that was cancelled, or that nobody wanted bytes from: let it go on to its end.
-            let shared = Arc::clone(self);
-            tokio::spawn(
-                async move { shared.say(&ControlMessage::More { id, bytes: size }).await },
-            );
+    fn take_data(self: &Arc<Self>, id: u64, data: Vec<u8>, room: OwnedSemaphorePermit) {
+        let bytes = data.len() as u64;
+        if let Some(running) = lock(&self.tasks).running.get(&id)
+            && let Some(fetched) = &running.fetched
+            && !fetched.is_closed()
+        {
+            return drop(fetched.send((data.into(), room)));
         }
+        // Of a task that was cancelled, or that nobody wanted bytes from: let it go on to its end.
+        let shared = Arc::clone(self);
+        tokio::spawn(async move {
+            shared.say(&ControlMessage::More { id, bytes }).await;
+            drop(room);
+        });
     }
 
     fn finish(&self, id: u64, result: Result<ModuleOutcome, LinkError>) {
@@ -438,7 +464,7 @@ impl SharedAgent {
     }
 
     /// Sends the blobs that the agent asked for, one after the other, beside everything else.
-    fn serve(self: &Arc<Self>, id: u64, names: Vec<String>) {
+    fn serve(self: &Arc<Self>, id: u64, names: Vec<String>, room: OwnedSemaphorePermit) {
         let found = lock(&self.tasks).running.get(&id).map(|running| {
             let offered = running.offered.iter();
             let sizes: HashMap<&str, u64> = offered
@@ -459,6 +485,7 @@ impl SharedAgent {
         };
         let shared = Arc::clone(self);
         tokio::spawn(async move {
+            let _room = room;
             for (size, name) in wanted {
                 let sent = match (size, blobs.blob(&name)) {
                     (None, _) => Err(format!("the task has no content named {name}")),

@@ -58,6 +58,21 @@ pub struct ExecOutput {
     pub stderr: Vec<u8>,
 }
 
+impl ExecOutput {
+    /// Bytes that a command may print: as many as a module may return.
+    pub(crate) const MOST: usize = host::wire::MAX_FRAME;
+
+    pub(crate) fn check_size(printed: usize) -> std::io::Result<()> {
+        match printed > Self::MOST {
+            true => Err(std::io::Error::other(format!(
+                "it prints more than {} MiB",
+                Self::MOST >> 20
+            ))),
+            false => Ok(()),
+        }
+    }
+}
+
 /// A byte stream through a host.
 pub trait HostStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> HostStream for T {}

@@ -142,9 +142,10 @@ pub(super) async fn exec(
         drop(process.writer);
     };
     let mut stdout = Vec::new();
-    let receive = process.reader.read_to_end(&mut stdout);
+    let mut reader = process.reader.take(ExecOutput::MOST as u64 + 1);
+    let receive = reader.read_to_end(&mut stdout);
     let ((), received) = tokio::join!(send, receive);
-    received?;
+    ExecOutput::check_size(received?)?;
     let status = process.child.wait().await?;
     process.child.wait_stderr().await;
     let rc = status

@@ -264,6 +264,11 @@ pub(super) struct OnDisk {
 }
 
 impl OnDisk {
+    /// In bytes, where the manifest says it.
+    pub(super) fn size(&self) -> Option<u64> {
+        self.told.as_ref().map(|told| told.size)
+    }
+
     /// Why these bytes aren't those of the manifest.
     pub(super) fn differs(&self, found: &StreamDigest, manifest: &SetManifest) -> Option<String> {
         let told = self.told.as_ref().filter(|told| *told != found)?;

@@ -55,8 +55,11 @@ pub async fn list_sets(
     wanted.retain(|object| is_plain(&object.set) && small_ones.contains(&object.file));
     stream::iter(wanted)
         .map(|object| async move {
-            let text = read_small_file(store, &object.set, &object.file).await?;
-            fs::write(scratch.join(&object.set).join(&object.file), text)
+            // Nobody has checked them yet: they don't wait in memory.
+            let mut from = store.read(&object.set, &object.file).await?.take(LONGEST);
+            let mut into =
+                tokio::fs::File::create(scratch.join(&object.set).join(&object.file)).await?;
+            tokio::io::copy(&mut from, &mut into).await.map(drop)
         })
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
@@ -218,9 +221,13 @@ pub async fn download(
         let from = store.read(name, &file.name).await.map_err(&failed)?;
         let mut from = UploadReader::new(from, Some(watch));
         let mut into = tokio::fs::File::from_std(private_file(&path)?);
-        tokio::io::copy(&mut from, &mut into)
-            .await
-            .map_err(&failed)?;
+        // One byte more shows that it is too long.
+        tokio::io::copy(
+            &mut (&mut from).take(file.size().map_or(LONGEST, |size| size.saturating_add(1))),
+            &mut into,
+        )
+        .await
+        .map_err(&failed)?;
         into.sync_all().await.map_err(BackupError::io(&path))?;
         if let Some(reason) = file.differs(&from.finish(), &set.manifest) {
             let path = PathBuf::from(store.name()).join(name).join(&file.name);

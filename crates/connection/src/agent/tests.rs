@@ -340,3 +340,24 @@ fn refusals_are_told_apart() {
     assert!(error(RefusalKind::Lost).is_lost());
     assert!(error(RefusalKind::SudoNotAllowed).advice()[0].contains("sudoers"));
 }
+
+#[tokio::test]
+async fn an_agent_that_floods_is_ended() {
+    let agent = fake(|mut host| {
+        let frame = Frame::Data(host.task(), vec![0; host::wire::COMPRESS_FROM])
+            .encode()
+            .unwrap();
+        // It reads nothing, so our answers pile up.
+        for _ in 0..2 * BACKLOG / frame.len() {
+            if std::io::Write::write_all(&mut host.0, &frame).is_err() {
+                return;
+            }
+        }
+    })
+    .await;
+    let error = agent
+        .run(shell("true"), Arc::new(()), ())
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("credit"), "{error}");
+}

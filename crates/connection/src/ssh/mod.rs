@@ -356,14 +356,20 @@ impl SshSession {
                     }
                     _ => {}
                 }
+                if let Err(error) =
+                    ExecOutput::check_size(output.stdout.len() + output.stderr.len())
+                {
+                    drop(write.close().await);
+                    return Err(lost(error.into()));
+                }
             }
-            output
+            Ok(output)
         };
         tokio::pin!(send, receive);
         let output = tokio::select! {
             output = &mut receive => output,
             () = &mut send => receive.await,
-        };
+        }?;
         if output.rc < 0 {
             return Err(self.lost_error("running a command", &russh::Error::Disconnect));
         }
