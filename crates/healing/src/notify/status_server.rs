@@ -124,6 +124,10 @@ mod tests {
     }
 
     async fn serve(token: Option<&str>) -> ServedStatus {
+        serve_at(true, token).await
+    }
+
+    async fn serve_at(private: bool, token: Option<&str>) -> ServedStatus {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("its address"));
         let (alerts, ready) = (
@@ -135,7 +139,7 @@ mod tests {
             metrics: Arc::new(HealingMetrics::new(false)),
             alerts: alerts.clone(),
             token: token.map(|token| token.to_owned().into()),
-            private: true,
+            private,
             ready: Arc::new(move || match is_ready.load(Ordering::Relaxed) {
                 true => Ok(()),
                 false => Err("no node was looked at yet".to_owned()),
@@ -203,5 +207,12 @@ mod tests {
         );
         assert_eq!(served.post("right", "{").await, 400);
         assert_eq!(served.post("right", vec![b' '; LONGEST + 1]).await, 413);
+    }
+
+    #[tokio::test]
+    async fn a_public_address_takes_no_alerts_without_a_token() {
+        let served = serve_at(false, None).await;
+        assert_eq!(served.post("", MESSAGE).await, 401);
+        assert_eq!(served.alerts.firing(), []);
     }
 }

@@ -26,12 +26,16 @@ impl HttpProber {
         &self,
         kube: &KubeClient,
         watched: &WatchedNode,
+        known_address: Option<&str>,
         check: &HealthCheck,
     ) -> CheckResult {
         let limit = Duration::try_from(check.timeout).unwrap_or_default();
         let addresses = watched.node.iter().flat_map(node::addresses);
         let mut addresses = addresses.filter(|address| address.parse::<IpAddr>().is_ok());
-        let ip = addresses.next().unwrap_or(&watched.name);
+        // A node writes its addresses itself, and would send the check and its token anywhere.
+        let ip = known_address
+            .or_else(|| addresses.next())
+            .unwrap_or(&watched.name);
         match &check.probe {
             ProbeKind::Tcp { port } => {
                 match timeout(limit, TcpStream::connect((ip, *port))).await {

@@ -231,7 +231,17 @@ impl NodeProber {
                     }
                     ProbeKind::Etcd {} => (of_member(member), None),
                     ProbeKind::Http { .. } | ProbeKind::Tcp { .. } => {
-                        (self.web.probe(kube, watched, check).await, None)
+                        let host = watched.host.as_deref();
+                        // Not `ansible_host`: it may be a public address, where only SSH is open.
+                        let address = ["ip", "access_ip"]
+                            .iter()
+                            .find_map(|name| (self.site().variable)(host?, name));
+                        (
+                            self.web
+                                .probe(kube, watched, address.as_deref(), check)
+                                .await,
+                            None,
+                        )
                     }
                     ProbeKind::Prometheus { url, query } => {
                         (queries.about(watched, url, query), None)

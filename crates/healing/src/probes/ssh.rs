@@ -105,7 +105,10 @@ impl HostReadings {
             .collect();
         let seconds: Option<f64> = values.get("time").and_then(|text| text.parse().ok());
         let off_by = seconds.map_or(SignedDuration::ZERO, |there| {
-            SignedDuration::from_secs_f64(there - now.as_duration().as_secs_f64())
+            SignedDuration::try_from_secs_f64(
+                (there - now.as_duration().as_secs_f64()).clamp(-1e10, 1e10),
+            )
+            .unwrap_or_default()
         });
         Self { values, off_by }
     }
@@ -237,5 +240,11 @@ mod tests {
         );
         let other = look(r#"{"kind": "disk", "path": "/var", "free_below": 5}"#);
         assert!(matches!(other, CheckResult::Broken(_)));
+    }
+
+    #[test]
+    fn no_time_of_a_host_ends_the_daemon() {
+        let off_by = |said| HostReadings::read(said, Timestamp::UNIX_EPOCH).off_by;
+        assert!(off_by("time=nan").is_zero() && off_by("time=-inf").abs().as_hours() > 24);
     }
 }

@@ -158,9 +158,11 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
         let address = ["ip", "ansible_host"]
             .iter()
             .find_map(|name| (site.variable)(host, name))?;
-        nodes
+        // A node writes its addresses itself: a sick one that claims this address must not get a healthy host repaired.
+        let claiming = nodes
             .iter()
-            .find(|node| addresses(node).any(|a| a == address))
+            .filter(|node| addresses(node).any(|a| a == address));
+        claiming.min_by_key(|node| !kopsrun_cluster::kube::is_ready(node))
     })
 }
 
