@@ -144,3 +144,25 @@ fn links_of_the_documentation_lead_somewhere() {
     }
     assert!(dead.is_empty(), "{}", dead.join("\n"));
 }
+
+/// Whoever can move a tag of another project would run code with the rights of our release.
+#[test]
+fn actions_of_others_are_named_by_commit() {
+    let files = glob::glob(&format!("{}/.github/**/*.yml", root().display())).expect("a pattern");
+    let text: String = files
+        .flatten()
+        .map(|file| fs::read_to_string(file).expect("readable"))
+        .collect();
+    let lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
+    let used: Vec<_> = lines
+        .filter_map(|line| line.strip_prefix("uses: ")?.split_once('@'))
+        .collect();
+    assert!(!used.is_empty());
+    for (action, version) in used {
+        assert_eq!(
+            version.chars().take_while(char::is_ascii_hexdigit).count(),
+            40,
+            "{action}@{version}"
+        );
+    }
+}

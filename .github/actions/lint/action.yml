@@ -31,7 +31,7 @@ runs:
       # shellcheck disable=SC2086
       "$RUNNER_TEMP/kopsrun" lint $PLAYBOOKS --sarif "$RUNNER_TEMP/kopsrun.sarif" || code=$?
       echo "code=$code" >>"$GITHUB_OUTPUT"
-  - uses: github/codeql-action/upload-sarif@v4
+  - uses: github/codeql-action/upload-sarif@0499de31b99561a6d14a36a5f662c2a54f91beee  # v4.31.2
     with:
       sarif_file: ${{ runner.temp }}/kopsrun.sarif
       category: kopsrun
