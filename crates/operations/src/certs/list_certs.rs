@@ -174,6 +174,11 @@ async fn list_host_certificates(
     let last = found.iter().filter(|one| rotated(one)).map(ends).max();
     found.retain(|one| !rotated(one) || Some(ends(one)) == last);
     found.extend(live(&remote, &found).await);
+    // On a worker this port is its balancer's: the certificate behind it lies on a control-plane node.
+    let is_among = |hosts: Vec<String>| hosts.iter().any(|one| one == host);
+    if is_among(crate::node::workers(site)) && !is_among(crate::node::planes(site)) {
+        found.retain(|one| one.place != "tls://127.0.0.1:6443");
+    }
     Ok(found)
 }
 
