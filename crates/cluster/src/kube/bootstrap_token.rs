@@ -13,6 +13,7 @@ use kopsrun_safe_types::secret::Secret;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use rand::Rng;
 use serde_json::json;
+use sha2::{Digest, Sha256};
 use std::time::{Duration, Instant};
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::parse_x509_pem;
@@ -28,12 +29,6 @@ const TOKEN: &str = "bootstrap-token-";
 const SYSTEM: &str = "kube-system";
 /// Whom kubeadm has allowed to join.
 const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
-
-/// A token that lets machines in until it ends. Its id may be seen, the rest may not.
-pub struct BootstrapToken {
-    id: String,
-    pub token: Secret<String>,
-}
 
 impl KubeClient {
     /// Have the cluster sign a request for the certificate of a kubelet, PEM in and out. It comes from a machine that isn't known yet, so
@@ -86,12 +81,14 @@ impl KubeClient {
         }
     }
 
-    /// A token for machines that kubeadm joins, good for `time`.
+    /// A token with which kubeadm joins this node, good for `time`. It replaces the one of an earlier try.
     pub async fn create_bootstrap_token(
         &self,
+        node: &str,
         time: SignedDuration,
-    ) -> Result<BootstrapToken, KubeError> {
-        let (id, secret) = (letters(6), letters(16));
+    ) -> Result<Secret<String>, KubeError> {
+        self.revoke_bootstrap_token(node).await?;
+        let (id, secret) = (token_id(node), letters(16));
         let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
         let until = (Timestamp::now() + time).strftime("%FT%TZ").to_string();
         let texts = [
@@ -111,16 +108,15 @@ impl KubeClient {
         let params = PostParams::default();
         let made = self.call("make a token", || api.create(&params, &object));
         made_once(made.await)?;
-        let token = Secret::new(format!("{id}.{secret}"));
-        Ok(BootstrapToken { id, token })
+        Ok(Secret::new(format!("{id}.{secret}")))
     }
 
-    pub async fn revoke_bootstrap_token(
-        &self,
-        invitation: &BootstrapToken,
-    ) -> Result<(), KubeError> {
+    pub async fn revoke_bootstrap_token(&self, node: &str) -> Result<(), KubeError> {
         let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
-        let (name, params) = (format!("{TOKEN}{}", invitation.id), DeleteParams::default());
+        let (name, params) = (
+            format!("{TOKEN}{}", token_id(node)),
+            DeleteParams::default(),
+        );
         let deleted = self.call("take the token back", || api.delete(&name, &params));
         ignore_missing(deleted.await)
     }
@@ -162,6 +158,11 @@ fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
         .verify_signature()
         .map_err(|_| wrong("whoever sent it doesn't have its key"))?;
     Ok(encode_pem("CERTIFICATE REQUEST", &pem.contents))
+}
+
+/// The public half of a token. It follows from the node's name, so that a run finds the token of one that was killed.
+fn token_id(node: &str) -> String {
+    hex::encode(&Sha256::digest(node)[..3])
 }
 
 fn object_meta(name: &str) -> ObjectMeta {

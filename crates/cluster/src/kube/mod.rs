@@ -14,7 +14,6 @@ mod pod;
 mod temporary_account;
 mod tunnel_connector;
 
-pub use bootstrap_token::BootstrapToken;
 pub use error::KubeError;
 pub use event_recorder::{EventRecorder, NodeEvent};
 pub use k8s_openapi::api::coordination::v1::Lease;

@@ -340,6 +340,11 @@ impl JoinContext {
 
     /// The machine is a node that takes no pods yet.
     async fn enlist(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let registered = self.register(new_node).await;
+        registered.and(self.remove_token(new_node).await)
+    }
+
+    async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
         let node = node.filter(|node| is_on(node, &new_node.id));
@@ -555,17 +560,24 @@ impl JoinContext {
         if is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
-        let invitation = self.kube.create_bootstrap_token(INVITED).await?;
-        let joined = self
-            .with_token(new_node, &cluster, invitation.token.expose())
-            .await;
-        // What lets machines in doesn't outlive its use, whatever came of it.
-        let removed = format!("rm -f {JOIN} {JOIN_ACCESS}");
-        let removed = new_node.remote.script(&removed).await;
-        let revoked = self.kube.revoke_bootstrap_token(&invitation).await;
-        joined?;
-        removed?;
-        revoked.map_err(StepFailure::from)
+        let token = self
+            .kube
+            .create_bootstrap_token(&new_node.who.name, INVITED)
+            .await?;
+        self.with_token(new_node, &cluster, token.expose()).await
+    }
+
+    /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
+    async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.provisioner != NodeProvisioner::Kubeadm {
+            return Ok(());
+        }
+        let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
+        new_node
+            .remote
+            .script(&format!("rm -f {JOIN} {JOIN_ACCESS}"))
+            .await?;
+        Ok(revoked?)
     }
 
     /// Its kubelet speaks to this API server.
