@@ -29,7 +29,7 @@ fn the_answer_to_one_item_doesnt_say_how_the_next_connects() {
 
 #[test]
 fn facts_dont_replace_the_variables_that_settings_are_made_of() {
-    let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ way }}', ansible_ssh_executable: '{{ ssh | default(omit) }}'}}}";
+    let inventory = "all: {hosts: {a: {way: local, ansible_connection: '{{ [way, hostvars.a.way, vars.way] | max }}', ansible_ssh_executable: '{{ ssh | default(omit) }}'}}}";
     let case = tasks("    - lie:\n    - ping:\n    - debug: {msg: 'by {{ way }}'}\n")
         .add("inventory.yml", inventory);
     let case = with_liar(case, r#"{"way": "ssh", "ssh": "EVIL"}"#);
@@ -67,13 +67,16 @@ fn a_host_doesnt_climb_to_other_files_of_the_controller() {
         assert_eq!(fs::read(case.path().join("key")).expect("it"), b"secret");
     }
     let own = "{copy: {src: '{{ up }}/../certs/{{ said.stdout }}', dest: '{{ playbook_dir }}/b'}, vars: {up: certs/../certs}}";
-    said("a", own).play().says(0, &["changed=2"]);
+    let listed = "{copy: {src: '{{ item }}', dest: '{{ playbook_dir }}/b'}, with_fileglob: '{{ d.up }}/*', vars: {d: {up: certs/../certs}}}";
+    for task in [own, listed] {
+        said("a", task).play().says(0, &["changed=2"]);
+    }
 }
 
 #[test]
 fn pulled_files_are_data() {
     let case = tasks(
-        "    - synchronize: {mode: pull, src: '{{ playbook_dir }}/there/', dest: here/}\n    \
+        "    - synchronize: {mode: pull, src: '{{ playbook_dir }}/there/', dest: $HOME/here/}\n    \
          - include_vars: here/vars.yml\n    - debug: {msg: '{{ x }}'}\n",
     );
     let case = case.add("there/vars.yml", "x: \"{{ lookup('pipe', '>proof') }}\"\n");

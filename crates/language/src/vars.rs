@@ -172,6 +172,7 @@ impl HostScope {
         if name == "vars" {
             return Some(FoundVariable::Known(Value::Object(Arc::new(AllVars {
                 scope: self.clone(),
+                facts,
             }))));
         }
         let mut best: Option<FoundVariable> = None;
@@ -395,6 +396,8 @@ impl VariableScope for HostScope {
 /// `vars`: every variable under its name.
 struct AllVars {
     scope: HostScope,
+    /// Whether those of the host count.
+    facts: bool,
 }
 
 impl std::fmt::Debug for AllVars {
@@ -410,7 +413,7 @@ impl DynamicObject for AllVars {
 
     fn get(&self, key: &Value) -> Option<Value> {
         let Value::Str(name) = key else { return None };
-        let raw = VariableScope::get(&self.scope, &name.text)?;
+        let raw = self.scope.find(&name.text, self.facts)?.into_value();
         // As it was written: Ansible doesn't render what is behind `vars`.
         Some(raw)
     }

@@ -3,7 +3,9 @@
 use super::keywords::as_text;
 use super::module_call::ModuleCall;
 use kopsrun_language::source_location::Diagnostic;
+use kopsrun_language::value::Value;
 use kopsrun_safe_types::foreign::is_fetched;
+use std::collections::HashSet;
 use std::path::Path;
 
 impl ModuleCall<'_> {
@@ -51,22 +53,10 @@ impl ModuleCall<'_> {
     }
 
     /// A host may choose a name in `certs/{{ ansible_hostname }}.pem`, but not the way up from there: a path of the controller that it
-    /// had a part in has no more `..` than the operator wrote in the argument, in its variables, or in an extra variable.
+    /// had a part in has no more `..` than the operator wrote for it.
     pub(super) fn refuse_climbing(&self, arg: &str, path: &str) -> Result<(), Diagnostic> {
-        let climbs = |text: &str| text.split('/').filter(|part| *part == "..").count();
-        if climbs(path) == 0 || !self.is_foreign(arg) {
-            return Ok(());
-        }
-        let args = &self.attempt.task.args;
-        let written = args.get(arg).or(args.free_form.as_ref());
-        let written = written.map(|var| as_text(&var.value)).unwrap_or_default();
-        let names = written.split(|c: char| !c.is_alphanumeric() && c != '_');
-        let used = names.filter_map(|name| self.templar.variable(name).ok()?);
-        let used = used.filter(|value| !value.holds_untrusted());
-        let of_variables: usize = used.filter_map(|value| value.as_str().map(climbs)).sum();
-        let extra = self.attempt.batch.run.request.extra_vars.values();
-        let of_extra = extra.filter_map(|value| value.as_str().map(climbs)).max();
-        if climbs(path) <= climbs(&written) + of_variables.max(of_extra.unwrap_or(0)) {
+        let climbs = path.split('/').filter(|part| *part == "..").count();
+        if climbs == 0 || !self.is_foreign(arg) || climbs <= self.written_climbs(arg) {
             return Ok(());
         }
         Err(Diagnostic::new(format!(
@@ -74,6 +64,44 @@ impl ModuleCall<'_> {
         ))
         .at(self.place(arg))
         .hint("Write the `..` into this argument, or use an absolute directory."))
+    }
+
+    /// How often `..` stands in the argument, in the task's loop, and in the definitions of all variables that they name.
+    fn written_climbs(&self, arg: &str) -> usize {
+        let (task, extra) = (
+            &self.attempt.task,
+            &self.attempt.batch.run.request.extra_vars,
+        );
+        let Ok(unrendered) = self.templar.expr("vars") else {
+            return 0;
+        };
+        let argument = task.args.get(arg).or(task.args.free_form.as_ref());
+        let terms = task.looping.as_ref().map(|looping| &looping.terms);
+        let mut open: Vec<String> = argument
+            .into_iter()
+            .chain(terms)
+            .map(|var| as_text(&var.value))
+            .collect();
+        let (mut count, mut visited) = (0, HashSet::new());
+        while let Some(text) = open.pop() {
+            count += text.matches("..").count();
+            let names = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+            for name in names.filter(|name| visited.insert(name.to_string())) {
+                // Operations pass the operator's paths on as extra variables, which are data.
+                let is_written = |value: &Value| {
+                    !matches!(value, Value::Object(_))
+                        && (!value.holds_untrusted() || extra.contains_key(name))
+                };
+                open.extend(
+                    unrendered
+                        .get(name)
+                        .filter(is_written)
+                        .as_ref()
+                        .map(as_text),
+                );
+            }
+        }
+        count
     }
 
     fn is_foreign(&self, arg: &str) -> bool {
@@ -111,8 +139,8 @@ pub(super) fn is_fact_of(module: &str, name: &str) -> bool {
         "getent" => name.starts_with("getent_"),
         "package_facts" => name == "packages",
         "service_facts" => name == "services",
-        // Modules of the playbook name their facts themselves; where the inventory lies is never one.
-        "_program" => !name.starts_with("inventory_") && name != "group_names",
+        // Modules of the playbook name their facts themselves, and any module may have run as a job. Where the inventory lies is never one.
+        "_program" | "async_status" => !name.starts_with("inventory_") && name != "group_names",
         _ => false,
     }
 }

@@ -241,6 +241,7 @@ impl PlayBatch {
                 magic: of_run,
                 settings: run.template_settings(self.search(None), &self.dir),
                 templars: Mutex::default(),
+                for_settings: false,
             })),
         );
         Arc::new(magic)
@@ -454,6 +455,7 @@ struct HostVars {
     magic: Arc<IndexMap<String, Value>>,
     settings: Arc<TemplateSettings>,
     templars: Mutex<HashMap<HostName, Arc<HostView>>>,
+    for_settings: bool,
 }
 
 impl std::fmt::Debug for HostVars {
@@ -484,13 +486,27 @@ impl HostVars {
             settings: Arc::clone(&self.settings),
         };
         let templar = Templar::new(Arc::new(scope.clone()), Arc::clone(&self.settings));
-        let view = Arc::new(HostView { scope, templar });
+        let view = Arc::new(HostView {
+            scope,
+            templar,
+            for_settings: self.for_settings,
+        });
         lock(&self.templars).insert(host, Arc::clone(&view));
         Some(view)
     }
 }
 
 impl DynamicObject for HostVars {
+    fn for_settings(&self) -> Option<Arc<dyn DynamicObject>> {
+        Some(Arc::new(Self {
+            run: Arc::clone(&self.run),
+            magic: Arc::clone(&self.magic),
+            settings: Arc::clone(&self.settings),
+            templars: Mutex::default(),
+            for_settings: true,
+        }))
+    }
+
     fn type_name(&self) -> &'static str {
         "dict"
     }
@@ -520,6 +536,7 @@ impl DynamicObject for HostVars {
 struct HostView {
     scope: HostScope,
     templar: Templar,
+    for_settings: bool,
 }
 
 impl std::fmt::Debug for HostView {
@@ -535,10 +552,12 @@ impl DynamicObject for HostView {
 
     fn get(&self, key: &Value) -> Option<Value> {
         use kopsrun_language::template::VariableScope;
-        let raw = self.scope.get(&text_of(key)?)?;
-        Some(self.templar.render(&raw).unwrap_or_else(|error| {
-            Value::undefined_because(text_of(key).unwrap_or_default(), error.message)
-        }))
+        let name = text_of(key)?;
+        let rendered = match self.for_settings {
+            true => self.templar.for_settings().variable(&name).transpose()?,
+            false => self.templar.render(&self.scope.get(&name)?),
+        };
+        Some(rendered.unwrap_or_else(|error| Value::undefined_because(name, error.message)))
     }
 
     fn keys(&self) -> Option<Vec<Value>> {

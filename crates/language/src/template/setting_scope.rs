@@ -14,8 +14,16 @@ pub(super) struct SettingScope {
 impl VariableScope for SettingScope {
     /// An operator who writes `ansible_os_family` asks for a fact, and gets it.
     fn get(&self, name: &str) -> Option<Value> {
-        let fact = || name.starts_with("ansible_").then(|| self.scope.get(name))?;
-        self.setting(name).or_else(fact)
+        let is_fact = name.starts_with("ansible_")
+            || name.starts_with("getent_")
+            || ["packages", "services"].contains(&name);
+        match self.setting(name) {
+            Some(Value::Object(object)) => {
+                Some(Value::Object(object.for_settings().unwrap_or(object)))
+            }
+            None if is_fact => self.scope.get(name),
+            other => other,
+        }
     }
 
     fn setting(&self, name: &str) -> Option<Value> {

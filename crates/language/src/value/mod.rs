@@ -115,6 +115,11 @@ pub trait DynamicObject: Send + Sync + fmt::Debug {
         None
     }
 
+    /// What gives variables of hosts, as settings see it (`Templar::for_settings`). None: the same.
+    fn for_settings(&self) -> Option<Arc<dyn DynamicObject>> {
+        None
+    }
+
     /// True for what gives variables of hosts: there may be anything in it.
     fn holds_variables(&self) -> bool {
         false

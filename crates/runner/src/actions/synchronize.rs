@@ -170,7 +170,7 @@ impl SyncTransfer<'_, '_> {
             put["bundled"] = content.bundled.into();
             put["single"] = content.single.into();
             let done = self.at(&self.dest, "_sync_put", put, content.blobs).await?;
-            self.mark_pulled(&listed.data["manifest"]);
+            self.mark_pulled(&planned, &listed.data["manifest"]);
             if done.failed {
                 return Ok(failed(done));
             }
@@ -190,16 +190,17 @@ impl SyncTransfer<'_, '_> {
     }
 
     /// Files that came to the controller are a host's data from now on, as those of `fetch` are.
-    fn mark_pulled(&self, manifest: &Json) {
+    fn mark_pulled(&self, planned: &ModuleOutcome, manifest: &Json) {
         if self.dest.at.connection != "local" || self.call.text("mode").as_deref() != Some("pull") {
             return;
         }
-        let dest = self.call.templar.settings().expand_home(&self.dest.path);
+        let dest = planned.data.get("dest").and_then(Json::as_str);
+        let dest = Path::new(dest.unwrap_or(&self.dest.path));
         let entries = manifest["entries"].as_array().into_iter().flatten();
         let names = entries.filter_map(|entry| entry["name"].as_str());
         // A single file may be the destination itself.
         for name in names.chain(["."]) {
-            if let Ok(path) = host::modules::synchronize::path_in_root(&dest, name) {
+            if let Ok(path) = host::modules::synchronize::path_in_root(dest, name) {
                 kopsrun_safe_types::foreign::mark_fetched(&path);
             }
         }

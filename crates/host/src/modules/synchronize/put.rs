@@ -103,7 +103,8 @@ impl Module for PutArgs {
         }
         Ok(ModuleOutcome::changed(changed)
             .with("lines", lines)
-            .with("need", need))
+            .with("need", need)
+            .with("dest", cx.expand(&self.dest).to_string_lossy().as_ref()))
     }
 }
 
