@@ -64,7 +64,11 @@ impl NodeSoftware<'_> {
             to: other.who.clone(),
         };
         let same = |(path, content): &(&String, &HostFile)| {
-            let Some(there) = other.files.get(&adoption.path(path)) else {
+            let Some(there) = other
+                .files
+                .get(&adoption.path(path))
+                .filter(|there| there.rights() == content.rights())
+            else {
                 return false;
             };
             let (here, there) = (content.bytes.expose(), there.bytes.expose());

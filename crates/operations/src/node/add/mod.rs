@@ -256,7 +256,7 @@ async fn peer(
     hosts: &[String],
     plane: bool,
     all: &[Node],
-) -> Result<(TemplateNode, Node, Option<String>), StepFailure> {
+) -> Result<(TemplateNode, Node, Vec<String>), StepFailure> {
     let planes = node::planes(site);
     let inventory = site.inventory.hosts();
     let known = inventory.iter().map(ToString::to_string);
@@ -319,28 +319,28 @@ async fn peer(
 }
 
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
-fn compared(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Option<String> {
+fn compared(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Vec<String> {
     let name_of = |index: usize| &read[index].0.remote.name;
     let name = name_of(choice.index);
+    let mut notes = Vec::new();
     if read.len() > 1 && !choice.programs.is_empty() {
-        return Some(format!(
+        notes.push(format!(
             "only {name} has them like this, so make sure that nobody has tampered with it: {}",
             choice.programs.join(", ")
         ));
     }
-    let Some((other, paths)) = &choice.settings else {
-        return Some(format!(
+    match &choice.settings {
+        None => notes.push(format!(
             "{name} is the only node of its kind: its settings are copied without a comparison"
-        ));
-    };
-    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-    (!paths.is_empty()).then(|| {
-        format!(
+        )),
+        Some((_, paths)) if paths.is_empty() => {}
+        Some((other, paths)) => notes.push(format!(
             "{name} has other settings than {}: {}",
             name_of(*other),
-            paths.join(", ")
-        )
-    })
+            Vec::from_iter(paths.clone()).join(", ")
+        )),
+    }
+    notes
 }
 
 /// A machine that is fit to become a node.
