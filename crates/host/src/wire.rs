@@ -196,8 +196,8 @@ fn pack(body: &[u8]) -> Option<Vec<u8>> {
     if body.len() <= COMPRESS_FROM {
         return None;
     }
-    let mut packed = (body.len() as u32).to_be_bytes().to_vec();
-    packed.resize(4 + lz4_flex::block::get_maximum_output_size(body.len()), 0);
+    let mut packed = vec![0; 4 + lz4_flex::block::get_maximum_output_size(body.len())];
+    packed[..4].copy_from_slice(&(body.len() as u32).to_be_bytes());
     let length = lz4_flex::block::compress_into(body, &mut packed[4..]).ok()?;
     packed.truncate(4 + length);
     (packed.len() + body.len() / 16 < body.len()).then_some(packed)
