@@ -73,7 +73,15 @@ fn agent(target: &str) -> Result<PathBuf> {
     // The names of functions are only in the unstripped program.
     compile(&AGENT, target, &folder, "none")?;
     check(&built)?;
-    compile(&AGENT, target, &folder, "symbols")?;
+    let built = if is_ours(target) {
+        // To cargo, another setting of `strip` is another build of everything.
+        let stripped = built.with_extension("stripped");
+        run(Command::new("strip").arg("-o").arg(&stripped).arg(&built))?;
+        stripped
+    } else {
+        compile(&AGENT, target, &folder, "symbols")?;
+        built
+    };
     compile(&FIRST, target, &folder, "symbols")?;
     starts(&built, target)?;
     let program = folder.join(format!("kopsrun-agent-{arch}"));
