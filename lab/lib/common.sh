@@ -9,6 +9,8 @@ STATE=$LABS/$LAB
 NET=10.99.0
 # A dot, which no name has: the networks of lab "a" aren't taken for those of lab "a-b".
 NETNS=lab.$LAB
+# The kind of new keys (new_key).
+KEYS=rsa
 
 die() {
   echo "lab: $*" >&2

@@ -136,17 +136,26 @@ make_pki() {
   echo "$members" >"$dir/of"
 }
 
+# RSA as kubespray has it. KEYS=ec is for where that costs seconds: API servers make a thousand connections to etcd when they start.
+new_key() { # file
+  case $KEYS in
+    rsa) openssl genrsa -out "$1" 2048 2>/dev/null ;;
+    ec) openssl ecparam -name prime256v1 -genkey -noout -out "$1" ;;
+  esac
+}
+
 authority() { # certificate, key, name
-  openssl req -x509 -newkey rsa:2048 -nodes -keyout "$2" -out "$1" -subj "/CN=$3" -days 36500 2>/dev/null
+  new_key "$2"
+  openssl req -x509 -key "$2" -out "$1" -subj "/CN=$3" -days 36500 2>/dev/null
 }
 
 # To find a key takes the processor longer than all else here: every lab has the same one for a subject. Authorities differ.
 key_of() { # subject
-  local kept=$STORE/keys/${1//[^a-zA-Z0-9]/_}.pem new
+  local kept=$STORE/keys/$KEYS${1//[^a-zA-Z0-9]/_}.pem new
   if [ ! -e "$kept" ]; then
     mkdir -p -m 700 "$STORE/keys"
     new=$(mktemp "$kept.XXXXXX")
-    openssl genrsa -out "$new" 2048 2>/dev/null
+    new_key "$new"
     mv "$new" "$kept"
   fi
   cat "$kept"
@@ -210,8 +219,8 @@ member_name() { # host, members
 # With kubespray's own times, an election takes 5 to 10 s, and each start up to 15 s for each peer, to compare data with it. LAB_ETCD=quick
 # is for tests that try something else.
 member_environment() {
-  local host=$1 members=$2 at other cluster= election=5000 heartbeat=250 compare=True
-  [ "${LAB_ETCD:-}" != quick ] || { election=2000; heartbeat=400; compare=False; }
+  local host=$1 members=$2 at other cluster= election=5000 heartbeat=250 compare=True progress=5s
+  [ "${LAB_ETCD:-}" != quick ] || { election=2000; heartbeat=400; compare=False; progress=10m; }
   at=$(address "$host")
   for other in $members; do cluster=$cluster,$(member_name "$other" "$members")=https://$(address "$other"):2380; done
   cat <<TEXT
@@ -256,7 +265,7 @@ ETCDCTL_CERT=$SSL/admin-$host.pem
 
 ETCD_EXPERIMENTAL_INITIAL_CORRUPT_CHECK=$compare
 
-ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s
+ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=$progress
 TEXT
 }
 

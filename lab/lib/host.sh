@@ -33,9 +33,7 @@ cgroup_of() { # the unified one, which can freeze
 # The process of `lab _boot`, unless it ended. A zombie counts as ended: process 1 of a small machine may reap late.
 running() {
   local pid state
-  [ -s "$(host_dir "$1")/pid" ] || return 1
-  pid=$(cat "$(host_dir "$1")/pid")
-  state=$(cat "/proc/$pid/stat" 2>/dev/null) || return 1
+  { read -r pid <"$STATE/hosts/$1/pid" && read -r state <"/proc/$pid/stat"; } 2>/dev/null || return 1
   [[ ${state##*) } != Z* ]] && grep -qs "kopsrun-lab/$LAB/$1" "/proc/$pid/cgroup"
 }
 
@@ -144,6 +142,8 @@ boot() {
     mkdir -p "$root/kopsrun-lab/$LAB/$host"
     echo $$ >"$root/kopsrun-lab/$LAB/$host/cgroup.procs"
   done
+  # Timers of a host may be 5 ms late, so that they fire together: a cluster at rest switches a third as often between its threads.
+  echo 5000000 >"/proc/$$/timerslack_ns"
   while :; do
     code=0
     # shellcheck disable=SC2046

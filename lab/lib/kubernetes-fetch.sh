@@ -102,8 +102,10 @@ image_of() { # directory, entrypoint, names, programs
   ln -s ../usr/local/bin/busybox "$root/bin/sh"
   [ "${1##*/}" != nginx ] || cp -r "$dir/debian/usr/lib/nginx/modules" "$root/usr/lib/nginx/"
   tar -C "$root" --owner 0 --group 0 -cf "$work/layer.tar" .
-  sum=$(sha256sum "$work/layer.tar" | cut -d' ' -f1)
-  printf '{"architecture": "amd64", "os": "linux", "config": {"Env": ["PATH=/usr/local/bin:/bin"], "Entrypoint": %s},
+  sum=$(openssl sha256 -r "$work/layer.tar" | cut -d' ' -f1)
+  # The environment spares processors and the disk, as that of the lab's services does.
+  printf '{"architecture": "amd64", "os": "linux", "config": {"Entrypoint": %s,
+    "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=2000", "ETCD_UNSAFE_NO_FSYNC=true"]},
     "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "$sum" >"$work/config.json"
   # shellcheck disable=SC2086
   printf '[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%s]}]' "$(printf '"%s"\n' $names | paste -sd,)" >"$work/manifest.json"

@@ -172,7 +172,8 @@ TEXT
 kubectl() {
   local plane
   for plane in $(cat "$STATE/etcd"); do
-    ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] || exec nsenter --net="/run/netns/$NETNS" "$(kubernetes_programs "$(kubernetes_version)")/kubectl" \
+    ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] ||
+      GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$NETNS" "$(kubernetes_programs "$(kubernetes_version)")/kubectl" \
       --kubeconfig="$(host_dir "$plane")/root$CONF/admin.conf" "$@"
   done
   die "no control plane is on"
@@ -205,9 +206,9 @@ install_node() {
     balancer "$root" $planes
   fi
   # Else a node is ready ten seconds after its kubelet.
-  { kubelet_settings; printf 'nodeStatusUpdateFrequency: 1s\nnodeStatusReportFrequency: 1m\nclusterDNS: [%s]\nclusterDomain: cluster.local\nauthentication: {x509: {clientCAFile: %s}}\n' "$DNS" "$CONF/ssl/ca.crt"; } >"$root$KUBELET_SETTINGS"
+  { kubelet_settings; printf 'nodeStatusUpdateFrequency: 2s\nnodeStatusReportFrequency: 1m\nclusterDNS: [%s]\nclusterDomain: cluster.local\nauthentication: {x509: {clientCAFile: %s}}\n' "$DNS" "$CONF/ssl/ca.crt"; } >"$root$KUBELET_SETTINGS"
   service "$host" kubelet "--config=$KUBELET_SETTINGS" --kubeconfig=$CONF/kubelet.conf --bootstrap-kubeconfig=$CONF/bootstrap-kubelet.conf \
-    "--hostname-override=$host" "--node-ip=$at"
+    "--hostname-override=$host" "--node-ip=$at" --housekeeping-interval=1m
   # It may not set what holds for the whole machine.
   service "$host" kube-proxy --kubeconfig=$CONF/kube-proxy.conf "--hostname-override=$host" --proxy-mode=iptables "--cluster-cidr=$PODS.0.0/16" \
     --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 --conntrack-tcp-timeout-close-wait=0 --healthz-bind-address=
@@ -273,7 +274,7 @@ controller_flags() {
 --kubeconfig=$CONF/controller-manager.conf --leader-elect=true --use-service-account-credentials=true
 --cluster-signing-cert-file=$CONF/ssl/ca.crt --cluster-signing-key-file=$CONF/ssl/ca.key --root-ca-file=$CONF/ssl/ca.crt
 --service-account-private-key-file=$CONF/ssl/sa.key --node-monitor-period=2s --node-monitor-grace-period=24s
---leader-elect-lease-duration=9s --leader-elect-renew-deadline=7s --leader-elect-retry-period=1s
+--leader-elect-lease-duration=9s --leader-elect-renew-deadline=7s --leader-elect-retry-period=2s
 TEXT
 }
 

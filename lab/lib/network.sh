@@ -12,7 +12,8 @@ network_up() {
   [ ! -e "$STATE/network.ready" ] || [ ! -e "/run/netns/$NETNS" ] || return 0
   network_down
   mkdir -p "$STATE"
-  mirrors >"$STATE/mirrors"
+  # A clone has those of its template, as its hosts have.
+  [ -s "$STATE/mirrors" ] || mirrors >"$STATE/mirrors"
   ip netns add "$NETNS"
   ip -n "$NETNS" link set lo up
   ip -n "$NETNS" link add br0 type bridge

@@ -44,7 +44,7 @@ template_dir() {
 
 recipe() { { cat "$HERE"/lib/*; image_dir; } | sha256sum | cut -c1-8; }
 
-# At most three members of etcd, which are the control-plane nodes; the other hosts are workers.
+# The hosts with the numbers 1 to 3 are members of etcd and control-plane nodes; the others are workers.
 make_template() { # directory, layout, hosts
   local dir=$1 layout=$2 program version began=$SECONDS
   shift 2
@@ -64,7 +64,7 @@ make_template() { # directory, layout, hosts
     each wait_ssh "$@"
     case $program in
       etcd) etcd "$version" "$@" ;;
-      kubernetes) etcd 35 "${@:1:3}"; kubernetes "$version" "$@"; nodes_ready "" $# ;;
+      kubernetes) KEYS=ec; etcd 35 $(printf '%s\n' "$@" | grep '[^0-9][123]$'); kubernetes "$version" "$@"; nodes_ready "" $# ;;
       kubeadm) kubeadm "$version" "$@" ;;
     esac
     [ "$program" = etcd ] || let_go_of_leases "$@"
@@ -91,11 +91,14 @@ keep_template() { # directory, hosts
   for host; do
     root=$(host_dir "$host")/root
     rm -rf "$root"/var/lib/{cni,kubelet/pods} "$root"/var/log/{containers,pods,journal}
+    # Each login would start a systemd of its own.
+    ln -sfn /dev/null "$root/etc/systemd/system/systemd-logind.service"
+    sed -i /pam_systemd/d "$root/etc/pam.d/common-session"
     unmount "$root"
     mv "$(host_dir "$host")/up" "$dir.new/disks/$host"
     cp "$(host_dir "$host")/known" "$dir.new/known/$host"
   done
-  (cd "$STATE" && cp -a --parents id id.pub known_hosts image pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
+  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
   # Each host has programs of its own, which are the same everywhere: half a gigabyte a host on the disk and in memory.
   hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* 2>/dev/null || true
   mv "$dir.new" "$dir"
