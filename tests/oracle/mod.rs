@@ -98,6 +98,8 @@ fn make(home: &Path, requirements: &str) {
                 "pip",
                 "install",
                 "--quiet",
+                // Of ten thousand files of collections, a few dozen are ever imported.
+                "--no-compile",
                 "--disable-pip-version-check",
                 "-r",
             ])
