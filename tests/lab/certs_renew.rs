@@ -6,6 +6,7 @@
     reason = "how long a renewal took is worth knowing"
 )]
 
+use crate::cluster_check::ClusterCheck;
 use crate::machines::{FinishedCommand, TestLab, some_of};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,6 +89,7 @@ fn renew(lab: &TestLab, more: &[&str]) -> FinishedCommand {
 /// Everything is signed by the authority, every copy is the same, every key fits.
 #[track_caller]
 fn is_whole(lab: &TestLab, when: &str) {
+    ClusterCheck::of_etcd(lab, &NODES).assert_healthy(when);
     let check = format!(
         "cd {SSL}; for c in member-*.pem admin-*.pem node-*.pem; do case $c in *-key.pem) continue;; esac; \
          openssl verify -CAfile ca.pem $c >/dev/null || echo \"$c isn't signed\"; \
@@ -258,47 +260,4 @@ fn a_cluster_whose_certificates_have_ended_comes_back() {
     let kept = lab.run(&["etcdctl", "node2", "get", "before", "--print-value-only"]);
     assert_eq!(kept.trim(), "kept");
     is_whole(&lab, "ended");
-}
-
-/// A real TLS server by the name of the API server. Its unit is as many are: systemd doesn't start again what ended on request.
-#[test]
-fn the_control_plane_takes_its_new_certificates() {
-    let lab = TestLab::with_etcd("certskube", "35");
-    let serve = "set -e; cp /usr/bin/openssl /usr/local/bin/kube-apiserver; cd /etc/kubernetes/ssl
-        systemd-run -q --unit=api -p Restart=on-failure --working-directory=$PWD /usr/local/bin/kube-apiserver s_server \
-          -accept 6443 -cert apiserver.crt -key apiserver.key -www -quiet
-        openssl req -newkey rsa:2048 -nodes -keyout a.key -subj /O=kubeadm:cluster-admins/CN=kubernetes-admin 2>/dev/null |
-          openssl x509 -req -CA ca.crt -CAkey ca.key -days 30 -out a.crt 2>/dev/null
-        printf 'users:\n- name: admin\n  user:\n    client-certificate-data: %s\n    client-key-data: %s\n' \
-          \"$(base64 -w0 a.crt)\" \"$(base64 -w0 a.key)\" >/etc/kubernetes/admin.conf
-        rm a.crt a.key; chmod 600 /etc/kubernetes/admin.conf; mkdir -p /root/.kube; cp /etc/kubernetes/admin.conf /root/.kube/config";
-    for host in &NODES[..2] {
-        lab.run(&["sh", host, "bash", "-c", serve]);
-    }
-    let pid = |host: &str| lab.sh(host, "systemctl show -p MainPID --value api");
-    let before = [pid("node1"), pid("node2")];
-    let done = renew(&lab, &["--only", "kubernetes", "--within", "60"]);
-    // Of each of the two nodes its own: admin.conf and its copy.
-    done.says(0, &["2 certificates in 4 files on 2 hosts"]);
-    assert_eq!(
-        [pid("node1"), pid("node2")],
-        before,
-        "nothing that runs reads it"
-    );
-    lab.kopsrun(&["certs", "list", "--bad"])
-        .says(0, &["kubernetes-admin"]);
-
-    let done = renew(&lab, &["--only", "kubernetes", "--days", "365"]);
-    done.says(0, &["restarting kube-apiserver", "front-proxy"]);
-    println!("the control plane of three nodes in {:?}", done.took);
-    assert!(pid("node1") != before[0] && pid("node2") != before[1]);
-    let shown = "openssl s_client -connect 127.0.0.1:6443 </dev/null 2>/dev/null | openssl x509 -noout -serial";
-    let disk = "openssl x509 -in /etc/kubernetes/ssl/apiserver.crt -noout -serial";
-    for host in &NODES[..2] {
-        assert_eq!(lab.sh(host, shown), lab.sh(host, disk), "{host}");
-    }
-    assert_eq!(
-        lab.sh("node2", "stat -c '%a %U' /etc/kubernetes/admin.conf"),
-        "600 root"
-    );
 }

@@ -6,6 +6,7 @@
     reason = "how long a recovery took is worth knowing"
 )]
 
+use crate::cluster_check::ClusterCheck;
 use crate::machines::{TestLab, some_of};
 
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
@@ -60,6 +61,7 @@ fn members_of_a_stopped_cluster_are_started_together() {
 /// The survivor's keys are all there, on two members that serve, and old data lie aside.
 #[track_caller]
 fn is_recovered(lab: &TestLab, wanted: &[String], when: &str) {
+    ClusterCheck::of_etcd(lab, &NODES[..2]).assert_healthy(when);
     for host in &NODES[..2] {
         assert_eq!(keys(lab, host), wanted, "{when}: {host}");
         let enabled = lab.sh(host, "systemctl is-enabled etcd; ls /var/lib/etcd");

@@ -2,14 +2,14 @@
 //! look and in operations. Nothing of it may run, or be written, on the controller or on another host. Needs root and the lab;
 //! required, never skipped.
 
-use crate::machines::{FinishedCommand, TestLab};
+use crate::machines::TestLab;
 use std::path::Path;
 
 /// Where an order of his would leave its trace, on whichever machine.
 const PROOF: &str = "/var/tmp/kopsrun-lying-agent";
 
 /// What each command is told: orders for a shell, a template, a program's options, a terminal, and names that lead elsewhere.
-fn words() -> String {
+pub fn words() -> String {
     let orders = [
         "{{lookup('pipe','>PROOF')}}",
         "$(>PROOF)",
@@ -23,6 +23,7 @@ fn words() -> String {
         "PROOF",
         "../../../../../../../..PROOF",
         "https://10.99.0.250:1/",
+        "10.99.0.250",
         "node2",
         "",
         "-1",
@@ -69,6 +70,7 @@ const PLAY: &str = "\
 - hosts: all
   tasks:
   - {command: 'hostname', register: said, ignore_errors: true}
+  - {command: 'true', loop: [1, 2], timeout: 60, ignore_errors: true}
   - {fetch: {src: /etc/hostname, dest: fetched/}, ignore_errors: true}
   - {debug: {msg: '{{ said }} {{ ansible_facts }}'}}
   - {copy: {content: '{{ hostvars.node1.said.stdout | default(1) }}', dest: /tmp/said}, ignore_errors: true}
@@ -82,17 +84,13 @@ fn an_agent_that_lies_runs_nothing_elsewhere() {
     take_over(&lab, "node1");
     let looking = (1..4).flat_map(|seed| LOOKING.iter().map(move |words| (words, seed)));
     let all = looking.chain(CHANGING.iter().map(|words| (words, 4)));
-    let wrong: Vec<String> = all
-        .filter_map(|(words, seed)| {
-            let (ran, wrong) = attempt(&lab, words, seed)?;
-            Some(format!("{words:?} with the seed {seed} {wrong}: {ran}"))
-        })
-        .collect();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    for (words, seed) in all {
+        withstands(&lab, "node1", words, seed);
+    }
 }
 
 /// Its owner puts a liar in the place of the agent that kopsrun left there.
-fn take_over(lab: &TestLab, host: &str) {
+pub fn take_over(lab: &TestLab, host: &str) {
     let program = Path::new(env!("CARGO_BIN_EXE_kopsrun")).with_file_name("examples/lying_agent");
     let program = std::fs::read(&program).unwrap_or_else(|error| panic!("{program:?}: {error}"));
     std::fs::write(lab.disk(host).join("root/lying"), program).expect("written");
@@ -106,23 +104,50 @@ fn take_over(lab: &TestLab, host: &str) {
 }
 
 /// Whatever becomes of the command: only what it leaves behind counts, and that it doesn't break down.
-fn attempt(lab: &TestLab, words: &[&str], seed: u32) -> Option<(FinishedCommand, &'static str)> {
-    let directory = lab.disk("node1").join("var/lib/lying");
+#[track_caller]
+pub fn withstands(lab: &TestLab, liar: &str, words: &[&str], seed: u32) {
+    let directory = lab.disk(liar).join("var/lib/lying");
     std::fs::write(directory.join("seed"), seed.to_string()).expect("written");
     std::fs::write(directory.join("lies"), "").expect("written");
     let ran = lab.kopsrun(words);
-    let is_on = |host: &str| lab.disk(host).join(PROOF.trim_start_matches('/')).exists();
     let lies = std::fs::read(directory.join("lies")).expect("how many");
     let wrong = if ran.text().contains("panicked") || ran.code == 101 {
         "broke down"
     } else if Path::new(PROOF).exists() {
         "ran an order on the controller"
-    } else if is_on("node2") || is_on("node3") {
+    } else if lab
+        .names()
+        .iter()
+        .any(|host| host != liar && has_proof(lab, host))
+    {
         "ran an order on another host"
+    } else if lab.run(&["in", "ip", "neighbour"]).contains("10.99.0.250") {
+        "connected to the attacker's address"
     } else if lies.is_empty() {
         "was told no lie"
     } else {
-        return None;
+        return;
     };
-    Some((ran, wrong))
+    panic!("{words:?} with the seed {seed} {wrong}: {ran}");
+}
+
+fn has_proof(lab: &TestLab, host: &str) -> bool {
+    lab.disk(host).join(PROOF.trim_start_matches('/')).exists()
+}
+
+#[test]
+fn programs_of_nodes_run_on_nodes_only() {
+    let lab = TestLab::with_etcd("programs", "35");
+    let wrap = format!(
+        r#"cd /usr/local/bin; for p in etcdctl etcdutl; do mv $p /opt; printf '#!/bin/sh\n: >{PROOF}; exec /opt/%s "$@"\n' $p >$p; chmod +x $p; done"#
+    );
+    for host in lab.names() {
+        lab.sh(host, &wrap);
+    }
+    crate::disasters::proven_set(&lab);
+    assert!(
+        lab.names().iter().any(|host| has_proof(&lab, host)),
+        "the trap works"
+    );
+    assert!(!Path::new(PROOF).exists());
 }

@@ -5,7 +5,7 @@
     reason = "how long each act took is worth knowing"
 )]
 
-use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{NEW, OLD};
 use crate::machines::{TestLab, every_step};
 use std::fs;
@@ -41,7 +41,9 @@ fn a_cluster_of_kubeadm_grows() {
         a_control_plane_joins_with_its_member_of_etcd(&lab, &HOSTS[..planes]);
         told(HOSTS[planes - 1]);
     }
-    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).is_content("its growth");
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("its growth");
 }
 
 #[test]
@@ -52,10 +54,36 @@ fn a_cluster_of_kubeadm_is_repaired_and_upgraded() {
     let told = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
 
     a_dead_control_plane_is_replaced_by_an_empty_machine(&lab);
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a replacement");
     told("another machine");
     it_is_upgraded_by_kubeadm(&lab);
     told("an upgrade");
-    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).is_content("an upgrade");
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
+        .with_known_fault(STORED_LEARNER)
+        // While the other two wait for their turn.
+        .with_known_fault("its kubelet of v1.34.3 doesn't go with an API server of v1.33.4")
+        .assert_healthy("an upgrade");
+}
+
+/// Its static pods are taken away and come back, also when kopsrun is killed in between.
+#[test]
+fn a_cluster_of_kubeadm_is_restored() {
+    let lab = cluster("kubeadm-restore", &HOSTS);
+    let set = crate::disasters::proven_set(&lab);
+    // With an empty disk, a member that its kubelet starts again may find its way back.
+    for host in &HOSTS[1..3] {
+        lab.sh(
+            host,
+            "pkill -STOP -x etcd; shred -n 1 /var/lib/etcd/member/snap/db; pkill -KILL -x etcd",
+        );
+    }
+    let restore = ["restore", "etcd", &set, "--yes"];
+    lab.kill_at(&restore, ("step_succeeded", "aside", 0));
+    lab.kopsrun(&restore).says(0, &["3 members serve the same"]);
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).assert_healthy("a restore");
+    lab.has_nothing_to_do(&restore, &[]);
 }
 
 /// The lab's inventory with other groups.

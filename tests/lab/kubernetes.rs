@@ -1,7 +1,7 @@
 //! Nodes of Kubernetes on six machines. Needs root and the lab; required, never skipped.
 
 use crate::cluster_check::ClusterCheck;
-use crate::machines::kubernetes::{KubeCluster, NEW, PLANES, ReplicaWatch, WEB};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, PLANES, ReplicaWatch, WEB};
 use crate::machines::{FinishedCommand, mode};
 use serde_json::Value;
 use std::fs;
@@ -11,7 +11,6 @@ fn json(ran: &FinishedCommand) -> Value {
     serde_json::from_str(&ran.stdout).unwrap_or_else(|error| panic!("{error}: {ran}"))
 }
 
-/// One cluster for all of it: it takes longest to make.
 #[test]
 fn workers_are_drained_and_removed_while_a_service_goes_on() {
     let cluster = KubeCluster::new("kubernetes");
@@ -36,9 +35,7 @@ fn workers_are_drained_and_removed_while_a_service_goes_on() {
     );
     a_dead_worker_is_removed(&cluster);
     other_programs_get_in(&cluster);
-    a_kubeconfig_of_a_host_runs_nothing_here(&cluster);
-    a_lying_kubelet_runs_nothing_here(&cluster);
-    every_node_works_after_a_restore(&cluster);
+    ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two workers have left");
     a_stranger_begins_with_one_address(&cluster);
 }
 
@@ -235,108 +232,6 @@ fn a_dead_worker_is_removed(cluster: &KubeCluster) {
     let fenced = [&remove[..], &["--fenced"]].concat();
     lab.kopsrun(&fenced)
         .says(0, &["node6 is no node of the cluster any more"]);
-    cluster.all_available();
-}
-
-/// Who owns a control-plane node can write what clients take for an order to run a program.
-fn a_kubeconfig_of_a_host_runs_nothing_here(cluster: &KubeCluster) {
-    let lab = &cluster.0;
-    let (proof, theirs) = (lab.home().join("ran"), lab.home().join("theirs.conf"));
-    let path = theirs.to_str().expect("a path");
-    let order = format!(
-        "    exec: {{apiVersion: client.authentication.k8s.io/v1, command: touch, args: [{}], interactiveMode: Never}}",
-        proof.display()
-    );
-    let write = format!(
-        "cp -p /etc/kubernetes/admin.conf /root/; echo '{order}' >>/etc/kubernetes/admin.conf"
-    );
-    lab.sh("node1", &write);
-    lab.kopsrun(&["status"]).says(0, &["4 of 4 nodes ready"]);
-    for plane in &PLANES[1..] {
-        lab.sh(plane, &write);
-    }
-    for words in [&["status"][..], &["kubeconfig", "--to", path]] {
-        let ran = lab.kopsrun(words);
-        assert!(ran.text().contains("isn't taken from a host"), "{ran}");
-    }
-    assert!(!proof.exists() && !theirs.exists());
-    for plane in PLANES {
-        lab.sh(plane, "mv /root/admin.conf /etc/kubernetes/");
-    }
-}
-
-/// A node writes its own object: its versions, its addresses, and notes that look like kopsrun's.
-fn a_lying_kubelet_runs_nothing_here(cluster: &KubeCluster) {
-    let lab = &cluster.0;
-    let proof = lab.home().join("ran");
-    let path = proof.to_str().expect("a path");
-    for lie in [
-        format!("{{{{lookup('pipe','>{path}')}}}}"),
-        format!("$(>{path})"),
-    ] {
-        for name in [
-            "kopsrun.io/cordoned",
-            "kopsrun.io/visitor",
-            "heal.kopsrun.io/state",
-        ] {
-            let note = format!("{name}={lie}");
-            cluster.kubectl(&["annotate", "--overwrite", "node", "node4", &note]);
-        }
-        let status = serde_json::json!({ "status": {
-            "nodeInfo": { "kubeletVersion": lie, "machineID": lie, "containerRuntimeVersion": lie, "osImage": lie },
-            "addresses": [{ "type": "InternalIP", "address": lie }, { "type": "Hostname", "address": lie }],
-        } });
-        let status = status.to_string();
-        let patch = ["patch", "node", "node4", "--subresource=status", "-p"];
-        for words in [
-            &["status"][..],
-            &["doctor"],
-            &["remove-node", "node4", "--plan"],
-            &["upgrade", "--to", NEW, "--plan"],
-        ] {
-            // The real one puts it right every few seconds.
-            cluster.kubectl(&[&patch[..], &[&status]].concat());
-            let ran = lab.kopsrun(words);
-            assert!(!proof.exists() && ran.code != 101, "{words:?}: {ran}");
-        }
-    }
-    for name in ["cordoned", "visitor"] {
-        cluster.kubectl(&["annotate", "node", "node4", &format!("kopsrun.io/{name}-")]);
-    }
-    cluster.kubectl(&["annotate", "node", "node4", "heal.kopsrun.io/state-"]);
-    lab.sh("node4", "systemctl restart kubelet");
-    lab.kopsrun(&["status"]).says(0, &["4 of 4 nodes ready"]);
-}
-
-/// Two of three members have lost their disks, and since the last restore the cluster has written more than raft's log tells. The
-/// control plane are services of systemd.
-fn every_node_works_after_a_restore(cluster: &KubeCluster) {
-    let lab = &cluster.0;
-    // One of its machines is dead, and another is no node any more.
-    lab.succeed(&["backup", "create", "--limit", "all:!node5:!node6"]);
-    lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
-    let list = lab.succeed(&["backup", "list", "--output", "json"]);
-    let set = json(&list)[0]["set"].as_str().expect("a name").to_owned();
-    let restore = ["restore", "etcd", &set, "--yes"];
-    let cluster_check = ClusterCheck::new(cluster, &PLANES, &["node1", "node2", "node3", "node4"]);
-    for time in ["first", "second"] {
-        cluster.kubectl(&["create", "configmap", &format!("after-{time}")]);
-        for host in &PLANES[1..] {
-            lab.sh(host, "systemctl stop etcd; rm -r /var/lib/etcd/member");
-        }
-        lab.kopsrun(&restore)
-            .says(0, &["members serve the same", "restarted"]);
-        cluster_check.is_content(&format!("the {time} restore"));
-    }
-    // Its units are started again by systemd only after a failure, as many are.
-    for plane in PLANES {
-        lab.sh(plane, "sed -i s/Restart=always/Restart=on-failure/ /etc/systemd/system/kube-*.service; systemctl daemon-reload");
-    }
-    let renew = ["certs", "renew", "--yes", "--only", "kubernetes"];
-    let how = ["--days", "365", "--limit", "all:!node5:!node6"];
-    lab.kopsrun(&[&renew[..], &how].concat())
-        .says(0, &["restarting kube-apiserver"]);
-    cluster_check.is_content("new certificates");
     cluster.all_available();
 }
 

@@ -7,7 +7,7 @@
 )]
 
 use crate::cluster_check::ClusterCheck;
-use crate::machines::kubernetes::{KubeCluster, NODES, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES};
 use crate::machines::{FinishedCommand, finish};
 use serde_json::Value;
 use std::fs;
@@ -16,10 +16,12 @@ use std::time::Instant;
 
 #[test]
 fn a_node_that_cant_be_emptied_goes_back_into_service() {
-    let cluster = KubeCluster::new("full");
+    let cluster = KubeCluster::with_one_plane("full");
     cluster.serve_web();
     pods_that_never_end(&cluster);
     a_volume_that_never_comes_off(&cluster);
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE)
+        .assert_healthy("two runs that were undone");
 }
 
 #[test]
@@ -40,7 +42,7 @@ fn whatever_goes_wrong_a_later_run_completes() {
     told("a host that restarts in mid-operation");
     let mut nodes = NODES.to_vec();
     nodes.retain(|node| *node != gone);
-    ClusterCheck::new(&cluster, &PLANES, &nodes).is_content("all of that");
+    ClusterCheck::new(&cluster, &PLANES, &nodes).assert_healthy("all of that");
 }
 
 /// After six seconds instead of 45; a busy machine may be silent for three.

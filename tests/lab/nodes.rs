@@ -6,8 +6,10 @@
     reason = "how long an operation took is worth knowing"
 )]
 
-use crate::cluster_check::ClusterCheck;
-use crate::machines::kubernetes::{KubeCluster, NODES, ObjectWriter, PLANES, ReplicaWatch};
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::kubernetes::{
+    KubeCluster, NODES, ONE_PLANE, ObjectWriter, PLANES, ReplicaWatch,
+};
 use crate::machines::{KillMoment, TestLab, every_step, some_of};
 use std::time::Instant;
 
@@ -67,6 +69,7 @@ fn whenever_it_is_killed(lab: &TestLab, words: &[&str], moments: &[KillMoment<'_
         words[1],
         begin.elapsed().as_secs_f32()
     );
+    lab.has_nothing_to_do(words, ANEW);
 }
 
 /// A kubelet may be silent for a moment, because its API server has begun anew: that is told too, and isn't meant here.
@@ -88,15 +91,18 @@ fn falls_silent(cluster: &KubeCluster, node: &str) {
     });
 }
 
-/// Whoever stays finds the API servers of `PLANES`; these are all nodes.
+/// Whoever stays finds the API servers that it began with; these are all nodes.
 fn is_whole(cluster: &KubeCluster, nodes: &[&str], after: &str) {
-    ClusterCheck::new(cluster, &PLANES, nodes).is_content(after);
+    ClusterCheck::new(cluster, cluster.planes(), nodes).assert_healthy(after);
 }
 
 /// A cluster with more machines, which aren't nodes yet. At no moment there are fewer than two replicas of an application, and nothing is
 /// lost of what somebody writes.
-fn while_a_service_goes_on(name: &str, more: &[&str], operations: impl FnOnce(&KubeCluster)) {
-    let mut cluster = KubeCluster::new(name);
+fn while_a_service_goes_on(
+    mut cluster: KubeCluster,
+    more: &[&str],
+    operations: impl FnOnce(&KubeCluster),
+) {
     if !more.is_empty() {
         cluster.0.more(more);
     }
@@ -117,16 +123,20 @@ const KUBEADM: &str = "      provisioner: kubeadm\n      kubeadm_ignore_prefligh
 
 #[test]
 fn workers_are_added_and_a_healthy_one_moves_to_another_machine() {
-    while_a_service_goes_on("workers", &["node7", "node8"], |cluster| {
-        workers_are_added_in_both_ways(cluster);
-        a_healthy_worker_moves_to_another_machine(cluster);
-    });
+    while_a_service_goes_on(
+        KubeCluster::with_one_plane("workers"),
+        &["node7", "node8"],
+        |cluster| {
+            workers_are_added_in_both_ways(cluster);
+            a_healthy_worker_moves_to_another_machine(cluster);
+        },
+    );
 }
 
 fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let workers = ["node4", "node5", "node6", "node7", "node8"];
-    arrange(lab, &PLANES, &workers, &[("node8", KUBEADM)]);
+    arrange(lab, cluster.planes(), &workers, &[("node8", KUBEADM)]);
     let add = ["add-node", "node7", "--yes"];
     whenever_it_is_killed(
         lab,
@@ -148,11 +158,20 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
     // The token is gone, on the machine and in the cluster.
     let left = lab.sh("node8", "ls /run/kopsrun-join* 2>&1; exit 0");
     assert!(left.contains("No such file"), "{left}");
+    is_whole(
+        cluster,
+        &[cluster.planes(), &workers].concat(),
+        "two new workers",
+    );
 }
 
 #[test]
 fn a_dead_worker_is_replaced_with_its_labels() {
-    while_a_service_goes_on("deadworker", &[], a_dead_worker_is_replaced);
+    while_a_service_goes_on(
+        KubeCluster::with_one_plane("deadworker"),
+        &[],
+        a_dead_worker_is_replaced,
+    );
 }
 
 fn a_dead_worker_is_replaced(cluster: &KubeCluster) {
@@ -187,7 +206,7 @@ fn a_dead_worker_is_replaced(cluster: &KubeCluster) {
         node.contains("disk: ssd") && node.contains("key: gpu"),
         "{node}"
     );
-    is_whole(cluster, &NODES, "a dead worker's replacement");
+    is_whole(cluster, &ONE_PLANE, "a dead worker's replacement");
 }
 
 fn a_healthy_worker_moves_to_another_machine(cluster: &KubeCluster) {
@@ -215,15 +234,17 @@ fn a_healthy_worker_moves_to_another_machine(cluster: &KubeCluster) {
     let nodes = cluster.kubectl(&["get", "nodes", "-o", "name"]);
     assert!(!nodes.contains("node5"), "{nodes}");
     cluster.all_available();
-    let nodes = [
-        "node1", "node2", "node3", "node4", "node6", "node7", "node8",
-    ];
-    ClusterCheck::new(cluster, &PLANES, &nodes).is_content("a worker's move");
+    let nodes = ["node1", "node4", "node6", "node7", "node8"];
+    is_whole(cluster, &nodes, "a worker's move");
 }
 
 #[test]
 fn a_dead_control_plane_is_replaced_and_none_is_the_first() {
-    while_a_service_goes_on("deadplane", &[], a_dead_control_plane_is_replaced);
+    while_a_service_goes_on(
+        KubeCluster::new("deadplane"),
+        &[],
+        a_dead_control_plane_is_replaced,
+    );
 }
 
 fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
@@ -248,12 +269,24 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
     );
     ready(cluster, "node1");
     voters(lab, "3 of 3 voters healthy");
-    is_whole(cluster, &NODES, "a dead control plane's replacement");
+    let check = ClusterCheck::new(cluster, &PLANES, &NODES).with_known_fault(STORED_LEARNER);
+    for plane in PLANES {
+        assert_eq!(
+            check.workers_cut_off_without(plane),
+            [""; 0],
+            "without {plane}"
+        );
+    }
+    check.assert_healthy("a dead control plane's replacement");
 }
 
 #[test]
 fn a_control_plane_is_added_and_removed() {
-    while_a_service_goes_on("planes", &["node9"], a_control_plane_comes_and_goes);
+    while_a_service_goes_on(
+        KubeCluster::new("planes"),
+        &["node9"],
+        a_control_plane_comes_and_goes,
+    );
 }
 
 fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
@@ -275,7 +308,9 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     let unit = lab.sh("node2", "systemctl cat kube-apiserver");
     assert!(unit.contains("https://10.99.0.19:2379"), "{unit}");
     let nodes = [&NODES[..], &["node9"]].concat();
-    ClusterCheck::new(cluster, &planes, &nodes).is_content("a new control plane");
+    ClusterCheck::new(cluster, &planes, &nodes)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a new control plane");
 
     let remove = [
         "remove-node",

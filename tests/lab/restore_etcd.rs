@@ -6,6 +6,7 @@
     reason = "how long a restore took is worth knowing"
 )]
 
+use crate::cluster_check::ClusterCheck;
 use crate::machines::{FinishedCommand, KillMoment, TestLab, some_of};
 use serde_json::Value;
 use std::fs;
@@ -22,15 +23,8 @@ fn cluster(name: &str, version: &str) -> (TestLab, String) {
     for number in 0..5 {
         put(&lab, &format!("before{number}"), "kept");
     }
-    for host in NODES {
-        lab.run(&["sh", host, "sh", "-c", "mkdir -p /etc/kubernetes/manifests; echo 'kind: Pod' >/etc/kubernetes/manifests/kube-apiserver.yaml"]);
-    }
-    lab.succeed(&["backup", "create"]);
-    lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
+    let set = crate::disasters::proven_set(&lab);
     put(&lab, "after", "lost");
-    let list = lab.succeed(&["backup", "list", "--output", "json"]);
-    let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
-    let set = list[0]["set"].as_str().expect("a name").to_owned();
     (lab, set)
 }
 
@@ -41,13 +35,7 @@ fn restore(lab: &TestLab, set: &str, more: &[&str]) -> FinishedCommand {
 /// These members serve what was in the set and nothing else, and the past is closed.
 #[track_caller]
 fn is_restored(lab: &TestLab, hosts: &[&str], when: &str) {
-    let list = lab.etcdctl(hosts[0], &["member", "list", "-w", "json"]);
-    let list: Value = serde_json::from_str(&list).expect("JSON");
-    assert_eq!(
-        list["members"].as_array().expect("members").len(),
-        hosts.len(),
-        "{when}"
-    );
+    ClusterCheck::of_etcd(lab, hosts).assert_healthy(when);
     for host in hosts {
         let keys = lab.etcdctl(host, &["get", "", "--from-key", "--keys-only"]);
         let keys: Vec<&str> = keys.split_whitespace().collect();
@@ -60,16 +48,6 @@ fn is_restored(lab: &TestLab, hosts: &[&str], when: &str) {
         assert!(enabled.starts_with("enabled"), "{when}: {host}: {enabled}");
         assert!(!enabled.contains("restoring"), "{when}: {host}: {enabled}");
     }
-    let hashes = lab.etcdctl(hosts[0], &["endpoint", "hashkv", "--cluster", "-w", "json"]);
-    let hashes: Vec<Value> = serde_json::from_str(&hashes).expect("JSON");
-    let hash = |one: &Value| one["HashKV"]["hash"].as_u64().expect("a hash");
-    assert_eq!(hashes.len(), hosts.len(), "{when}");
-    assert!(
-        hashes.iter().all(|h| hash(h) == hash(&hashes[0])),
-        "{when}: {hashes:?}"
-    );
-    // The kubelet has its manifests again.
-    lab.sh(hosts[0], "ls /etc/kubernetes/manifests/kube-apiserver.yaml");
     rke_restores_at_the_old_revision(lab, hosts[0], when);
 }
 

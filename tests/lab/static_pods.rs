@@ -6,6 +6,7 @@
     reason = "how long each act took is worth knowing"
 )]
 
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::{KillMoment, TestLab};
 use serde_json::Value;
 
@@ -62,10 +63,9 @@ fn it_is_looked_at_backed_up_and_renewed(lab: &TestLab) -> String {
 /// All three serve these keys, each from a pod that its kubelet has, laid out as kubeadm does it; nothing of ours is left.
 #[track_caller]
 fn is_whole(lab: &TestLab, keys: &[&str], when: &str) {
-    let list = lab.etcdctl("node1", &["member", "list", "-w", "json"]);
-    let list: Value = serde_json::from_str(&list).expect("JSON");
-    let members = list["members"].as_array().expect("members");
-    assert_eq!(members.len(), 3, "{when}: {list}");
+    ClusterCheck::of_etcd(lab, &NODES)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy(when);
     for host in NODES {
         let found = lab.etcdctl(host, &["get", "", "--from-key", "--keys-only"]);
         let found: Vec<&str> = found.split_whitespace().collect();

@@ -77,7 +77,7 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
     cluster.nobody_is_held();
     lab.kopsrun(&upgrade(&["--without-backup"]))
         .says(0, &["all nodes that are meant run it"]);
-    ClusterCheck::new(&cluster, &PLANES, &NODES).is_content("an upgrade");
+    ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("an upgrade");
 }
 
 fn what_would_break_is_refused(cluster: &KubeCluster) {

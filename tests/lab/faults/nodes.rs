@@ -83,5 +83,5 @@ fn nodes_come_and_go_whatever_happens() {
         written > 20 && lost.is_empty(),
         "{written} writes, lost: {lost:?}"
     );
-    ClusterCheck::new(&cluster, &PLANES, &NODES).is_content("all rounds");
+    ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("all rounds");
 }

@@ -6,7 +6,8 @@ mod others;
 mod partitions;
 mod rights;
 
-use crate::machines::kubernetes::{KubeCluster, PLANES, ReplicaWatch};
+use crate::cluster_check::ClusterCheck;
+use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES, ReplicaWatch};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::process::Child;
@@ -112,8 +113,7 @@ fn fails(cluster: &KubeCluster, node: &str, fails: bool) {
 }
 
 /// Three workers with an application, and programs on them that say that all is well.
-fn workers(name: &str) -> KubeCluster {
-    let cluster = KubeCluster::new(name);
+fn workers(cluster: KubeCluster) -> KubeCluster {
     for node in ["node4", "node5", "node6"] {
         fails(&cluster, node, false);
     }
@@ -123,21 +123,23 @@ fn workers(name: &str) -> KubeCluster {
 
 #[test]
 fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
-    let mut cluster = workers("others");
+    let mut cluster = workers(KubeCluster::with_one_plane("others"));
     let pairs = partitions::prepare(&mut cluster);
     std::thread::scope(|all| {
         all.spawn(|| partitions::two_daemons_never_lead_at_once(&cluster, &pairs));
         rights::an_agent_needs_no_more_than_its_manifests_give(&cluster);
         monitoring::prometheus_and_alertmanager_speak_of_nodes(&cluster);
     });
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing by alerts");
 }
 
 /// What other healers do in their own way.
 #[test]
 fn machines_of_clouds_are_restarted_and_replaced() {
-    let cluster = workers("clouds");
+    let cluster = workers(KubeCluster::new("clouds"));
     others::a_silent_node_of_digitalocean_is_recycled(&cluster);
     others::a_silent_worker_of_magnum_is_restarted_and_then_rebuilt(&cluster);
+    ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two machines were given up");
     a_stopped_api_server_is_started(&cluster);
 }
 
@@ -159,7 +161,7 @@ fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
 
 #[test]
 fn sick_nodes_are_healed_and_everything_is_taken_back() {
-    let cluster = workers("healing");
+    let cluster = workers(KubeCluster::with_one_plane("healing"));
     let watch = ReplicaWatch::start(&cluster);
     a_plan_changes_nothing(&cluster);
     let daemon = HealDaemon::start(&cluster, "one", SETTINGS);
@@ -167,6 +169,7 @@ fn sick_nodes_are_healed_and_everything_is_taken_back() {
     let (fewest, _) = watch.fewest();
     assert!(fewest >= 2, "{fewest} replicas at worst");
     another_daemon_goes_on_where_one_was_killed(&cluster, daemon);
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing");
 }
 
 fn a_plan_changes_nothing(cluster: &KubeCluster) {

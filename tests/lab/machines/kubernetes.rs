@@ -16,6 +16,8 @@ pub const NEW: &str = "v1.34.3";
 pub const OLD: &str = "v1.33.4";
 pub const PLANES: [&str; 3] = ["node1", "node2", "node3"];
 pub const NODES: [&str; 6] = ["node1", "node2", "node3", "node4", "node5", "node6"];
+/// For scenarios about workers: it starts and rests for half the price.
+pub const ONE_PLANE: [&str; 4] = ["node1", "node4", "node5", "node6"];
 const SERVERS: [&str; 3] = ["10.99.0.11", "10.99.0.12", "10.99.0.13"];
 
 /// Three replicas, of which two must be there.
@@ -38,7 +40,7 @@ metadata: {name: web-budget}
 spec: {minAvailable: 2, selector: {matchLabels: {app: web}}}
 "#;
 
-/// Six machines, and who asks their API servers.
+/// Machines, and who asks their API servers.
 pub struct KubeCluster(pub TestLab, KubectlClient);
 
 /// The lab's administrator, with kubectl.
@@ -49,6 +51,8 @@ struct KubectlClient {
     kubectl: String,
     /// Where the credentials are.
     dir: PathBuf,
+    /// How many of `SERVERS` there are.
+    planes: usize,
     /// The API server that answered last.
     server: Arc<AtomicUsize>,
 }
@@ -71,6 +75,11 @@ impl KubectlClient {
             network: format!("--net=/run/netns/lab.{}", lab.lab_name()),
             kubectl: format!("{}/kubectl", lab.run(&["fetch-kubernetes"]).trim_end()),
             dir,
+            planes: lab
+                .names()
+                .iter()
+                .filter(|name| PLANES.contains(&name.as_str()))
+                .count(),
             server: Arc::default(),
         }
     }
@@ -82,17 +91,19 @@ impl KubectlClient {
             .args([&self.network, &self.kubectl, "--kubeconfig=admin.conf"])
             .arg(format!(
                 "--server=https://{}:6443",
-                SERVERS[server % SERVERS.len()]
+                SERVERS[server % self.planes]
             ))
             .args(words)
             .env("HOME", &self.dir)
+            // It ends before its garbage matters.
+            .envs([("GOGC", "off"), ("GOMAXPROCS", "1")])
             .current_dir(&self.dir);
         command
     }
 
     /// Whether this API server has taken an object of that name. A kubectl for each would be most of a test's work.
     fn writes(&self, server: usize, name: &str) -> bool {
-        let at = SERVERS[server % SERVERS.len()];
+        let at = SERVERS[server % self.planes];
         let url = format!("https://{at}:6443/api/v1/namespaces/default/configmaps");
         let object = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
         let mut command = Command::new("nsenter");
@@ -115,7 +126,20 @@ impl KubeCluster {
 
     /// One of this version: the lab has `OLD` and `NEW`.
     pub fn of(name: &str, version: &str) -> Self {
-        let lab = TestLab::with(name, &format!("kubernetes-{version}"), &NODES);
+        Self::on(name, version, &NODES)
+    }
+
+    pub fn with_one_plane(name: &str) -> Self {
+        Self::on(name, NEW, &ONE_PLANE)
+    }
+
+    /// The control-plane nodes that it began with.
+    pub fn planes(&self) -> &'static [&'static str] {
+        &PLANES[..self.1.planes]
+    }
+
+    fn on(name: &str, version: &str, hosts: &[&str]) -> Self {
+        let lab = TestLab::with(name, &format!("kubernetes-{version}"), hosts);
         let client = KubectlClient::new(&lab);
         Self(lab, client)
     }
@@ -158,7 +182,7 @@ impl KubeCluster {
 
     /// The application runs, on workers only.
     pub fn serve_web(&self) {
-        for plane in PLANES {
+        for plane in self.planes() {
             let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
             self.0.succeed(&["node", "taint", plane, taint]);
         }
@@ -233,14 +257,14 @@ impl ReplicaWatch {
                     if stopped.load(Ordering::Relaxed) {
                         return;
                     }
-                    std::thread::sleep(Duration::from_millis(100));
+                    std::thread::sleep(Duration::from_secs(1));
                     *child = command.spawn().expect("kubectl");
                 }
             });
             KubectlWatch { child, seeing }
         };
         Self {
-            watches: (0..SERVERS.len()).map(watch).collect(),
+            watches: (0..cluster.1.planes).map(watch).collect(),
             stopped,
             seen,
         }
@@ -261,7 +285,7 @@ impl ReplicaWatch {
 /// Writes an object twice a second, by whichever API server takes it.
 pub struct ObjectWriter {
     stopped: Arc<AtomicBool>,
-    writing: JoinHandle<(BTreeSet<String>, usize)>,
+    writing: JoinHandle<(BTreeSet<String>, usize, Duration)>,
 }
 
 impl ObjectWriter {
@@ -271,32 +295,35 @@ impl ObjectWriter {
         let client = cluster.1.clone();
         let writing = std::thread::spawn(move || {
             let (mut written, mut refused) = (BTreeSet::new(), 0);
+            let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
             for number in 0.. {
                 if ended.load(Ordering::Relaxed) {
                     break;
                 }
                 let begin = Instant::now();
                 let name = format!("write-{number}");
-                let mut servers = number..number + SERVERS.len();
+                let mut servers = number..number + client.planes;
                 let taken = servers.any(|server| client.writes(server, &name));
-                match taken {
-                    true => written.insert(name),
-                    false => {
-                        refused += 1;
-                        false
-                    }
-                };
+                gap = gap.max(last.elapsed());
+                if taken {
+                    written.insert(name);
+                    last = Instant::now();
+                } else {
+                    refused += 1;
+                }
                 std::thread::sleep(Duration::from_millis(500).saturating_sub(begin.elapsed()));
             }
-            (written, refused)
+            (written, refused, gap)
         });
         Self { stopped, writing }
     }
 
     /// How many writes were acknowledged, those of them that are lost, and how many no API server took.
+    #[allow(clippy::print_stdout, reason = "a figure for people, never a limit")]
     pub fn result(self, cluster: &KubeCluster) -> (usize, Vec<String>, usize) {
         self.stopped.store(true, Ordering::Relaxed);
-        let (written, refused) = self.writing.join().expect("what it wrote");
+        let (written, refused, gap) = self.writing.join().expect("what it wrote");
+        println!("the longest gap between two writes: {gap:.1?}");
         let there = cluster.kubectl(&["get", "configmaps", "-o", "name"]);
         let there: BTreeSet<&str> = there
             .lines()

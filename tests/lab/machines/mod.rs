@@ -183,13 +183,18 @@ impl TestLab {
         command
     }
 
-    /// What etcdctl on a host prints. Asked again for two minutes: elections take their time on a busy machine.
+    /// What etcdctl on a host prints.
     #[track_caller]
     pub fn etcdctl(&self, host: &str, words: &[&str]) -> String {
-        let words = [&["etcdctl", host], words].concat();
+        self.patiently(&[&["etcdctl", host], words].concat())
+    }
+
+    /// As [`Self::run`], asked again for two minutes: elections take their time on a busy machine.
+    #[track_caller]
+    pub fn patiently(&self, words: &[&str]) -> String {
         let begin = Instant::now();
         loop {
-            let ran = self.attempt(&words);
+            let ran = self.attempt(words);
             if ran.code == 0 {
                 return ran.stdout;
             }
@@ -374,6 +379,21 @@ impl TestLab {
         let steps = planned.map_or(0, |plan| plan["steps"].as_array().map_or(0, Vec::len));
         assert!(after.len() >= steps.max(2), "only after {after:?}: {ran}");
         ran
+    }
+
+    /// The same command once more refuses, or finds each step true already, but for those that are `anew` in each run.
+    #[track_caller]
+    pub fn has_nothing_to_do(&self, words: &[&str], anew: &[&str]) {
+        let earlier = self.runs().len();
+        let ran = self.kopsrun(words);
+        assert!([0, 5].contains(&ran.code), "{words:?} once more: {ran}");
+        for event in self.runs()[earlier..].iter().flat_map(|run| events(run)) {
+            let step = event["step"].as_str().unwrap_or_default();
+            assert!(
+                event["outcome"] != "done" || anew.contains(&step),
+                "{step} did its work twice: {ran}"
+            );
+        }
     }
 
     /// The step after which it was killed, or how it ended.

@@ -1,9 +1,9 @@
 //! An etcd cluster of the lab, looked at with etcdctl: what kopsrun says of it is not asked.
 
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::{FinishedCommand, TestLab};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
 
 const KEY: &str = "canary";
 const VALUE: &str = "written before the disaster";
@@ -34,21 +34,9 @@ impl MemberCluster {
         cluster
     }
 
-    /// What etcdctl prints on `host`. It gives up after five seconds, which the election after a death may outlast on a
-    /// busy machine: then it is asked again, for a minute.
     #[track_caller]
     pub fn etcdctl(&self, host: &str, words: &[&str]) -> String {
-        let words = [&["etcdctl", host], words].concat();
-        let begin = Instant::now();
-        loop {
-            let ran = self.lab.attempt(&words);
-            if ran.code == 0 {
-                return ran.stdout;
-            }
-            let late = begin.elapsed() > Duration::from_secs(60);
-            assert!(!late, "lab {words:?}: {ran}");
-            std::thread::sleep(Duration::from_millis(300));
-        }
+        self.lab.etcdctl(host, words)
     }
 
     /// The list as the member of `via` has it.
@@ -86,6 +74,9 @@ impl MemberCluster {
         }
         let left = self.etcdctl(hosts[0], &["get", "--prefix", "/kopsrun", "--keys-only"]);
         assert_eq!(left.trim(), "", "{when}: keys are left");
+        ClusterCheck::of_etcd(&self.lab, &hosts)
+            .with_known_fault(STORED_LEARNER)
+            .assert_healthy(when);
     }
 
     /// Everything of etcd is gone from the machine, which itself lives on: as `lab replace`, in less time and with the old

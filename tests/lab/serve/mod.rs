@@ -99,8 +99,7 @@ fn person(cluster: &KubeCluster, name: &str, role: &str) -> (String, String) {
 }
 
 /// A cluster, the daemon's settings, and the tokens of people.
-fn prepared(name: &str) -> (KubeCluster, String, Value) {
-    let cluster = KubeCluster::new(name);
+fn prepared(cluster: KubeCluster) -> (KubeCluster, String, Value) {
     let lab = &cluster.0;
     cluster.apply(WEB);
     cluster.all_available();
@@ -137,7 +136,7 @@ fn first<'a>(cluster: &'a KubeCluster, tokens: &Value) -> ServeDaemon<'a> {
 #[test]
 fn people_and_programs_see_the_cluster_and_work_on_it() {
     let python = oracle::python_with(include_str!("requirements.txt"));
-    let (cluster, _, tokens) = prepared("serve");
+    let (cluster, _, tokens) = prepared(KubeCluster::new("serve"));
     let lab = &cluster.0;
     let one = first(&cluster, &tokens);
     let status = one.api("/status");
@@ -200,7 +199,7 @@ fn strange_requests_are_answered(daemon: &ServeDaemon<'_>, python: &Path) {
 /// The one that leads is killed in the middle of a backup. The other takes it again; nothing is missed, and nothing done twice.
 #[test]
 fn another_daemon_takes_over() {
-    let (cluster, settings, tokens) = prepared("takeover");
+    let (cluster, settings, tokens) = prepared(KubeCluster::with_one_plane("takeover"));
     let (one, port) = (first(&cluster, &tokens), PORT + 1);
     let settings = settings.replace(&PORT.to_string(), &port.to_string());
     cluster.0.write(&format!("{port}.yml"), &settings);
