@@ -33,6 +33,11 @@ impl KubeError {
         let what = what.to_owned();
         match error {
             kube::Error::Api(status) => Self::Api { what, status },
+            kube::Error::Service(cause) if cause.is::<http_body_util::LengthLimitError>() => {
+                Self::Refused(format!(
+                    "failed to {what}: the answer is too long ({cause})"
+                ))
+            }
             other => Self::Unreachable {
                 what,
                 reason: EtcdError::chain(&other),

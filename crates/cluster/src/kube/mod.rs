@@ -1,6 +1,7 @@
 //! Speaking to Kubernetes: through the control plane's hosts with the `admin.conf` that lies there, or with a kubeconfig of
 //! this machine. Any API server that lives will do; none is special.
 
+mod answer_limit;
 mod bootstrap_token;
 mod config_map;
 mod error;
@@ -29,6 +30,7 @@ pub use temporary_account::TemporaryAccount;
 
 use crate::failover_dialer::FailoverDialer;
 use crate::host_access::HostAccess;
+use kube::client::ClientBuilder;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use serde::Deserialize;
@@ -38,6 +40,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
+use tower::util::MapResponseLayer;
 
 /// A name that the certificate of every API server has, whoever made the cluster: pods call it so. So one kubeconfig opens
 /// them all, whatever their addresses are.
@@ -95,7 +98,10 @@ impl KubeClient {
     async fn straight(config: Config) -> Result<Self, KubeError> {
         let authorities = config.root_cert.clone().unwrap_or_default().into();
         let kube = Self {
-            client: Client::try_from(config).map_err(KubeError::config)?,
+            client: ClientBuilder::try_from(config)
+                .map_err(KubeError::config)?
+                .with_layer(&MapResponseLayer::new(answer_limit::limited))
+                .build(),
             dialer: None,
             authorities,
         };

@@ -1,0 +1,40 @@
+//! An API server can't fill the memory here.
+
+use http::Response;
+use http_body_util::Limited;
+
+/// Bytes of one answer. The list of all pods is the longest: this holds about 50,000.
+const LONGEST: usize = 512 << 20;
+
+pub(super) fn limited<B>(answer: Response<B>) -> Response<Limited<B>> {
+    answer.map(|body| Limited::new(body, LONGEST))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::kube::KubeClient;
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    #[tokio::test]
+    async fn an_answer_without_an_end_is_refused() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("its address"));
+        std::thread::spawn(move || {
+            let blanks = vec![b' '; 1 << 20];
+            for mut stream in listener.incoming().flatten() {
+                stream.read_exact(&mut [0]).expect("a request");
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\n\r\n")
+                    .expect("written");
+                (0..1024).try_for_each(|_| stream.write_all(&blanks)).ok();
+            }
+        });
+        let config = kube::Config::new(url.parse().expect("a URL"));
+        let error = KubeClient::straight(config).await.err().expect("refused");
+        assert!(
+            error.to_string().contains("length limit exceeded"),
+            "{error}"
+        );
+    }
+}
