@@ -89,6 +89,28 @@ fn an_agent_that_lies_runs_nothing_elsewhere() {
     }
 }
 
+/// The attacker has the only data that are left, and the only programs that restore.
+#[test]
+fn an_agent_that_lies_in_a_disaster_runs_nothing_elsewhere() {
+    let lab = TestLab::with_etcd("lying-disaster", "35");
+    let set = crate::disasters::proven_set(&lab);
+    take_over(&lab, "node1");
+    for host in ["node2", "node3"] {
+        lab.sh(host, "systemctl stop etcd; rm -r /var/lib/etcd/member /usr/local/bin/etcdutl /usr/local/bin/etcdctl");
+    }
+    for seed in 1..3 {
+        for words in [
+            &["backup", "drill", &set][..],
+            &["etcd", "coldstart", "--yes"],
+            &["etcd", "recover", "--yes"],
+            &["restore", "etcd", &set, "--yes"],
+            &["restore", "certs", "node1"],
+        ] {
+            withstands(&lab, "node1", words, seed);
+        }
+    }
+}
+
 /// Its owner puts a liar in the place of the agent that kopsrun left there.
 pub fn take_over(lab: &TestLab, host: &str) {
     let program = Path::new(env!("CARGO_BIN_EXE_kopsrun")).with_file_name("examples/lying_agent");

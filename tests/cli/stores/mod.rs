@@ -245,6 +245,15 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     let there = BackupController::new(here.server);
     there.says(&["trust", &here.key()], 0, &[]);
     there.says(&["list", "--store", store], 0, &[SET]);
+    // An old set, signed and whole, under a later name.
+    let later = "certs-20990101-000000";
+    fs::rename(&folder, folder.with_file_name(later)).expect("renamed");
+    there.says(
+        &["fetch", later, "--to", "out", "--store", store],
+        5,
+        &["sets were swapped"],
+    );
+    fs::rename(folder.with_file_name(later), &folder).expect("renamed");
     let manifest = fs::read_to_string(folder.join("manifest.json")).expect("read");
     let forged = manifest.replace("/etc/noise", "/etc/cron.d/x");
     assert!(forged != manifest);

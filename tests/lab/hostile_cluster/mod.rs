@@ -70,6 +70,41 @@ fn a_bad_worker_doesnt_shape_a_new_one(lab: &TestLab) {
     assert!(!lab.disk("node7").join(planted).exists());
     take_over(lab, "node4");
     withstands(lab, "node4", &["add-node", "node7", "--yes"], 1);
+    // A worker may not be newer than the control plane: it is one version behind, and catches up.
+    let behind = r#"{"status":{"nodeInfo":{"kubeletVersion":"v1.33.0"}}}"#;
+    lab.sh("node4", "systemctl stop kubelet");
+    lab.run(&[
+        "kubectl",
+        "patch",
+        "node",
+        "node4",
+        "--subresource=status",
+        "-p",
+        behind,
+    ]);
+    lab.write(
+        "host_vars/node4.yml",
+        &format!(
+            "kubernetes_programs: {}",
+            lab.run(&["fetch-kubernetes", OLD])
+        ),
+    );
+    withstands(
+        lab,
+        "node4",
+        &[
+            "upgrade",
+            "--to",
+            OLD,
+            "--limit=node4",
+            "--yes",
+            "--soak=0",
+            "--ready-timeout=5s",
+            "--drain-timeout=5",
+        ],
+        3,
+    );
+    lab.sh("node4", "systemctl start kubelet");
     withstands(lab, "node4", &["remove-node", "node4", "--yes"], 2);
 }
 
