@@ -166,3 +166,44 @@ fn actions_of_others_are_named_by_commit() {
         );
     }
 }
+
+/// These crates handle names from hosts, manifests and stores. `Path::join` lets such a name lead anywhere.
+#[test]
+fn paths_are_not_joined_with_foreign_text() {
+    let is_constant = |argument: &str| {
+        let name = argument
+            .split(')')
+            .next()
+            .and_then(|name| name.rsplit("::").next());
+        argument.starts_with('"')
+            || !argument.is_empty()
+                && name.is_some_and(|name| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
+    };
+    let mut wrong = Vec::new();
+    for name in ["backup", "cluster", "healing", "operations", "server"] {
+        for path in sources(&root().join("crates").join(name).join("src")) {
+            if ["tests.rs", "simulation.rs"]
+                .iter()
+                .any(|end| path.to_string_lossy().ends_with(end))
+            {
+                continue;
+            }
+            let text = fs::read_to_string(&path).expect("readable");
+            let lines: Vec<&str> = text
+                .lines()
+                .take_while(|line| *line != "mod tests {")
+                .collect();
+            for (number, pair) in (2..).zip(lines.windows(2)) {
+                if !pair[1].split(".join(").skip(1).all(is_constant)
+                    && !pair[0].contains("// Our own path")
+                {
+                    wrong.push(format!("{}:{number}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(
+        wrong.is_empty(),
+        "use JoinName::entry, or say `// Our own path` above: {wrong:#?}"
+    );
+}

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
+use kopsrun_safe_types::foreign::JoinName;
 use serde_json::json;
 use std::fs;
 use std::io;
@@ -95,8 +96,8 @@ async fn archive_node(
     dir: &Path,
 ) -> Result<NodeArchive, BackupError> {
     let archive = format!("{}.tar", remote.name);
-    let path = dir.join(&archive);
-    let part = dir.join(format!("{archive}.part"));
+    let path = dir.entry(&archive);
+    let part = dir.entry(format!("{archive}.part"));
     let file = private_file(&part)?;
     let mut writer = tokio::fs::File::from_std(file);
     let task = remote.task("_archive", json!({ "paths": paths }));

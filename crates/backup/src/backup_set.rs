@@ -3,6 +3,7 @@
 use super::error::BackupError;
 use super::manifest::SetManifest;
 use jiff::Timestamp;
+use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -42,7 +43,7 @@ impl IncompleteSet {
                 _ => format!("{name}-{count}"),
             };
             count += 1;
-            let (dir, part) = (root.join(&set), root.join(format!(".{set}.part")));
+            let (dir, part) = (root.entry(&set), root.entry(format!(".{set}.part")));
             if dir.exists() {
                 continue;
             }
@@ -58,7 +59,7 @@ impl IncompleteSet {
     pub(super) fn with_name(root: &Path, set: &str) -> Result<Self, BackupError> {
         private_dir(root)?;
         sweep(root)?;
-        let (dir, part) = (root.join(set), root.join(format!(".{set}.part")));
+        let (dir, part) = (root.entry(set), root.entry(format!(".{set}.part")));
         DirBuilder::new()
             .mode(0o700)
             .create(&part)
@@ -136,7 +137,7 @@ impl UnpackDirectory {
         private_dir(root)?;
         sweep(root)?;
         for count in 0u32.. {
-            let path = root.join(format!(".open-{}-{count}.part", std::process::id()));
+            let path = root.entry(format!(".open-{}-{count}.part", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(BackupError::io(&path)(error)),
@@ -208,7 +209,7 @@ pub(super) fn private_file(path: &Path) -> Result<File, BackupError> {
 
 /// A small private file: whole or not there, also after a crash.
 pub(super) fn write_private(dir: &Path, name: &str, text: &[u8]) -> Result<(), BackupError> {
-    let path = dir.join(name);
+    let path = dir.entry(name);
     host::files::put(&path, text, 0o600).map_err(BackupError::io(&path))
 }
 
@@ -270,7 +271,7 @@ pub fn load(dir: &Path) -> Result<BackupSet, BackupError> {
     match set.manifest.open_file() {
         None => Ok(set),
         Some(open) => Err(BackupError::Damaged {
-            path: dir.join(open),
+            path: dir.entry(open),
             reason: "it isn't encrypted, and the others of the set are: somebody has put it there"
                 .to_owned(),
         }),
@@ -281,7 +282,7 @@ impl BackupSet {
     /// Remove it. Half-removed it isn't found any more, and the rest goes with the next set.
     pub fn remove(&self) -> Result<(), BackupError> {
         let root = self.dir.parent().unwrap_or(&self.dir);
-        let gone = root.join(format!(".{}.part", self.manifest.set));
+        let gone = root.entry(format!(".{}.part", self.manifest.set));
         fs::rename(&self.dir, &gone)
             .and_then(|()| File::open(root)?.sync_all())
             .and_then(|()| fs::remove_dir_all(&gone))

@@ -36,6 +36,16 @@ pub const AUTHORITIES: &[&str] = &[
 ];
 
 impl ClusterFingerprint {
+    /// At one path they have different CAs.
+    pub fn has_other_ca(&self, other: &Self) -> bool {
+        self.authorities.iter().any(|(path, key)| {
+            other
+                .authorities
+                .get(path)
+                .is_some_and(|theirs| theirs != key)
+        })
+    }
+
     /// Compare with the cluster that is meant. `earlier` are ids that it had before it was restored.
     ///
     /// The namespace's id decides where both have one; then authorities: one that differs is another cluster. Without

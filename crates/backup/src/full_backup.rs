@@ -14,6 +14,7 @@ use jiff::Timestamp;
 use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
+use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, File};
 use std::path::Path;
 
@@ -59,7 +60,7 @@ pub async fn take(
     let snapshot = match what.origin {
         SnapshotSource::Member { etcd, source } => snapshot_into(part, etcd, source, sink).await?,
         SnapshotSource::File { path, told } => {
-            let place = part.join(&told.file);
+            let place = part.entry(&told.file);
             fs::rename(path, &place).map_err(BackupError::io(&place))?;
             *told
         }
@@ -119,12 +120,12 @@ fn pack_all(
         .map(|(name, sum)| (name.clone(), sum.clone()))
         .collect();
     for (name, _) in &files {
-        let plain = part.join(name);
+        let plain = part.entry(name);
         let file = match encryption {
             None => format!("{name}.zst"),
             Some(_) => format!("{name}.zst.age"),
         };
-        let path = part.join(&file);
+        let path = part.entry(&file);
         let mut from = File::open(&plain).map_err(BackupError::io(&plain))?;
         let written = compress::pack(&mut from, private_file(&path)?, &recipients)
             .map_err(BackupError::io(&path))?;
@@ -170,7 +171,7 @@ fn read_back(
         let back = set.unpack(stored, keys, std::io::sink())?;
         if back.sha256 != *sum {
             return Err(BackupError::Damaged {
-                path: set.dir.join(&stored.file),
+                path: set.dir.entry(&stored.file),
                 reason: "what was read back isn't what was written: the disk is not to be trusted"
                     .to_owned(),
             });
@@ -189,7 +190,7 @@ fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
                 .is_some_and(|f| f.kind == EntryKind::File)
         })
         .find_map(|node| {
-            let content = archive::content(&part.join(&node.archive), API_SERVER).ok()?;
+            let content = archive::content(&part.entry(&node.archive), API_SERVER).ok()?;
             image_tag(&String::from_utf8_lossy(content.expose()))
         })
 }

@@ -6,6 +6,7 @@ use super::compress;
 use super::encryption::DecryptionKeys;
 use super::error::BackupError;
 use super::manifest::{NodeArchive, SetManifest, StoredFile};
+use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ impl BackupSet {
     /// It is missing, cut off, changed, another file of the set, or no key opens it.
     pub fn open(&self, name: &str, keys: &DecryptionKeys) -> Result<PlainFile, BackupError> {
         let Some(stored) = self.manifest.stored(name) else {
-            let path = self.dir.join(name);
+            let path = self.dir.entry(name);
             self.unpack_to(&path)?;
             return Ok(PlainFile {
                 path,
@@ -43,7 +44,7 @@ impl BackupSet {
         self.verify_stored(stored)?;
         let root = self.dir.parent().unwrap_or(&self.dir);
         let scratch = UnpackDirectory::new(root)?;
-        let path = scratch.path().join(name);
+        let path = scratch.path().entry(name);
         let file = private_file(&path)?;
         self.unpack(stored, keys, file)?;
         Ok(PlainFile {
@@ -59,7 +60,7 @@ impl BackupSet {
         keys: &DecryptionKeys,
         into: impl io::Write,
     ) -> Result<compress::StreamDigest, BackupError> {
-        let path = self.dir.join(&stored.file);
+        let path = self.dir.entry(&stored.file);
         let locked = |reason: String| BackupError::Refused {
             message: format!("{} can't be opened: {reason}", path.display()),
             hints: vec![
@@ -98,7 +99,7 @@ impl BackupSet {
 
     /// What lies on the disk is what was written there.
     pub(super) fn verify_stored(&self, stored: &StoredFile) -> Result<(), BackupError> {
-        let path = self.dir.join(&stored.file);
+        let path = self.dir.entry(&stored.file);
         let size = self.unpack_to(&path)?;
         let found = compress::on_disk(&path).map_err(BackupError::io(&path))?;
         if found.sha256 == stored.sha256 {
@@ -128,7 +129,7 @@ impl BackupSet {
         let opened = self.open(&archive.archive, keys)?;
         let path = opened.path();
         let damaged = |reason: String| BackupError::Damaged {
-            path: self.dir.join(&archive.archive),
+            path: self.dir.entry(&archive.archive),
             reason,
         };
         let (sha256, size) = archive::digest(path).map_err(BackupError::io(path))?;

@@ -4,6 +4,7 @@
 //! Signatures are OpenSSH's, so `ssh-keygen -Y verify -n kopsrun-backup` reads them too.
 
 use super::error::BackupError;
+use kopsrun_safe_types::foreign::JoinName;
 use rand::Rng;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
@@ -59,7 +60,7 @@ impl SetSigner {
         let text = made.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
         super::backup_set::private_dir(&self.dir)?;
         // Who makes it at the same time has made it for both.
-        let part = self.dir.join(format!(".{KEY}.{}", std::process::id()));
+        let part = self.dir.entry(format!(".{KEY}.{}", std::process::id()));
         host::files::put(&part, text.as_bytes(), 0o600).map_err(BackupError::io(&part))?;
         let linked = fs::hard_link(&part, &path);
         fs::remove_file(&part).map_err(BackupError::io(&part))?;

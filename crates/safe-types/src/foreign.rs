@@ -89,6 +89,21 @@ impl HostPath {
     }
 }
 
+/// `Path::join` for a name that isn't written in our source. `tests/cli/tidy.rs` allows no other way in the cluster's crates.
+pub trait JoinName {
+    /// The entry of this directory with that name. Whatever the name is, it stays one component: slashes become `_`.
+    fn entry(&self, name: impl fmt::Display) -> PathBuf;
+}
+
+impl JoinName for Path {
+    fn entry(&self, name: impl fmt::Display) -> PathBuf {
+        match name.to_string().as_str() {
+            "" | "." | ".." => self.join("_"),
+            name => self.join(name.replace('/', "_")),
+        }
+    }
+}
+
 /// For text that has to be a [`FileName`] where it is kept as text.
 ///
 /// # Errors
@@ -167,6 +182,11 @@ mod tests {
             "", ".", "..", ".hidden", "a/b", "/etc", "..\\a", "a\nb", "a\0",
         ] {
             assert_eq!(FileName::new(bad), None, "{bad:?}");
+            let entry = Path::new("/s").entry(bad);
+            assert!(
+                entry.parent() == Some(Path::new("/s")) && entry.file_name().is_some(),
+                "{entry:?}"
+            );
             assert!(serde_json::from_value::<FileName>(bad.into()).is_err());
             assert!(bad.is_empty() || FileName::new(&FileName::made_of(bad)).is_some());
         }

@@ -18,6 +18,7 @@ use kopsrun_healing::state_store::HealingStateStore;
 use kopsrun_journal::{RunEvent, RunState, RunSummary};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::node;
+use kopsrun_safe_types::foreign::JoinName;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -167,7 +168,7 @@ impl ClusterService {
     /// The file to which events of a run are written.
     pub async fn events(&self, id: &str) -> Result<std::path::PathBuf, ApiError> {
         let run = self.summary(id).await?;
-        Ok(self.site.runs.join(run.meta.id).join("events.jsonl"))
+        Ok(self.site.runs.entry(run.meta.id).join("events.jsonl"))
     }
 
     /// Start what is offered; returns when it has a record, or has ended.

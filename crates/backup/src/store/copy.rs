@@ -12,6 +12,7 @@ use crate::sign::{self, SetSigner};
 use crate::{encryption, verification};
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::JoinName;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io;
@@ -103,7 +104,7 @@ async fn send(
     let files = set.manifest.files();
     let sizes = files
         .iter()
-        .map(|file| fs::metadata(set.dir.join(&file.name)));
+        .map(|file| fs::metadata(set.dir.entry(&file.name)));
     let all: u64 = sizes.map(|meta| meta.map_or(0, |meta| meta.len())).sum();
     let meter = ProgressMeter::new(sink, &format!("{}, there and back: ", store.name()));
     let watch = CopyProgress {
@@ -172,7 +173,7 @@ async fn copy_file(
     watch: CopyProgress<'_>,
 ) -> Result<(), BackupError> {
     let failed = BackupError::store(store);
-    let path = set.dir.join(&file.name);
+    let path = set.dir.entry(&file.name);
     let from = fs::File::open(&path).map_err(BackupError::io(&path))?;
     let size = from.metadata().map_err(BackupError::io(&path))?.len();
     let mut from = UploadReader::new(tokio::fs::File::from_std(from), Some(watch));

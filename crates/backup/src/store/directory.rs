@@ -1,8 +1,11 @@
 //! A directory as a store: another disk, a share that is mounted.
+//!
+//! Whoever can write there can put links there. None is followed below the store's own directory.
 
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
-use crate::backup_set::{private_dir, private_file};
 use futures::future::BoxFuture;
+use kopsrun_safe_types::foreign::DirectoryEntry;
+use rustix::fs::{AtFlags, Mode, OFlags};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,8 +24,14 @@ impl DirectoryStore {
         }
     }
 
+    /// The folder of a set. Files are opened from this handle, so nobody can swap the folder in between.
+    fn folder(&self, set: &str) -> io::Result<fs::File> {
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        Ok(rustix::fs::open(self.root.entry(set), flags, Mode::empty())?.into())
+    }
+
     fn files(&self, set: &str, into: &mut Vec<StoredObject>) -> io::Result<()> {
-        for entry in gone_is_empty(fs::read_dir(self.root.join(set)))? {
+        for entry in gone_is_empty(fs::read_dir(self.root.entry(set)))? {
             let entry = entry?;
             let meta = entry.metadata()?;
             if meta.is_file() {
@@ -35,6 +44,25 @@ impl DirectoryStore {
         }
         Ok(())
     }
+}
+
+fn plain(file: &str) -> PathBuf {
+    Path::new("").entry(file)
+}
+
+/// Without waiting: a named pipe would never open.
+fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File> {
+    let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let opened: fs::File =
+        rustix::fs::openat(folder, plain(file), flags, Mode::RUSR | Mode::WUSR)?.into();
+    match opened.metadata()?.is_file() {
+        true => Ok(opened),
+        false => Err(io::Error::other(format!("{file} is not a regular file"))),
+    }
+}
+
+fn remove_in(folder: &fs::File, file: &str) -> io::Result<()> {
+    Ok(rustix::fs::unlinkat(folder, plain(file), AtFlags::empty())?)
 }
 
 /// Entries of a directory; none where there is no directory.
@@ -82,7 +110,7 @@ impl BackupStore for DirectoryStore {
 
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>> {
         Box::pin(async move {
-            let file = fs::File::open(self.root.join(set).join(file))?;
+            let file = open_in(&self.folder(set)?, file, OFlags::RDONLY)?;
             // What is read is to come from the disk, not from the memory of the write just before.
             let _advice = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
             Ok(Box::new(tokio::fs::File::from_std(file)) as StoreReader)
@@ -104,25 +132,53 @@ impl BackupStore for DirectoryStore {
                     "there is no such directory: mount it, or make it once",
                 ));
             }
-            let dir = self.root.join(set);
-            let part = dir.join(format!(".{file}.part"));
-            private_dir(&dir).map_err(io::Error::other)?;
-            gone_is_fine(fs::remove_file(&part))?;
-            let mut into =
-                tokio::fs::File::from_std(private_file(&part).map_err(io::Error::other)?);
+            match rustix::fs::mkdir(self.root.entry(set), Mode::RWXU) {
+                Ok(()) | Err(rustix::io::Errno::EXIST) => {}
+                Err(error) => return Err(error.into()),
+            }
+            let (folder, part) = (self.folder(set)?, format!(".{file}.part"));
+            gone_is_fine(remove_in(&folder, &part))?;
+            let new = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+            let mut into = tokio::fs::File::from_std(open_in(&folder, &part, new)?);
             tokio::io::copy(from, &mut into).await?;
             into.sync_all().await?;
-            fs::rename(&part, dir.join(file))?;
-            fs::File::open(&dir)?.sync_all()?;
+            rustix::fs::renameat(&folder, plain(&part), &folder, plain(file))?;
+            folder.sync_all()?;
             fs::File::open(&self.root)?.sync_all()
         })
     }
 
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { gone_is_fine(fs::remove_file(self.root.join(set).join(file))) })
+        Box::pin(async move {
+            gone_is_fine(self.folder(set).and_then(|folder| remove_in(&folder, file)))
+        })
     }
 
     fn remove_folder<'a>(&'a self, set: &'a str) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { gone_is_fine(fs::remove_dir(self.root.join(set))) })
+        Box::pin(async move { gone_is_fine(fs::remove_dir(self.root.entry(set))) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[tokio::test]
+    async fn links_in_a_store_lead_nowhere() {
+        let [root, home] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let key = home.path().join("key");
+        fs::write(&key, "ours").expect("written");
+        symlink(home.path(), root.path().join("linked")).expect("a link");
+        fs::create_dir(root.path().join("set")).expect("made");
+        symlink(&key, root.path().join("set/key")).expect("a link");
+        let store = DirectoryStore::new(root.path().to_owned());
+        for set in ["linked", "set"] {
+            assert!(store.read(set, "key").await.is_err(), "{set}");
+            let written = store.write(set, "key", &mut &b"x"[..], 1, &|_| Ok(())).await;
+            assert_eq!(written.is_ok(), set == "set");
+            store.remove(set, "key").await.ok();
+            assert_eq!(fs::read_to_string(&key).expect("still there"), "ours");
+        }
     }
 }

@@ -34,6 +34,7 @@ impl StoreLocation {
         if !text.contains("://") {
             return match text.trim() {
                 "" => Err("the name of a store is empty".to_owned()),
+                // Our own path, or the operator's.
                 path => Ok(Self::Directory(here.join(path))),
             };
         }

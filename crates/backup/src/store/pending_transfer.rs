@@ -3,6 +3,7 @@
 use super::BackupStore;
 use crate::backup_set::MANIFEST;
 use crate::error::BackupError;
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -42,7 +43,7 @@ impl TransferNote {
     ) -> Result<Self, BackupError> {
         let made = || {
             for count in 0u32.. {
-                let path = root.join(format!("{NOTE}{}-{count}", std::process::id()));
+                let path = root.entry(format!("{NOTE}{}-{count}", std::process::id()));
                 let mut options = OpenOptions::new();
                 match options
                     .append(true)

@@ -12,6 +12,7 @@ use crate::sign::{self, SetSigner, SignatureDoubt};
 use crate::verification;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
@@ -46,7 +47,7 @@ pub async fn list_sets(
     let objects = store.list(None).await.map_err(&failed)?;
     let sets: BTreeSet<&str> = objects.iter().map(|object| object.set.as_str()).collect();
     for set in sets.into_iter().filter(|set| is_plain(set)) {
-        fs::create_dir(scratch.join(set)).map_err(BackupError::io(scratch))?;
+        fs::create_dir(scratch.entry(set)).map_err(BackupError::io(scratch))?;
     }
     let mut wanted = objects;
     let small_ones =
@@ -58,7 +59,7 @@ pub async fn list_sets(
             // Nobody has checked them yet: they don't wait in memory.
             let mut from = store.read(&object.set, &object.file).await?.take(LONGEST);
             let mut into =
-                tokio::fs::File::create(scratch.join(&object.set).join(&object.file)).await?;
+                tokio::fs::File::create(scratch.entry(&object.set).entry(&object.file)).await?;
             tokio::io::copy(&mut from, &mut into).await.map(drop)
         })
         .buffer_unordered(AT_ONCE)
@@ -71,6 +72,7 @@ pub async fn list_sets(
         if let BackupError::Damaged { path, .. } = error
             && let Ok(below) = path.strip_prefix(scratch)
         {
+            // Our own path, or the operator's.
             *path = PathBuf::from(store.name()).join(below);
         }
     }
@@ -98,11 +100,11 @@ fn doubt(
     set: &str,
     file: &str,
 ) -> Result<Option<SignatureDoubt>, BackupError> {
-    let text = match fs::read(dir.join(file)) {
+    let text = match fs::read(dir.entry(file)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text.map_err(BackupError::io(dir))?,
     };
-    let signature = fs::read(dir.join(sign::signature_file(file))).ok();
+    let signature = fs::read(dir.entry(sign::signature_file(file))).ok();
     signer.doubt(set, &text, signature.as_deref())
 }
 
@@ -202,7 +204,7 @@ pub async fn download(
     let set = load(&made.part)?;
     if set.manifest.set != name {
         return Err(BackupError::Damaged {
-            path: PathBuf::from(store.name()).join(name),
+            path: PathBuf::from(store.name()).entry(name),
             reason: format!(
                 "its manifest is that of {}: sets were swapped",
                 set.manifest.set
@@ -217,7 +219,7 @@ pub async fn download(
         total: sizes.iter().map(|object| object.size).sum(),
     };
     for file in &files {
-        let path = made.part.join(&file.name);
+        let path = made.part.entry(&file.name);
         let from = store.read(name, &file.name).await.map_err(&failed)?;
         let mut from = UploadReader::new(from, Some(watch));
         let mut into = tokio::fs::File::from_std(private_file(&path)?);
@@ -230,7 +232,7 @@ pub async fn download(
         .map_err(&failed)?;
         into.sync_all().await.map_err(BackupError::io(&path))?;
         if let Some(reason) = file.differs(&from.finish(), &set.manifest) {
-            let path = PathBuf::from(store.name()).join(name).join(&file.name);
+            let path = PathBuf::from(store.name()).entry(name).entry(&file.name);
             return Err(BackupError::Damaged { path, reason });
         }
     }

@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::etcd::snapshot;
 use kopsrun_backup::{BackupSet, DecryptionKeys};
+use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -24,7 +25,7 @@ pub fn fetch(
         .map_err(|e| failed(to, e))?;
     let mut written = Vec::new();
     let mut put = |name: &str, from: &Path| {
-        let path = to.join(name);
+        let path = to.entry(name);
         copy(from, &path).map_err(|e| failed(&path, e))?;
         written.push(path);
         Ok::<_, StepFailure>(())

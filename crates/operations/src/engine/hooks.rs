@@ -7,6 +7,7 @@ use crate::engine::{OperationStep, StepCheck, StepFailure};
 use futures::future::BoxFuture;
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::fs;
@@ -197,7 +198,7 @@ impl HookMoment {
 /// A play that imports the file, as the operator would write one: who becomes root says so himself.
 fn play_of(file: &Path, moment: HookMoment, run: &RecordedRun) -> std::io::Result<PathBuf> {
     let name = format!("{}-node.yml", moment.word());
-    let path = run.dir().join(&name);
+    let path = run.dir().entry(&name);
     let play = json!([{
         "name": format!("--{}-node", moment.word()),
         "hosts": "all",

@@ -186,6 +186,7 @@ pub struct StepFile {
 impl StepFile {
     fn in_directory(root: &Path, name: &str) -> Self {
         Self {
+            // Our own path, or the operator's.
             playbook: root.join("playbooks").join(name),
             roles: vec![root.join("roles")],
         }
@@ -203,6 +204,7 @@ pub fn locate(own: Option<&Path>, run: &Path, name: &str) -> io::Result<StepFile
     }
     let root = run.join("steps");
     for (path, content) in BUILT_IN {
+        // Our own path, or the operator's.
         let path = root.join(path);
         if let Some(dir) = path.parent() {
             fs::create_dir_all(dir)?;

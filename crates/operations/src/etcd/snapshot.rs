@@ -8,6 +8,7 @@ use kopsrun_backup::snapshot::{self, SnapshotMember, check};
 use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, manifest};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_safe_types::foreign::JoinName;
 
 /// Take a snapshot into a new set.
 pub async fn take(site: &ClusterSite, sink: &dyn EventSink) -> Result<BackupSet, StepFailure> {
@@ -146,7 +147,7 @@ pub(crate) fn open(
 ) -> Result<PlainFile, BackupError> {
     let opened = set.open(&told.file, keys)?;
     let damaged = |reason: String| BackupError::Damaged {
-        path: set.dir.join(&told.file),
+        path: set.dir.entry(&told.file),
         reason,
     };
     let found = check(opened.path()).map_err(|why| damaged(why.to_string()))?;

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion, FIND_PROGRAMS};
 use kopsrun_journal::{RecordedRun, RunState};
+use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value, json};
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -27,7 +28,7 @@ pub(crate) fn clear(site: &ClusterSite, run: &RecordedRun) {
     let tries = tries
         .iter()
         .filter(|one| one.state != RunState::Running && one.meta.is_try(&[&this.command], this));
-    let tries = tries.map(|one| site.runs.join(&one.meta.id).join(PROGRAMS));
+    let tries = tries.map(|one| site.runs.entry(&one.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(run)]) {
         // Most runs had none.
         fs::remove_dir_all(cache_dir).ok();
@@ -61,7 +62,7 @@ impl EtcdPrograms {
         Some(Self {
             programs: EtcdBinaries {
                 etcd: into.join("etcd"),
-                restorer: into.join(restorer),
+                restorer: into.entry(restorer),
                 version: EtcdVersion::parse(told["version"].as_str()?)?,
             },
             bumps: told["bumps"] == true,
@@ -84,7 +85,7 @@ impl EtcdPrograms {
             return Ok(None);
         }
         for name in ["etcd", restorer] {
-            download_binary(remote, &format!("{dir}/{name}"), &into.join(name)).await?;
+            download_binary(remote, &format!("{dir}/{name}"), &into.entry(name)).await?;
         }
         let told = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
         let path = into.join(TOLD);

@@ -55,6 +55,7 @@ impl KubesprayCheckout {
 }
 
 fn playbook(dir: &Path, names: &[&str]) -> Option<PathBuf> {
+    // Our own path, or the operator's.
     let mut files = names.iter().map(|name| dir.join(name));
     files.find(|file| file.is_file())
 }

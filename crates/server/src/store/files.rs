@@ -3,6 +3,7 @@
 use super::ScheduleStore;
 use futures::future::BoxFuture;
 use host::files::put;
+use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -26,7 +27,7 @@ impl FileStore {
 
     /// Keys are our own: a slash becomes a part of the name, which can't leave the directory.
     fn path(&self, key: &str) -> PathBuf {
-        self.dir.join(key.replace('/', "~"))
+        self.dir.entry(key.replace('/', "~"))
     }
 
     fn read(&self, key: &str) -> io::Result<Option<String>> {

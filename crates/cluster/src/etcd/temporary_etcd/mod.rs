@@ -11,6 +11,7 @@ use crate::error::EtcdError;
 use crate::remote_host::RemoteHostError;
 use etcd_client::{Channel, Client, CompactionOptions, GetOptions};
 use hyper_util::rt::TokioIo;
+use kopsrun_safe_types::foreign::JoinName;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -82,7 +83,7 @@ impl EtcdBinaries {
         let etcd = dir.join("etcd");
         let restorer = ["etcdutl", "etcdctl"]
             .iter()
-            .map(|name| dir.join(name))
+            .map(|name| dir.entry(name))
             .find(|path| path.is_file())?;
         let output = Command::new(&etcd)
             .arg("--version")

@@ -1,6 +1,7 @@
 //! A job as a CronJob of Kubernetes, for controllers that live in a cluster.
 
 use super::ScheduledJob;
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -52,7 +53,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     let job_file = pod
         .state
         .join("schedules")
-        .join(format!("{}.json", job.name));
+        .entry(format!("{}.json", job.name));
     files.insert(job_file, "job.json".to_owned());
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let mut secret = format!("# kubectl -n kube-system create secret generic {name}");

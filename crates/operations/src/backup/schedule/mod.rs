@@ -14,6 +14,7 @@ pub use units::{SystemdUnit, crontab, units};
 
 use crate::engine::StepFailure;
 use jiff::Timestamp;
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
@@ -46,6 +47,7 @@ impl ScheduledJob {
     fn inventories(&self) -> Vec<PathBuf> {
         let words = self.create.iter();
         let named = words.filter_map(|word| word.strip_prefix("--inventory="));
+        // Our own path, or the operator's.
         let named: Vec<PathBuf> = named.map(|path| self.directory.join(path)).collect();
         match named.is_empty() {
             true => vec![self.directory.clone()],
@@ -105,7 +107,7 @@ pub struct JobDirectory(pub PathBuf);
 
 impl JobDirectory {
     fn path(&self, name: &str, kind: &str) -> PathBuf {
-        self.0.join(format!("{name}.{kind}"))
+        self.0.entry(format!("{name}.{kind}"))
     }
 
     /// Letters, digits and dashes: it becomes a part of the names of units and files.

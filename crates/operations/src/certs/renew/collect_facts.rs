@@ -15,6 +15,7 @@ use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
 /// Kubeconfigs that carry certificates. The kubelet's own are left to the kubelet, which renews them itself.
@@ -164,11 +165,11 @@ pub(super) fn intent(
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let mine = |other: &&kopsrun_journal::RunSummary| {
         other.meta.is_try(&[COMMAND], run.meta())
-            && site.runs.join(&other.meta.id).join(INTENT).exists()
+            && site.runs.entry(&other.meta.id).join(INTENT).exists()
     };
     if let Some(other) = runs.iter().rev().find(mine)
         && (other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done))
-        && let Ok(text) = std::fs::read(site.runs.join(&other.meta.id).join(INTENT))
+        && let Ok(text) = std::fs::read(site.runs.entry(&other.meta.id).join(INTENT))
         && let Ok(intent) = serde_json::from_slice::<RenewIntent>(&text)
         && same(&intent.options, options)
         && now.duration_since(intent.begin) < STALE

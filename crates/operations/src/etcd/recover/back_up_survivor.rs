@@ -15,6 +15,7 @@ use kopsrun_cluster::etcd::temporary_etcd::{
     EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
 };
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::foreign::{FileName, HostPath};
 use serde_json::json;
 use std::os::unix::fs::OpenOptionsExt;
@@ -189,7 +190,9 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
                 return Err(std::io::Error::other(format!("{path:?} leads elsewhere")));
             }
             let kind = entry.header().entry_type();
-            let to = data.join("member").join(rest);
+            let to = rest
+                .iter()
+                .fold(data.join("member"), |dir, name| dir.entry(name.display()));
             if kind.is_dir() {
                 std::fs::create_dir_all(&to)?;
             } else if kind.is_file() {

@@ -18,6 +18,7 @@ use crate::node::replace::GROUP;
 use futures::future::BoxFuture;
 use kopsrun_backup::SetEncryption;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunState};
+use kopsrun_safe_types::foreign::DirectoryEntry;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -209,7 +210,7 @@ fn earlier(site: &ClusterSite, run: &RecordedRun) -> Result<Option<RescuedSet>, 
         other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done)
     });
     Ok(open
-        .filter_map(|other| read(&site.runs.join(&other.meta.id).join(RESCUED)))
+        .filter_map(|other| read(&site.runs.entry(&other.meta.id).join(RESCUED)))
         .next())
 }
 

@@ -24,6 +24,7 @@ use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_safe_types::foreign::DirectoryEntry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -392,10 +393,10 @@ pub(crate) fn earlier(
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let newest = runs.into_iter().rev().find(|other| {
         other.meta.is_try(&[COMMAND, recover::COMMAND], run.meta())
-            && site.runs.join(&other.meta.id).join(INTENT).exists()
+            && site.runs.entry(&other.meta.id).join(INTENT).exists()
     });
     let unfinished = newest.filter(|other| other.state != RunState::Ended(RunEnd::Done));
-    Ok(unfinished.and_then(|other| intent(&site.runs.join(&other.meta.id))))
+    Ok(unfinished.and_then(|other| intent(&site.runs.entry(&other.meta.id))))
 }
 
 /// What the run of this directory had decided.

@@ -303,7 +303,7 @@ impl JoinContext {
         }))
     }
 
-    pub(super) async fn join(&self, new_nodes: &[NewNode]) -> Result<(), StepFailure> {
+    pub(super) async fn join_nodes(&self, new_nodes: &[NewNode]) -> Result<(), StepFailure> {
         let each = new_nodes.iter().map(|new_node| self.join_one(new_node));
         // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
         let results = futures::future::join_all(each).await;

@@ -29,6 +29,7 @@ use join_context::{JoinContext, NewNode};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, kubelet_version};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_safe_types::foreign::DirectoryEntry;
 use labels_taints::NodeMarks;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -405,7 +406,7 @@ pub(crate) fn state_before_replacement(
         .filter(|other| other.meta.is_try(&[command], run.meta()));
     let earlier = mine
         .filter_map(|other| {
-            let file = site.runs.join(&other.meta.id).join(BEFORE);
+            let file = site.runs.entry(&other.meta.id).join(BEFORE);
             let before: ReplacedNode = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
             Some((other, before))
         })

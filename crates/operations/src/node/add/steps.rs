@@ -131,7 +131,7 @@ impl OperationStep for JoinStep {
     }
 
     fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(self.work.join(self.new_nodes()))
+        Box::pin(self.work.join_nodes(self.new_nodes()))
     }
 
     fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {

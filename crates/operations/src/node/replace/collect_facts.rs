@@ -24,6 +24,7 @@ use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_connection::LinkError;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent, RunState};
+use kopsrun_safe_types::foreign::DirectoryEntry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
@@ -606,7 +607,7 @@ fn earlier(root: &Path, me: &RecordedRun, options: &ReplaceOptions) -> Option<Re
         .rev()
         .filter(|r| r.meta.is_try(&[super::COMMAND, add::COMMAND], me.meta()))
         .filter_map(|r| {
-            let text = std::fs::read(root.join(&r.meta.id).join(super::INTENT)).ok()?;
+            let text = std::fs::read(root.entry(&r.meta.id).join(super::INTENT)).ok()?;
             Some((r, serde_json::from_slice::<ReplaceIntent>(&text).ok()?))
         })
         .find(|(_, intent)| intent.node == options.node);

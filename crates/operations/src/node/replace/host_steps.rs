@@ -9,6 +9,7 @@ use crate::node::copy_binary;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{MemberHealth, RemoteHost, quote};
+use kopsrun_safe_types::foreign::DirectoryEntry;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -70,10 +71,10 @@ async fn bring_program(work: &ReplaceContext) -> Result<String, StepFailure> {
     let cache_dir = copy_binary::binary_cache_dir(&work.run);
     for path in beside.lines().chain([program.as_str()]) {
         let name = path.rsplit('/').next().unwrap_or(path);
-        copy_binary::download_binary(remote, path, &cache_dir.join(name)).await?;
+        copy_binary::download_binary(remote, path, &cache_dir.entry(name)).await?;
     }
     let name = program.rsplit('/').next().unwrap_or(program);
-    Ok(cache_dir.join(name).display().to_string())
+    Ok(cache_dir.entry(name).display().to_string())
 }
 
 /// Done: all files that the settings name are there, and those of the backup are as they were.
