@@ -4,7 +4,7 @@
 
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
-use kopsrun_safe_types::foreign::DirectoryEntry;
+use kopsrun_safe_types::foreign::JoinName;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use std::fs;
 use std::io;
@@ -175,7 +175,9 @@ mod tests {
         let store = DirectoryStore::new(root.path().to_owned());
         for set in ["linked", "set"] {
             assert!(store.read(set, "key").await.is_err(), "{set}");
-            let written = store.write(set, "key", &mut &b"x"[..], 1, &|_| Ok(())).await;
+            let written = store
+                .write(set, "key", &mut &b"x"[..], 1, &|_| Ok(()))
+                .await;
             assert_eq!(written.is_ok(), set == "set");
             store.remove(set, "key").await.ok();
             assert_eq!(fs::read_to_string(&key).expect("still there"), "ours");

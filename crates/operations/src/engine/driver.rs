@@ -32,6 +32,13 @@ impl PlanPart {
         }
     }
 
+    /// With a file of the run, from which a later one learns what this one set out to do.
+    pub(crate) fn keeps(mut self, name: &'static str, intent: &impl serde::Serialize) -> Self {
+        self.keeps
+            .push((name, serde_json::to_vec_pretty(intent).unwrap_or_default()));
+        self
+    }
+
     /// One more step at its end, if there is one.
     pub(crate) fn ends_with(self, step: Option<Box<dyn OperationStep>>) -> Self {
         self.then(Self::new(Vec::new(), step.into_iter().collect()))
@@ -54,24 +61,30 @@ pub(crate) struct RunManner {
     pub(crate) yes: bool,
 }
 
-impl RunManner {
-    /// Goes on only where more than the plan is wanted, and the person agrees to it.
-    pub(crate) async fn confirm(
-        self,
-        site: &ClusterSite,
-        question: String,
-        details: Vec<String>,
-    ) -> Result<(), OperationStop> {
-        if self.plan_only {
-            let text = "this is the plan; nothing was changed";
-            return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
-        }
-        if !self.yes && !site.confirm(question, details).await {
-            let text = "not confirmed; nothing was changed (--yes goes ahead without asking)";
-            return Err(OperationStop::Nothing(text, RunEnd::Refused, 5));
-        }
-        Ok(())
+/// Returns only where more than the plan is wanted, and the person agrees to it.
+pub(crate) async fn show_and_confirm(
+    site: &ClusterSite,
+    run: &RecordedRun,
+    title: String,
+    part: &PlanPart,
+    manner: RunManner,
+) -> Result<(), OperationStop> {
+    let question = format!("{title}?");
+    run.emit_synced(RunEvent::Plan {
+        title,
+        notes: part.notes.clone(),
+        steps: part.planned.clone(),
+    })?;
+    if manner.plan_only {
+        let text = "this is the plan; nothing was changed";
+        return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
+    // What would be lost stands right above the question, however long the plan is.
+    if !manner.yes && !site.confirm(question, part.notes.clone()).await {
+        let text = "not confirmed; nothing was changed (--yes goes ahead without asking)";
+        return Err(OperationStop::Nothing(text, RunEnd::Refused, 5));
+    }
+    Ok(())
 }
 
 /// Show the plan, ask, do it.
@@ -83,13 +96,7 @@ pub(crate) async fn plan_confirm_run(
     manner: RunManner,
     stop: &CancellationToken,
 ) -> Result<StepsEnd, OperationStop> {
-    let question = format!("{title}?");
-    run.emit_synced(RunEvent::Plan {
-        title,
-        notes: part.notes,
-        steps: part.planned,
-    })?;
-    manner.confirm(site, question, Vec::new()).await?;
+    show_and_confirm(site, run, title, &part, manner).await?;
     for (name, content) in &part.keeps {
         run.write_file(name, content)?;
     }
@@ -158,7 +165,7 @@ pub(crate) fn report(
         }
         end => {
             next.push(format!("once that is mended: {resume}"));
-            next.push("to look at the nodes: kopsrun status".to_owned());
+            next.push("to look at the cluster: kopsrun status".to_owned());
             from_end(end, 3, why, next)
         }
     }

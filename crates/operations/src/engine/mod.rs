@@ -10,6 +10,7 @@ pub(crate) mod locks;
 pub mod playbook_path;
 pub(crate) mod poll;
 pub mod report;
+pub(crate) mod step;
 pub(crate) mod tagged_playbook;
 
 use futures::future::BoxFuture;

@@ -2,10 +2,11 @@
 //! would wait for ever.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::RunManner;
+use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::poll::poll_until;
 use crate::engine::report::{OperationReport, OperationStop, from_end};
+use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::StepFileRun;
 use crate::engine::{self, OperationStep, StepCheck, StepFailure};
 use crate::etcd::etcd_service::{EtcdService, no_kubelet};
@@ -58,49 +59,43 @@ pub async fn run(
         hosts,
         stop: stop.clone(),
     });
-    let steps: Vec<Box<dyn OperationStep>> =
-        [ColdstartAction::Start, ColdstartAction::ControlPlane]
-            .map(|action| {
-                Box::new(ColdstartStep {
-                    action,
-                    work: Arc::clone(&work),
-                }) as Box<dyn OperationStep>
-            })
-            .into();
-    let planned: Vec<PlannedStep> = steps
-        .iter()
-        .map(|step| engine::planned(step.as_ref(), false))
-        .collect();
-    run.emit_synced(RunEvent::Plan {
-        title: "Start all members of etcd together".to_owned(),
-        notes: notes.clone(),
-        steps: planned,
-    })?;
+    // What was started stays started: it is where it belongs.
+    let steps = [
+        StepDefinition::new(
+            "start",
+            ColdstartContext::check_started,
+            ColdstartContext::start,
+        )
+        .title("Start all members together")
+        .sentence("start etcd on all of them, now and at boot, until a majority serves"),
+        StepDefinition::new(
+            "control-plane",
+            ColdstartContext::check_control_plane,
+            ColdstartContext::start_control_plane,
+        )
+        .title("Start the control plane")
+        .sentence("start what should run and doesn't, until every API server is ready"),
+    ];
+    let part = PlanPart::new(
+        notes,
+        steps.map(|step| step.point_of_no_return().on(&work)).into(),
+    );
+    let title = "Start all members of etcd together".to_owned();
     let manner = RunManner {
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let question = format!("Start etcd on {}?", names.join(", "));
-    manner.confirm(site, question, notes).await?;
-    let ended_as = engine::run(&steps, run.as_ref(), stop).await?;
-    let why = ended_as
-        .failure
-        .as_ref()
-        .map(|(step, f)| format!("{step}: {}", f.message));
-    let mut next = ended_as.failure.map(|(_, f)| f.hints).unwrap_or_default();
-    let resume = format!("to go on: kopsrun resume {}", run.id());
-    Ok(match ended_as.end {
-        RunEnd::Done => from_end(RunEnd::Done, 0, work.unmet_condition().await, next),
-        RunEnd::Interrupted => {
-            next.push(resume);
-            from_end(RunEnd::Interrupted, 99, why, next)
-        }
-        end => {
-            // What was started stays started: it is where it belongs.
-            next.push(resume);
-            from_end(end, 3, why, next)
-        }
-    })
+    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
+    let done = match ended.end {
+        RunEnd::Done => work.describe_voters().await.unwrap_or_default(),
+        _ => String::new(),
+    };
+    Ok(driver::report(
+        run,
+        ended,
+        (done, Vec::new()),
+        "no data were changed",
+    ))
 }
 
 /// Hosts with data of the cluster, and what a person should know. Refused where a majority can't come of them.
@@ -176,66 +171,6 @@ struct ColdstartContext {
     run: Arc<RecordedRun>,
     hosts: Vec<RestoreHost>,
     stop: CancellationToken,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ColdstartAction {
-    Start,
-    ControlPlane,
-}
-
-struct ColdstartStep {
-    action: ColdstartAction,
-    work: Arc<ColdstartContext>,
-}
-
-impl OperationStep for ColdstartStep {
-    fn id(&self) -> &str {
-        match self.action {
-            ColdstartAction::Start => "start",
-            ColdstartAction::ControlPlane => "control-plane",
-        }
-    }
-
-    fn title(&self) -> String {
-        match self.action {
-            ColdstartAction::Start => "Start all members together",
-            ColdstartAction::ControlPlane => "Start the control plane",
-        }
-        .to_owned()
-    }
-
-    fn sentence(&self) -> String {
-        match self.action {
-            ColdstartAction::Start => "start etcd on all of them, now and at boot, until a majority serves",
-            ColdstartAction::ControlPlane => {
-                "what an interrupted restore has stopped, and what should run and doesn't; until every API server is ready"
-            }
-        }
-        .to_owned()
-    }
-
-    fn point_of_no_return(&self) -> bool {
-        true
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(async move {
-            match self.action {
-                ColdstartAction::Start => self.work.check_started().await,
-                ColdstartAction::ControlPlane => self.work.check_control_plane().await,
-            }
-        })
-    }
-
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(async move {
-            match self.action {
-                ColdstartAction::Start => self.work.start().await,
-                ColdstartAction::ControlPlane => self.work.start_control_plane().await,
-            }
-        })
-    }
 }
 
 impl ColdstartContext {
@@ -325,7 +260,7 @@ impl ColdstartContext {
         member_host::start_control_planes(&self.hosts, &self.stop).await
     }
 
-    async fn unmet_condition(&self) -> Option<String> {
+    async fn describe_voters(&self) -> Option<String> {
         let (etcd, _) = status::open(&self.site).await.ok()?;
         let view = etcd.cluster_view().await.ok()?;
         for seen in view.members.iter().filter(|seen| !seen.healthy()) {

@@ -13,11 +13,11 @@ mod steps;
 
 pub use facts::{CertificateUse, RenewOptions};
 
+use crate::engine::OperationStep;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::RunManner;
+use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
+use crate::engine::report::{OperationReport, OperationStop};
 use crate::node::replace::GROUP;
 use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
@@ -47,8 +47,13 @@ pub async fn run(
     let health = health::HealthBefore::check_health(site, &members, &plan.targets, now).await?;
     plan.notes.extend(health.notes());
     let hosts = order(&plan.targets, &members);
-    run.emit_synced(announce(&plan.notes, &hosts))?;
+    let title = "Make certificates anew".to_owned();
     if plan.targets.is_empty() {
+        run.emit_synced(RunEvent::Plan {
+            title,
+            notes: plan.notes,
+            steps: Vec::new(),
+        })?;
         let text = "there is no certificate to be made anew; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
@@ -56,16 +61,6 @@ pub async fn run(
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let question = format!("Make {} certificates anew?", plan.targets.len());
-    manner.confirm(site, question, plan.notes.clone()).await?;
-    let lease = match health.etcd() {
-        Some(etcd) => Some(locks::lock_cluster(site, run, etcd, &locks::lock_value(run)).await?),
-        None => None,
-    };
-    run.write_file(
-        INTENT,
-        &serde_json::to_vec_pretty(&intent).unwrap_or_default(),
-    )?;
     let unwell = node::unwell(&ground.remotes, &plan.targets, now).await?;
     let work = Arc::new(renew_context::RenewContext {
         unwell,
@@ -83,9 +78,33 @@ pub async fn run(
         .map(|host| steps::RenewStep::node(host, &work))
         .chain([steps::RenewStep::verify(&work)])
         .collect();
-    let ended_as = engine::run(&steps, run.as_ref(), stop).await;
+    let part = PlanPart::new(plan.notes, steps).keeps(INTENT, &work.intent);
+    // With expired certificates there is no way into etcd, and no lock there.
+    let lease = match work.health.etcd().filter(|_| !options.plan_only) {
+        Some(etcd) => Some(locks::lock_cluster(site, run, etcd, &locks::lock_value(run)).await?),
+        None => None,
+    };
+    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await;
     locks::release(lease).await;
-    Ok(report(&work, ended_as?))
+    let done = work
+        .done
+        .read()
+        .unwrap_or_else(std::sync::PoisonError::into_inner)
+        .clone();
+    let next = vec![
+        format!(
+            "the old ones lie beside them as *{}{}",
+            kopsrun_backup::find_certificates::BEFORE,
+            run.id()
+        ),
+        "take a new backup of them: kopsrun backup certs".to_owned(),
+    ];
+    Ok(driver::report(
+        run,
+        ended?,
+        (done.unwrap_or_default(), next),
+        "that node has its old certificates",
+    ))
 }
 
 /// Hosts that have something to change: members of etcd first, as the inventory has them.
@@ -97,51 +116,4 @@ fn order(targets: &[facts::RenewTarget], members: &[String]) -> Vec<String> {
     let first = members.iter().filter(|host| with.contains(host));
     let others = with.iter().filter(|host| !members.contains(host));
     first.chain(others.copied()).cloned().collect()
-}
-
-fn announce(notes: &[String], hosts: &[String]) -> RunEvent {
-    let nodes = hosts.iter().map(|host| steps::planned_node(host));
-    RunEvent::Plan {
-        title: "Make certificates anew".to_owned(),
-        notes: notes.to_vec(),
-        steps: nodes.chain([steps::planned_verify()]).collect(),
-    }
-}
-
-/// What is true now, for the person who goes on.
-fn report(work: &renew_context::RenewContext, ended_as: StepsEnd) -> OperationReport {
-    let resume = format!("kopsrun resume {}", work.run.id());
-    let failure = ended_as.failure;
-    let why = failure
-        .as_ref()
-        .map(|(step, f): &(String, StepFailure)| format!("{step}: {}", f.message));
-    let mut next = failure.map(|(_, f)| f.hints).unwrap_or_default();
-    match ended_as.end {
-        RunEnd::Done => {
-            let told = work.done.read();
-            let told = told.unwrap_or_else(std::sync::PoisonError::into_inner);
-            next.push(format!(
-                "the old ones lie beside them as *{}{}",
-                kopsrun_backup::find_certificates::BEFORE,
-                work.run.id()
-            ));
-            next.push("take a new backup of them: kopsrun backup certs".to_owned());
-            from_end(RunEnd::Done, 0, told.clone(), next)
-        }
-        RunEnd::Interrupted => {
-            next.push(format!("to go on: {resume}"));
-            from_end(RunEnd::Interrupted, 99, why, next)
-        }
-        RunEnd::Unwound => {
-            next.push(format!(
-                "that node has its old certificates; once that is mended: {resume}"
-            ));
-            from_end(RunEnd::Unwound, 2, why, next)
-        }
-        end => {
-            next.push(format!("once that is mended: {resume}"));
-            next.push("to look at what there is: kopsrun certs list".to_owned());
-            from_end(end, 3, why, next)
-        }
-    }
 }

@@ -3,7 +3,6 @@
 use super::renew_context::RenewContext;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use futures::future::BoxFuture;
-use kopsrun_journal::PlannedStep;
 use std::sync::Arc;
 
 const VERIFY: &str = "verify";
@@ -51,25 +50,6 @@ fn sentence(host: Option<&str>) -> String {
             format!("on {host}: old files kept beside, new ones in place, shown at its ports; go on only when all are well")
         },
     )
-}
-
-pub(super) fn planned_node(host: &str) -> PlannedStep {
-    planned(id(host), Some(host))
-}
-
-pub(super) fn planned_verify() -> PlannedStep {
-    planned(VERIFY.to_owned(), None)
-}
-
-fn planned(id: String, host: Option<&str>) -> PlannedStep {
-    PlannedStep {
-        id,
-        title: title(host),
-        sentence: sentence(host),
-        done: false,
-        point_of_no_return: false,
-        tolerance: None,
-    }
 }
 
 impl OperationStep for RenewStep {

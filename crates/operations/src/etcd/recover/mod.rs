@@ -5,20 +5,20 @@
 //! nothing on the hosts has changed before there is a set that holds everything that was left.
 
 mod back_up_survivor;
-mod select_survivor;
+pub(crate) mod select_survivor;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::RunManner;
+use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepCheck, StepFailure};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::etcd::restore_etcd::{self, RestoreOverrides, collect_facts};
 use crate::etcd::status;
 use crate::node::replace::GROUP;
 use futures::future::BoxFuture;
 use kopsrun_backup::SetEncryption;
-use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunState};
-use kopsrun_safe_types::foreign::DirectoryEntry;
+use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -126,57 +126,34 @@ async fn rescued(
     // Nothing is stopped for a set that couldn't be restored.
     let data = (survivor.host.version, survivor.size);
     collect_facts::check(site, restore, run, &status::remotes(site).await, data).await?;
-    run.emit_synced(RunEvent::Plan {
-        title: format!("Recover etcd from the data of {}", survivor.host.remote.name),
-        notes: notes.clone(),
-        steps: vec![kopsrun_journal::PlannedStep {
-            id: STEP.to_owned(),
-            title: title(&survivor.host.remote.name),
-            sentence: format!(
-                "stop etcd on {}, copy its data here, make a proven backup set of them; then restore that set on all hosts of \
-                 the group {GROUP}",
-                survivor.host.remote.name
-            ),
-            done: false,
-            point_of_no_return: false,
-            tolerance: None,
-        }],
-    })?;
+    let title = format!(
+        "Recover etcd from the data of {}",
+        survivor.host.remote.name
+    );
     let manner = RunManner {
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let question = format!(
-        "Recover etcd from the data of {}?",
-        survivor.host.remote.name
-    );
-    manner.confirm(site, question, notes).await?;
     let rescue: Box<dyn OperationStep> = Box::new(RescueStep {
         site: site.clone(),
         run: Arc::clone(run),
         options: options.clone(),
         survivor,
     });
-    let ended_as = engine::run(&[rescue], run.as_ref(), stop).await?;
-    let resume = format!("to go on: kopsrun resume {}", run.id());
-    let why = ended_as.failure.as_ref();
-    let why_text = why.map(|(_, failure)| failure.message.clone());
-    let mut next = ended_as.failure.map(|(_, f)| f.hints).unwrap_or_default();
-    next.push(resume);
-    Ok(match ended_as.end {
-        RunEnd::Done => match read(&run.dir().join(RESCUED)) {
-            Some(rescued) => Ok(rescued.set),
-            None => Err(from_end(
-                RunEnd::Stuck,
-                3,
-                Some("the set is not named".to_owned()),
-                next,
-            )),
-        },
-        RunEnd::Interrupted => Err(from_end(RunEnd::Interrupted, 99, why_text, next)),
-        RunEnd::Unwound => Err(from_end(RunEnd::Unwound, 2, why_text, next)),
-        end => Err(from_end(end, 3, why_text, next)),
-    })
+    let part = PlanPart::new(notes, vec![rescue]);
+    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
+    if ended.end != RunEnd::Done {
+        return Ok(Err(driver::report(
+            run,
+            ended,
+            Default::default(),
+            "no data were changed",
+        )));
+    }
+    let rescued = read(&run.dir().join(RESCUED));
+    Ok(Ok(rescued
+        .ok_or_else(|| StepFailure::new("the set is not named"))?
+        .set))
 }
 
 /// Written down when the set is on the disk and proven.
@@ -246,7 +223,10 @@ impl OperationStep for RescueStep {
     }
 
     fn sentence(&self) -> String {
-        "nothing on the hosts has changed before it is proven".to_owned()
+        format!(
+            "stop etcd on {}, make a proven backup set of its data; then restore that set on all hosts of the group {GROUP}",
+            self.survivor.host.remote.name
+        )
     }
 
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {

@@ -9,14 +9,14 @@ mod facts;
 pub(crate) mod member_host;
 mod plan;
 mod restore_context;
-mod start_cluster;
+mod restored_cluster;
 mod steps;
 
 pub use facts::RestoreOverrides;
 
 use crate::backup::drill;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::RunManner;
+use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop, from_end};
 use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
@@ -82,15 +82,6 @@ pub async fn run(
         .hint(format!("else see what would be lost: kopsrun restore etcd {} --plan", begun.set))
         .into());
     }
-    run.emit_synced(announce(&plan, options))?;
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    let question = format!("Restore etcd from {}?", options.set);
-    manner.confirm(site, question, plan.notes.clone()).await?;
-    let intent = serde_json::to_vec_pretty(&plan.intent).unwrap_or_default();
-    run.write_file(INTENT, &intent)?;
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
         run: Arc::clone(run),
@@ -105,73 +96,25 @@ pub async fn run(
             configured: options.programs.clone(),
             path: options.path.clone(),
         },
-        verified: std::sync::RwLock::default(),
-        kubelets: std::sync::RwLock::default(),
+        verified: std::sync::OnceLock::new(),
+        kubelets: std::sync::OnceLock::new(),
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    let steps: Vec<Box<dyn OperationStep>> = steps::ALL
-        .iter()
-        .map(|&action| {
-            Box::new(steps::RestoreStep {
-                action,
-                work: Arc::clone(&work),
-            }) as Box<dyn OperationStep>
-        })
-        .collect();
-    let ended_as = engine::run(&steps, run.as_ref(), stop).await?;
-    Ok(report(&work, ended_as))
-}
-
-fn announce(plan: &plan::RestorePlan, options: &RestoreEtcdOptions) -> RunEvent {
-    let steps = steps::ALL.iter().map(|&action| PlannedStep {
-        id: steps::id(action).to_owned(),
-        title: steps::title(action).to_owned(),
-        sentence: steps::sentence(action).to_owned(),
-        done: plan.running && action <= steps::RestoreAction::Start,
-        point_of_no_return: action == steps::RestoreAction::Start,
-        tolerance: None,
-    });
-    RunEvent::Plan {
-        title: format!("Restore etcd from {}", options.set),
-        notes: plan.notes.clone(),
-        steps: steps.collect(),
-    }
-}
-
-/// What is true now, for the person who goes on.
-fn report(work: &restore_context::RestoreContext, ended_as: StepsEnd) -> OperationReport {
-    let resume = format!("kopsrun resume {}", work.run.id());
-    let failure = ended_as.failure;
-    let why = failure
-        .as_ref()
-        .map(|(step, f)| format!("{step}: {}", f.message));
-    let mut next = failure.map(|(_, f)| f.hints).unwrap_or_default();
-    match ended_as.end {
-        RunEnd::Done => {
-            let verified = work.verified.read();
-            let verified = verified
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .clone();
-            next.push("when all is well, old data can go: kopsrun restore commit".to_owned());
-            from_end(RunEnd::Done, 0, verified, next)
-        }
-        RunEnd::Interrupted => {
-            next.push(format!("to go on: {resume}"));
-            from_end(RunEnd::Interrupted, 99, why, next)
-        }
-        RunEnd::Unwound => {
-            next.push(format!(
-                "old data are where they were, and what ran was started again; once that is mended: {resume}"
-            ));
-            from_end(RunEnd::Unwound, 2, why, next)
-        }
-        end => {
-            next.push(format!("once that is mended: {resume}"));
-            next.push("to look at the members: kopsrun etcd status".to_owned());
-            from_end(end, 3, why, next)
-        }
-    }
+    let part = PlanPart::new(plan.notes, steps::steps(&work)).keeps(INTENT, &work.intent);
+    let title = format!("Restore etcd from {}", options.set);
+    let manner = RunManner {
+        plan_only: options.plan_only,
+        yes: options.yes,
+    };
+    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
+    let next = vec!["when all is well, old data can go: kopsrun restore commit".to_owned()];
+    let done = (work.verified.get().cloned().unwrap_or_default(), next);
+    let undone = match work.running {
+        true => "the restored data stay",
+        false => "old data are where they were, and what ran was started again",
+    };
+    Ok(driver::report(run, ended, done, undone))
 }
 
 /// Old data on one host.

@@ -3,9 +3,9 @@
 //! The order is that of the strictest tools: no new pods, the old ones end as their budgets allow, volumes are free, the
 //! kubelet can't come back, and only then the node's object goes. Until then everything can be taken back.
 
-mod actions;
 mod etcd_membership;
 mod plan;
+mod remove_context;
 mod steps;
 
 pub use plan::{RemoveFacts, RemoveGoal, RemovePlan, plan};
@@ -202,7 +202,7 @@ pub(crate) async fn part(
     let steps = plan
         .steps
         .iter()
-        .map(|action| Box::new(steps::RemoveStep::new(*action, &work)) as Box<dyn OperationStep>);
+        .map(|action| steps::step(*action, &node).on(&work));
     let steps = hook
         .into_iter()
         .chain(balancers.map(|balancers| Box::new(balancers) as Box<dyn OperationStep>))

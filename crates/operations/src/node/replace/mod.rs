@@ -4,10 +4,8 @@
 //! is level, promote it, verify. What can fail without the cluster noticing (the machine, its certificates) is done
 //! before the first member changes.
 
-mod actions;
 mod collect_facts;
 mod facts;
-mod host_steps;
 pub(crate) mod inspect_machine;
 mod issue_certificates;
 mod kubernetes_steps;
@@ -308,30 +306,37 @@ async fn locked(
     }
     let (machine, node) = kubernetes_steps(site, options, (run, stop), &ground).await?;
     let names = names(&facts, &plan);
-    run.emit_synced(emit_plan(
-        &facts,
-        &plan,
-        &names,
-        [&machine, &node],
-        options.adds,
-    ))?;
-    let question = match options.adds {
-        true => format!("Add {}?", options.node),
-        false => format!("Replace the member of {}?", options.node),
+    let title = title(options);
+    let definitions = || {
+        plan.steps
+            .iter()
+            .map(|one| (one, steps::step(one.action, &names)))
+    };
+    let planned = definitions().map(|(one, step)| PlannedStep {
+        done: one.done,
+        tolerance: Some(one.after),
+        ..step.planned
+    });
+    let mut member = PlanPart {
+        planned: planned.collect(),
+        ..PlanPart::default()
+    }
+    .keeps(INTENT, &plan.intent(&facts));
+    let whole = |member| {
+        PlanPart::new(plan.notes.clone(), Vec::new())
+            .then(machine)
+            .then(member)
+            .then(node)
     };
     let manner = RunManner {
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    manner.confirm(site, question, Vec::new()).await?;
     let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
+        // A plan can be shown before the machine's key is confirmed.
+        driver::show_and_confirm(site, run, title, &whole(member), manner).await?;
         return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
     };
-    let intent = serde_json::to_vec_pretty(&plan.intent(&facts)).unwrap_or_default();
-    run.write_file(INTENT, &intent)?;
-    for (name, content) in machine.keeps.iter().chain(&node.keeps) {
-        run.write_file(name, content)?;
-    }
     let old_remote = (options.target_host() != options.node)
         .then(|| ground.remotes.get(&options.node).cloned())
         .flatten();
@@ -352,24 +357,25 @@ async fn locked(
         set,
         lock: Arc::clone(lock),
         mark,
-        verified: std::sync::RwLock::default(),
+        verified: std::sync::OnceLock::new(),
         stop: stop.clone(),
     });
-    let member = plan.steps.iter().map(|planned| {
-        Box::new(steps::ReplaceStep {
-            planned: *planned,
-            names: names.clone(),
-            work: Arc::clone(&work),
-        }) as Box<dyn OperationStep>
-    });
-    let steps = machine.steps.into_iter().chain(member).chain(node.steps);
-    let steps: Vec<Box<dyn OperationStep>> = steps.collect();
+    member.steps = definitions().map(|(_, step)| step.on(&work)).collect();
     work.check_step_file().await?;
-    let ended = engine::run(&steps, run.as_ref(), stop).await?;
+    let mut ended = driver::plan_confirm_run(site, run, title, whole(member), manner, stop).await?;
+    if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
+        failure.hints.push(describe_state(&work).await);
+    }
     if ended.end == RunEnd::Done {
         forget_facts(site, &work.home.host, run);
     }
-    Ok(report(&work, ended).await)
+    let done = (work.verified.get().cloned().unwrap_or_default(), Vec::new());
+    Ok(driver::report(
+        run,
+        ended,
+        done,
+        "the members are as they were",
+    ))
 }
 
 fn names(facts: &ReplaceFacts, plan: &ReplacePlan) -> steps::StepNames {
@@ -381,80 +387,16 @@ fn names(facts: &ReplaceFacts, plan: &ReplacePlan) -> steps::StepNames {
             .old
             .as_ref()
             .map_or_else(|| "(gone)".to_owned(), |m| format!("{:x}", m.id)),
-        branch: plan.branch,
+        dead: plan.branch == ReplaceStrategy::RemoveFirst,
     }
 }
 
-fn emit_plan(
-    facts: &ReplaceFacts,
-    plan: &ReplacePlan,
-    names: &steps::StepNames,
-    [machine, node]: [&PlanPart; 2],
-    adds: bool,
-) -> RunEvent {
-    let title = match facts.home.host == facts.node.host {
-        true if adds => format!("Add {} as a member of etcd", names.node),
-        true => format!("Replace the etcd member of {}", names.node),
-        false => format!(
-            "Replace the etcd member of {} by one on {}",
-            names.node, names.home
-        ),
-    };
-    let member = plan.steps.iter().map(|planned| PlannedStep {
-        id: steps::id(planned.action).to_owned(),
-        title: steps::title(planned.action, names),
-        sentence: steps::sentence(planned.action, names),
-        done: planned.done,
-        point_of_no_return: steps::last_way_back(planned.action),
-        tolerance: Some(planned.after),
-    });
-    let before = machine.planned.iter().cloned();
-    let steps = before.chain(member).chain(node.planned.iter().cloned());
-    let notes = [&plan.notes, &machine.notes, &node.notes];
-    RunEvent::Plan {
-        title,
-        notes: notes.into_iter().flatten().cloned().collect(),
-        steps: steps.collect(),
-    }
-}
-
-/// What is true now, for the person who goes on.
-async fn report(work: &replace_context::ReplaceContext, ended_as: StepsEnd) -> OperationReport {
-    let resume = format!("kopsrun resume {}", work.run.id());
-    let failure = ended_as.failure;
-    let why = failure
-        .as_ref()
-        .map(|(step, f)| format!("{step}: {}", f.message));
-    let hints = failure.map(|(_, f)| f.hints).unwrap_or_default();
-    match ended_as.end {
-        RunEnd::Done => {
-            let verified = work
-                .verified
-                .read()
-                .unwrap_or_else(std::sync::PoisonError::into_inner)
-                .clone();
-            from_end(RunEnd::Done, 0, verified, Vec::new())
-        }
-        RunEnd::Interrupted => from_end(
-            RunEnd::Interrupted,
-            99,
-            why,
-            vec![format!("to go on: {resume}")],
-        ),
-        RunEnd::Unwound => {
-            let mut next = hints;
-            next.push(format!(
-                "the members are as they were; once that is mended: {resume}"
-            ));
-            from_end(RunEnd::Unwound, 2, why, next)
-        }
-        end => {
-            let mut next = hints;
-            next.push(describe_state(work).await);
-            next.push(format!("once that is mended: {resume}"));
-            next.push("to look at the members: kopsrun etcd status".to_owned());
-            from_end(end, 3, why, next)
-        }
+fn title(options: &ReplaceOptions) -> String {
+    let (node, home) = (&options.node, options.target_host());
+    match home == node {
+        true if options.adds => format!("Add {node} as a member of etcd"),
+        true => format!("Replace the etcd member of {node}"),
+        false => format!("Replace the etcd member of {node} by one on {home}"),
     }
 }
 

@@ -11,7 +11,7 @@ use kopsrun_backup::BackupSet;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::{ClusterLock, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// How a healthy member is set up; the new one becomes the same.
@@ -56,7 +56,7 @@ pub(super) struct ReplaceContext {
     pub(super) lock: Arc<tokio::sync::Mutex<Option<ClusterLock>>>,
     /// What this run wrote into the cluster before it changed anything.
     pub(super) mark: String,
-    pub(super) verified: RwLock<Option<String>>,
+    pub(super) verified: std::sync::OnceLock<String>,
     /// Cancelled by Ctrl-C. Looked at where a step only waits.
     pub(super) stop: CancellationToken,
 }

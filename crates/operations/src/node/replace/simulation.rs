@@ -206,6 +206,7 @@ struct SimulatedStep {
     world: SharedWorld,
     run: String,
     plan: Arc<ReplacePlan>,
+    id: String,
     action: ReplaceAction,
     after: QuorumTolerance,
 }
@@ -363,8 +364,8 @@ impl SimulatedStep {
 }
 
 impl OperationStep for SimulatedStep {
-    fn id(&self) -> &'static str {
-        steps::id(self.action)
+    fn id(&self) -> &str {
+        &self.id
     }
 
     fn title(&self) -> String {
@@ -380,7 +381,9 @@ impl OperationStep for SimulatedStep {
     }
 
     fn point_of_no_return(&self) -> bool {
-        steps::last_way_back(self.action)
+        steps::step(self.action, &steps::StepNames::default())
+            .planned
+            .point_of_no_return
     }
 
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
@@ -486,6 +489,9 @@ impl SimulatedOperator {
                 world: self.world.clone(),
                 run: run.to_owned(),
                 plan: Arc::clone(&plan),
+                id: steps::step(planned.action, &steps::StepNames::default())
+                    .planned
+                    .id,
                 action: planned.action,
                 after: planned.after,
             }) as Box<dyn OperationStep>

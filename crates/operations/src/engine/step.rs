@@ -1,0 +1,112 @@
+//! A step, written down in one place: what it is called, and the functions that check, run and undo it.
+
+use super::{OperationStep, StepCheck, StepFailure};
+use futures::future::BoxFuture;
+use kopsrun_journal::PlannedStep;
+use std::sync::Arc;
+
+/// An `async fn(&C) -> Result<T, StepFailure>`. `C` is what all steps of an operation share.
+pub(crate) trait StepFunction<'a, C, T>: Send + Sync {
+    fn call(&self, context: &'a C) -> BoxFuture<'a, Result<T, StepFailure>>;
+}
+
+impl<'a, C: 'a, T, F, R> StepFunction<'a, C, T> for F
+where
+    F: Fn(&'a C) -> R + Send + Sync,
+    R: Future<Output = Result<T, StepFailure>> + Send + 'a,
+{
+    fn call(&self, context: &'a C) -> BoxFuture<'a, Result<T, StepFailure>> {
+        Box::pin(self(context))
+    }
+}
+
+type BoxedFunction<C, T> = Box<dyn for<'a> StepFunction<'a, C, T>>;
+
+/// See [`OperationStep`] for what the functions promise.
+pub(crate) struct StepDefinition<C> {
+    pub(crate) planned: PlannedStep,
+    check: BoxedFunction<C, StepCheck>,
+    run: BoxedFunction<C, ()>,
+    undo: Option<BoxedFunction<C, String>>,
+}
+
+impl<C: Send + Sync + 'static> StepDefinition<C> {
+    pub(crate) fn new(
+        id: &str,
+        check: impl for<'a> StepFunction<'a, C, StepCheck> + 'static,
+        run: impl for<'a> StepFunction<'a, C, ()> + 'static,
+    ) -> Self {
+        let planned = PlannedStep {
+            id: id.to_owned(),
+            title: String::new(),
+            sentence: String::new(),
+            done: false,
+            point_of_no_return: false,
+            tolerance: None,
+        };
+        Self {
+            planned,
+            check: Box::new(check),
+            run: Box::new(run),
+            undo: None,
+        }
+    }
+
+    pub(crate) fn title(mut self, title: impl Into<String>) -> Self {
+        self.planned.title = title.into();
+        self
+    }
+
+    /// What it does, for the plan.
+    pub(crate) fn sentence(mut self, sentence: impl Into<String>) -> Self {
+        self.planned.sentence = sentence.into();
+        self
+    }
+
+    pub(crate) fn undo(mut self, undo: impl for<'a> StepFunction<'a, C, String> + 'static) -> Self {
+        self.undo = Some(Box::new(undo));
+        self
+    }
+
+    pub(crate) fn point_of_no_return(mut self) -> Self {
+        self.planned.point_of_no_return = true;
+        self
+    }
+
+    /// The step, ready for the engine.
+    pub(crate) fn on(self, context: &Arc<C>) -> Box<dyn OperationStep> {
+        Box::new(BoundStep(self, Arc::clone(context)))
+    }
+}
+
+struct BoundStep<C>(StepDefinition<C>, Arc<C>);
+
+impl<C: Send + Sync> OperationStep for BoundStep<C> {
+    fn id(&self) -> &str {
+        &self.0.planned.id
+    }
+
+    fn title(&self) -> String {
+        self.0.planned.title.clone()
+    }
+
+    fn sentence(&self) -> String {
+        self.0.planned.sentence.clone()
+    }
+
+    fn point_of_no_return(&self) -> bool {
+        self.0.planned.point_of_no_return
+    }
+
+    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
+        self.0.check.call(&self.1)
+    }
+
+    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
+        self.0.run.call(&self.1)
+    }
+
+    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+        Some(self.0.undo.as_ref()?.call(&self.1))
+    }
+}

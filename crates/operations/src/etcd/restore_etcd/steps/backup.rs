@@ -1,0 +1,67 @@
+//! The restored cluster has a backup of its own.
+
+use crate::backup as sets;
+use crate::backup::drill;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use kopsrun_backup::{BackupSet, SetEncryption};
+use kopsrun_journal::MessageLevel;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "the first set under the cluster's new id; older ones remain its own";
+    StepDefinition::new("backup", check, run)
+        .title("Take a new backup and prove it")
+        .sentence(sentence)
+}
+
+/// A set of the new cluster.
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let id = format!("{:x}", work.intent.cluster_id());
+    let found = kopsrun_backup::list(&work.site.backups)?
+        .sets
+        .into_iter()
+        .rev();
+    let of_it = |set: &BackupSet| {
+        let snapshot = set.manifest.snapshot.as_ref();
+        snapshot.is_some_and(|s| s.cluster_id == id)
+    };
+    Ok(match found.into_iter().find(of_it) {
+        Some(set) if set.mark().is_some() => {
+            StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
+        }
+        Some(set) => StepCheck::Done(format!("{} is taken, unverified", set.manifest.set)),
+        None => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let seal = match (
+        work.set.manifest.encryption(),
+        &work.site.backup_keys.passphrase,
+    ) {
+        (None, _) => SetEncryption::Open,
+        (Some(_), Some(passphrase)) => SetEncryption::Passphrase(passphrase.clone()),
+        (Some(_), None) => {
+            let keys = work.site.backup_keys.identities.iter();
+            SetEncryption::Recipients(keys.map(age::x25519::Identity::to_public).collect())
+        }
+    };
+    let create = sets::CreateBackupOptions {
+        hosts: work
+            .hosts
+            .iter()
+            .map(|host| host.remote.name.clone())
+            .collect(),
+        more: Vec::new(),
+        seal,
+    };
+    let set = sets::create(&work.site, &create, work.run.as_ref()).await?;
+    if let Err(why) = drill::drill(&work.site, &set, &work.programs, work.run.as_ref()).await {
+        work.note(
+            MessageLevel::Warning,
+            format!("{} is not verified: {}", set.manifest.set, why.message),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! What was stopped with etcd runs again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::member_host::{self};
+use crate::etcd::restore_etcd::restore_context::RestoreContext;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "manifests and services are back, and the API servers there say that they are ready";
+    StepDefinition::new("control-plane", check, run)
+        .title("Start the control plane")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    member_host::check_control_plane(&work.hosts).await
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.parts_on(work.hosts.iter().collect(), "control-plane")
+        .await?;
+    member_host::start_control_planes(&work.hosts, &work.stop).await
+}

@@ -1,0 +1,36 @@
+//! One file a step.
+
+mod aside;
+mod backup;
+mod control_plane;
+mod kubelets;
+mod prepare;
+mod restore;
+mod revision;
+mod start;
+mod stop;
+mod verify;
+
+use super::restore_context::RestoreContext;
+use crate::engine::OperationStep;
+use std::sync::Arc;
+
+/// In their order. Once the restored cluster serves, no data are touched any more.
+pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<Box<dyn OperationStep>> {
+    let data = [
+        stop::step(),
+        prepare::step(),
+        aside::step(),
+        restore::step(),
+    ];
+    let cluster = [
+        start::step(),
+        revision::step(),
+        verify::step(),
+        control_plane::step(),
+        kubelets::step(),
+        backup::step(),
+    ];
+    let all = data.into_iter().filter(|_| !work.running).chain(cluster);
+    all.map(|step| step.on(work)).collect()
+}

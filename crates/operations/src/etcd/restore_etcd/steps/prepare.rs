@@ -1,0 +1,141 @@
+//! Machines get what they lack.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::etcd_service::UNIT;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use kopsrun_backup::RestoreOptions;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::quote;
+use kopsrun_journal::{MessageLevel, NullSink};
+use std::collections::BTreeMap;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "programs, users, certificates, settings and the service, from another host and from the set";
+    StepDefinition::new("prepare", check, run)
+        .title("Prepare machines that lack something")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    if work.behind().await?.is_empty() {
+        return Ok(StepCheck::Done(
+            "nothing is to be restored there".to_owned(),
+        ));
+    }
+    for host in &work.hosts {
+        if let Some(what) = unprepared(host).await? {
+            work.note(
+                MessageLevel::Info,
+                format!("{} lacks {what}", host.remote.name),
+            );
+            return Ok(StepCheck::Needed);
+        }
+    }
+    Ok(StepCheck::Done(
+        "programs, settings and certificates are in place".to_owned(),
+    ))
+}
+
+/// The machine, then what the set holds of it.
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    let mut lacking = Vec::new();
+    for host in &work.hosts {
+        if unprepared(host).await?.is_some() {
+            lacking.push(host);
+        }
+    }
+    for host in &lacking {
+        // Certificates that are there may be newer than those of the set.
+        if host.bare || uncertified(host).await? {
+            files_of_set(work, host).await?;
+        }
+    }
+    work.parts_on(lacking, "prepare").await
+}
+
+async fn unprepared(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
+    use crate::node::replace::inspect_machine;
+    let look =
+        inspect_machine::inspect_machine(&host.remote, &host.data_dir, &host.program).await?;
+    if !look.directory {
+        return Ok(Some("the data directory"));
+    }
+    // The manifest of a pod is written with the new data, its image has the program.
+    if !host.service.pod && look.program.is_none() {
+        return Ok(Some("etcd"));
+    }
+    if !host.service.pod && !look.unit {
+        return Ok(Some("the service"));
+    }
+    let tool = host
+        .remote
+        .script(&format!(
+            "[ -x {} ] && echo yes; exit 0",
+            quote(&host.restorer)
+        ))
+        .await?;
+    if tool.trim() != "yes" {
+        return Ok(Some("the program that restores"));
+    }
+    Ok(uncertified(host).await?.then_some("certificates"))
+}
+
+async fn uncertified(host: &RestoreHost) -> Result<bool, StepFailure> {
+    for name in ["TRUSTED_CA_FILE", "CERT_FILE", "KEY_FILE"] {
+        let Some(path) = host.settings.get(name) else {
+            continue;
+        };
+        let content = host.remote.read(path).await;
+        if content
+            .map_err(|e| StepFailure::new(e.to_string()))?
+            .is_none()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
+async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+    let name = &host.remote.name;
+    if work.set.manifest.node(name).is_none() {
+        return Err(StepFailure::new(format!(
+            "{name} lacks certificates, and {} holds none of it",
+            work.set.manifest.set
+        )));
+    }
+    work.part(host, "prepare").await?;
+    let mut only: Vec<String> = kopsrun_backup::PATHS
+        .iter()
+        .map(|&p| p.to_owned())
+        .collect();
+    // The kubelet would start a pod at once.
+    if host.bare && !host.service.pod {
+        only.push(host.settings.file.clone());
+        only.push(UNIT.to_owned());
+    }
+    let options = RestoreOptions {
+        check: false,
+        only,
+        // Whose set it is was judged before, by more than the authority.
+        force_ca: true,
+        keys: work.site.backup_keys.clone(),
+    };
+    let written = kopsrun_backup::restore(
+        &work.set,
+        &host.remote,
+        &BTreeMap::new(),
+        &options,
+        &NullSink,
+    )
+    .await
+    .map_err(|halfway| StepFailure::from(halfway.error))?;
+    work.note(
+        MessageLevel::Info,
+        format!("{} files of the set went to {name}", written.len()),
+    );
+    Ok(())
+}

@@ -1,0 +1,32 @@
+//! The snapshot becomes the data of each member.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::restore_context::RestoreContext;
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "the same snapshot, a new cluster token, new ids; unpacked beside its place, then put there at once";
+    StepDefinition::new("restore", check, run)
+        .title("Restore the snapshot on every member")
+        .sentence(sentence)
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.behind().await?.is_empty() {
+        true => StepCheck::Done(format!(
+            "the data of {:x} are in place",
+            work.intent.cluster_id()
+        )),
+        false => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.must_be_stopped().await?;
+    let behind = work.behind().await?;
+    work.parts_on(
+        behind.into_iter().map(|(host, _)| host).collect(),
+        "restore",
+    )
+    .await
+}

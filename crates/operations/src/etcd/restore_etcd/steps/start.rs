@@ -1,0 +1,71 @@
+//! The new cluster forms. What others write from then on can't be taken back.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use futures::future::try_join_all;
+use kopsrun_journal::{EventSink, RunEvent};
+use std::time::{Duration, Instant};
+
+/// How long the members may take to find each other.
+const FORMING: Duration = Duration::from_secs(300);
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "until every member answers a linearizable read under its new id";
+    StepDefinition::new("start", check, run)
+        .title("Start all members together")
+        .sentence(sentence)
+        .point_of_no_return()
+}
+
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let members = work.members();
+    let running = members.iter().copied().map(RestoreHost::running);
+    let running = try_join_all(running).await?;
+    if running.iter().any(|r| !r.etcd) {
+        return Ok(StepCheck::Needed);
+    }
+    let Ok(etcd) = work.etcd().await else {
+        return Ok(StepCheck::Needed);
+    };
+    Ok(match etcd.cluster_view().await {
+        Ok(view) if work.unformed(&view).is_none() => {
+            StepCheck::Done(format!("{} members serve", members.len()))
+        }
+        _ => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    // Together: none of them is ready before there is a majority.
+    work.parts_on(work.members(), "start").await?;
+    let begin = Instant::now();
+    loop {
+        let why = match work.etcd().await {
+            Ok(etcd) => match etcd.cluster_view().await {
+                Ok(view) => match work.unformed(&view) {
+                    None => return Ok(()),
+                    Some(why) => why,
+                },
+                Err(error) => error.to_string(),
+            },
+            Err(failure) => failure.message,
+        };
+        if begin.elapsed() > FORMING {
+            return Err(StepFailure::new(format!(
+                "the cluster doesn't form within {} s: {why}",
+                FORMING.as_secs()
+            ))
+            .hint(work.advice()));
+        }
+        work.run.emit(RunEvent::Progress {
+            step: Some("start".to_owned()),
+            text: why,
+            done: None,
+            total: None,
+        });
+        work.go_on()?;
+        tokio::time::sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,73 @@
+//! Nobody runs who believes in the old cluster.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::node::replace::DataDirState;
+use futures::future::try_join_all;
+use std::time::{Duration, Instant};
+
+/// How long processes may take to end once nothing starts them any more.
+const ENDING: Duration = Duration::from_secs(180);
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "API server, controller manager and scheduler are stopped and kept from starting, as static pods or as services; etcd is \
+             stopped and disabled; then no process may run and no port may answer";
+    StepDefinition::new("stop", check, run)
+        .title("Stop etcd and the control plane on all hosts, and prove it")
+        .sentence(sentence)
+        .undo(undo)
+}
+
+/// Who runs that has to be stopped: everybody, until all data are the new cluster's.
+async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    if work.behind().await?.is_empty() {
+        return Ok(StepCheck::Done(
+            "all data are those of the new cluster".to_owned(),
+        ));
+    }
+    Ok(match work.still_running().await? {
+        Some(_) => StepCheck::Needed,
+        None => StepCheck::Done("no process runs, no port answers".to_owned()),
+    })
+}
+
+async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+    work.parts_on(work.hosts.iter().collect(), "stop").await?;
+    let begin = Instant::now();
+    while let Some(who) = work.still_running().await? {
+        if begin.elapsed() > ENDING {
+            return Err(StepFailure::new(format!(
+                "{who} still, {} s after it was stopped",
+                ENDING.as_secs()
+            ))
+            .hint("stop it by hand; two clusters at one address destroy each other's data")
+            .hint(work.advice()));
+        }
+        work.go_on()?;
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Start again what ran; only with the old data in place.
+async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
+    let data = try_join_all(work.hosts.iter().map(RestoreHost::data_now)).await?;
+    let old: Vec<&RestoreHost> = work
+        .hosts
+        .iter()
+        .zip(data)
+        .filter(|(host, data)| {
+            matches!(data, DataDirState::Of(_))
+                && !work.intent.is_restored_member(host.place(), *data)
+        })
+        .map(|(host, _)| host)
+        .collect();
+    let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
+    let told = format!("started as before: {}", names.join(", "));
+    work.parts_on(old, "start").await?;
+    work.parts_on(work.hosts.iter().collect(), "control-plane")
+        .await?;
+    Ok(told)
+}

@@ -1,0 +1,47 @@
+//! No new pods come.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::maintenance_cordon;
+use crate::node::remove::RemoveContext;
+use crate::node::remove::remove_context::already_gone;
+use kopsrun_cluster::kube::cordoned_by;
+
+pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!("cordon {node}");
+    StepDefinition::new("cordon", check, run)
+        .title(format!("Keep new pods off {node}"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let Some(node) = work.node().await? else {
+        return Ok(already_gone());
+    };
+    Ok(match cordoned_by(&node) {
+        None => StepCheck::Needed,
+        Some(cordon) if cordon.by == work.mark => {
+            StepCheck::Done("it takes no new pods".to_owned())
+        }
+        // Left by a run that died: from now on it is this run's to take back.
+        Some(cordon) if maintenance_cordon::by_a_run(&cordon) => StepCheck::Needed,
+        Some(cordon) => StepCheck::Done(format!("{} had cordoned it before", cordon.by)),
+    })
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    Ok(work.kube.cordon(&work.node, &work.mark).await?)
+}
+
+async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
+    let node = work.node().await?;
+    match node.as_ref().and_then(cordoned_by) {
+        Some(cordon) if cordon.by == work.mark => {
+            work.kube.uncordon(&work.node).await?;
+            Ok(format!("{} takes pods again", work.node))
+        }
+        Some(cordon) => Ok(format!("it stays cordoned by {}", cordon.by)),
+        None => Ok("it isn't cordoned".to_owned()),
+    }
+}

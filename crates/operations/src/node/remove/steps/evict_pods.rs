@@ -1,0 +1,37 @@
+//! Pods leave as their budgets allow. Those that have moved stay where they are, also when the run is undone.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::drain;
+use crate::node::remove::RemoveContext;
+
+/// Pods that a silent kubelet was told to end count as gone, and again as there once it speaks: its host may just restart.
+const FLAPS: usize = 5;
+
+pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!("evict the pods of {node}, as their budgets allow");
+    StepDefinition::new("drain", check, run)
+        .title(format!("Move the pods of {node}"))
+        .sentence(sentence)
+}
+
+pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let settings = &work.options.drain;
+    Ok(
+        match drain::count_remaining_pods(&work.kube, &work.node, settings).await? {
+            0 => StepCheck::Done("no pod is left that could run elsewhere".to_owned()),
+            _ => StepCheck::Needed,
+        },
+    )
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    let (settings, run) = (&work.options.drain, work.run.as_ref());
+    for _ in 0..FLAPS {
+        drain::drain(&work.kube, &work.node, settings, run, &work.stop).await?;
+        if drain::count_remaining_pods(&work.kube, &work.node, settings).await? == 0 {
+            break;
+        }
+    }
+    Ok(())
+}

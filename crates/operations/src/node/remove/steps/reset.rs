@@ -1,0 +1,31 @@
+//! The machine loses its access to the cluster.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::remove::RemoveContext;
+
+/// What opens the API server to a kubelet; without it none comes back.
+const ACCESS: &str = "/etc/kubernetes/kubelet.conf";
+
+pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!("on {node}: kubeadm reset where kubeadm is, the kubelet's access aside");
+    StepDefinition::new("reset", check, run)
+        .title(format!(
+            "Take Kubernetes' settings from the machine of {node}"
+        ))
+        .sentence(sentence)
+}
+
+async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    use kopsrun_cluster::host_access::HostAccess;
+    let there = work.machine()?.read(ACCESS).await;
+    let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", work.node)))?;
+    Ok(match there {
+        None => StepCheck::Done("nothing there opens the cluster to a kubelet".to_owned()),
+        Some(_) => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    work.shape("reset").await
+}

@@ -1,0 +1,42 @@
+//! A kubelet that runs would bring its node back.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::remove::RemoveContext;
+
+pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = format!(
+        "on {node}: stop and disable the kubelet and what else is of the cluster, so that it can't come back"
+    );
+    StepDefinition::new("stop-kubelet", check, run)
+        .title(format!("Stop the services of {node}"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let services = work.services().join(" ");
+    let script = format!(
+        "systemctl is-active {services}; systemctl is-enabled {services} 2>/dev/null; exit 0"
+    );
+    let output = work.machine()?.script(&script).await?;
+    let words: Vec<&str> = output.split_whitespace().collect();
+    let comes_back = words
+        .iter()
+        .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));
+    Ok(match comes_back {
+        true => StepCheck::Needed,
+        false => {
+            StepCheck::Done("no kubelet runs there, and none starts with the machine".to_owned())
+        }
+    })
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    work.shape("stop").await
+}
+
+async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
+    work.shape("start").await?;
+    Ok("the kubelet runs again".to_owned())
+}

@@ -1,0 +1,50 @@
+//! Volumes are detached before the node goes.
+
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::remove::RemoveContext;
+use crate::node::remove::remove_context::PAUSE;
+use kopsrun_cluster::kube::is_silent;
+use std::time::Duration;
+
+pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+    let sentence = "wait until no volume is attached to it any more";
+    StepDefinition::new("volumes", check, run)
+        .title(format!("Wait until the volumes of {node} are free"))
+        .sentence(sentence)
+}
+
+async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let attached = work.kube.attached(&work.node).await?;
+    if attached.is_empty() {
+        return Ok(StepCheck::Done("no volume is attached to it".to_owned()));
+    }
+    // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
+    if work.node().await?.is_none_or(|node| is_silent(&node)) {
+        return Ok(StepCheck::Done(format!(
+            "its kubelet is silent: Kubernetes frees {} some minutes after the node has gone",
+            attached.join(", ")
+        )));
+    }
+    Ok(StepCheck::Needed)
+}
+
+async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
+    let look = async || {
+        let attached = work.kube.attached(&work.node).await?;
+        Ok(match attached.is_empty() {
+            true => Ok(()),
+            false => Err(attached.join(", ")),
+        })
+    };
+    let late = |volumes| {
+        StepFailure::new(format!(
+            "volumes are still attached to {}: {volumes}",
+            work.node
+        ))
+        .hint("the log of the storage's attacher says why: kubectl describe volumeattachment")
+    };
+    let limit = Duration::from_secs(work.options.drain.timeout);
+    poll_until(look, (PAUSE, limit), &work.stop, late).await
+}

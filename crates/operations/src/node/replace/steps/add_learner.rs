@@ -1,0 +1,44 @@
+//! A learner doesn't count for the quorum.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::replace_context::ReplaceContext;
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, address, .. } = names;
+    let sentence = format!("add a learner at {address}");
+    StepDefinition::new("add-learner", check, run)
+        .title(format!("Add {home} as a learner"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.new_member().await? {
+        Some(m) => StepCheck::Done(format!(
+            "{:x} is {}",
+            m.id,
+            if m.learner { "a learner" } else { "a voter" }
+        )),
+        None => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    work.verify_lock().await?;
+    let urls = [work.home.peer_url.clone()];
+    work.etcd.add_learner(&urls).await?;
+    Ok(())
+}
+
+/// A learner is free to go; a voter is not touched.
+async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
+    match work.new_member().await? {
+        Some(m) if m.learner => {
+            work.etcd.remove(m.id).await?;
+            Ok(format!("the learner {:x} was removed", m.id))
+        }
+        _ => Ok("there is no learner".to_owned()),
+    }
+}

@@ -1,0 +1,111 @@
+//! The learner gets all data before it votes.
+
+use super::{BETWEEN, StepNames};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::replace_context::ReplaceContext;
+use std::time::{Duration, Instant};
+
+/// The learner is level when it is at most this many entries behind the leader…
+const LEVEL: u64 = 100;
+/// …this many times in a row.
+const SAMPLES: u32 = 3;
+/// How long a learner may take without coming any nearer.
+const STALLED: Duration = Duration::from_secs(120);
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("wait until {home} is level with the leader");
+    StepDefinition::new("catch-up", check, run)
+        .title(format!("Wait until {home} has caught up"))
+        .sentence(sentence)
+}
+
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    for sample in 0..SAMPLES {
+        match behind(work).await {
+            Ok(None) => return Ok(StepCheck::Done("it is a voter".to_owned())),
+            Ok(Some(lag)) if lag <= LEVEL => {}
+            // Not level, or not answering yet: waiting for it is what the step is for.
+            Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
+        }
+        if sample + 1 < SAMPLES {
+            tokio::time::sleep(BETWEEN).await;
+        }
+    }
+    Ok(StepCheck::Done(format!(
+        "at most {LEVEL} entries behind, {SAMPLES} times in a row"
+    )))
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    let begin = Instant::now();
+    let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
+    loop {
+        if matches!(check(work).await?, StepCheck::Done(_)) {
+            return Ok(());
+        }
+        work.check_cancelled()?;
+        let result = behind(work).await;
+        if let Ok(Some(lag)) = result {
+            let first = *first.get_or_insert(lag);
+            if lag < least {
+                (least, nearer) = (lag, Instant::now());
+            }
+            let text = format!("{lag} entries behind{}", eta(begin.elapsed(), first, lag));
+            work.progress(
+                "catch-up",
+                text,
+                Some(first.saturating_sub(lag)),
+                Some(first),
+            );
+        }
+        if nearer.elapsed() > STALLED {
+            return Err(match result {
+                Err(why) => why,
+                Ok(_) => StepFailure::new(format!(
+                    "the learner has come no nearer for {} s: it is {least} entries behind",
+                    STALLED.as_secs()
+                ))
+                .hint("writes come faster than it can follow: look at its disk, or lower the load on the cluster"),
+            });
+        }
+        tokio::time::sleep(BETWEEN * 3).await;
+    }
+}
+
+/// Entries by which the newcomer is behind the leader; none: it is a voter already.
+async fn behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
+    let new_node = work
+        .new_member()
+        .await?
+        .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
+    if !new_node.learner {
+        return Ok(None);
+    }
+    let view = work.etcd.cluster_view().await?;
+    let applied = |id: u64| {
+        view.by_id(id)
+            .and_then(|s| s.status.as_ref())
+            .map(|s| s.applied_index)
+    };
+    let leader = view.leader.and_then(applied);
+    match (leader, applied(new_node.id)) {
+        (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
+        (None, _) => Err(StepFailure::new("the members agree on no leader")),
+        (_, None) => Err(StepFailure::new("the learner doesn't answer").hint(format!(
+            "look at it: kopsrun exec {} -b -m command -a 'journalctl -u etcd -n 50'",
+            work.home.host
+        ))),
+    }
+}
+
+/// How long it will take at the rate so far.
+fn eta(elapsed: Duration, first: u64, lag: u64) -> String {
+    let gained = first.saturating_sub(lag);
+    if gained == 0 {
+        return String::new();
+    }
+    let left = elapsed.as_millis().saturating_mul(lag.into()) / u128::from(gained);
+    format!(", about {} s left", left.div_ceil(1000))
+}

@@ -1,0 +1,132 @@
+//! From the machine, from a backup, or newly issued.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::add::credentials;
+use crate::node::replace::issue_certificates;
+use crate::node::replace::replace_context::ReplaceContext;
+use kopsrun_backup::RestoreOptions;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::host_access::HostAccess;
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, .. } = names;
+    let sentence =
+        format!("on {home}: the member's own certificates, checked against the live authority");
+    StepDefinition::new("certificates", check, run)
+        .title(format!("Put the certificates of {home} in place"))
+        .sentence(sentence)
+}
+
+/// Done: all files that the settings name are there, and those of the backup are as they were.
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    if work.issues {
+        let (shares, adoption) = issue_certificates::issue(
+            &work.site,
+            &work.template_member,
+            &work.template_remote,
+            &work.home,
+        )
+        .await?;
+        let missing = credentials::missing(&shares, &work.remote, &adoption).await?;
+        return Ok(match missing.is_empty() {
+            true => StepCheck::Done(format!("signed on {}", work.template_member.host)),
+            false => StepCheck::Needed,
+        });
+    }
+    let missing = absent(work).await?;
+    if !missing.is_empty() {
+        return Ok(match &work.set {
+            Some(_) => StepCheck::Needed,
+            None => StepCheck::Blocked(
+                StepFailure::new(format!("certificates are missing: {}", missing.join(", ")))
+                    .hint("take backups while nodes are well: kopsrun backup certs"),
+            ),
+        });
+    }
+    let Some(set) = &work.set else {
+        return Ok(StepCheck::Done("they are on the machine".to_owned()));
+    };
+    let (_opened, archive) = set.verified(&work.home.host, &work.site.backup_keys)?;
+    for entry in kopsrun_backup::chosen(archive, &directories(work).await?) {
+        if entry.sha256.is_empty() {
+            continue;
+        }
+        let there = read(&work.remote, &entry.path).await?;
+        let hash: Option<String> = there.map(|c| hex::encode(Sha256::digest(c.expose())));
+        if hash.as_ref() != Some(&entry.sha256) {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    Ok(StepCheck::Done(format!(
+        "as in the backup {}",
+        set.manifest.set
+    )))
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    if work.issues {
+        let (shares, adoption) = issue_certificates::issue(
+            &work.site,
+            &work.template_member,
+            &work.template_remote,
+            &work.home,
+        )
+        .await?;
+        credentials::place(&shares, &work.remote, &work.template_remote, &adoption).await?;
+        return Ok(());
+    }
+    let Some(set) = &work.set else {
+        return Ok(());
+    };
+    let options = RestoreOptions {
+        only: directories(work).await?,
+        keys: work.site.backup_keys.clone(),
+        ..RestoreOptions::default()
+    };
+    // Compared with the live authority when the plan was made.
+    let live = BTreeMap::new();
+    kopsrun_backup::restore(set, &work.remote, &live, &options, &work.run)
+        .await
+        .map(drop)
+        .map_err(|halfway| halfway.error.into())
+}
+
+/// Files that etcd's settings name.
+async fn files(work: &ReplaceContext) -> Result<BTreeSet<String>, StepFailure> {
+    let settings = work.environment().await?.into_iter();
+    let files = settings.filter(|(name, path)| name.ends_with("_FILE") && !path.is_empty());
+    Ok(files.map(|(_, path)| path).collect())
+}
+
+/// The directories of etcd's certificates.
+async fn directories(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
+    let files = files(work).await?;
+    let above = files.iter().filter_map(|path| path.rsplit_once('/'));
+    let above: BTreeSet<String> = above.map(|(dir, _)| dir.to_owned()).collect();
+    Ok(above.into_iter().collect())
+}
+
+/// Of the files that etcd's settings name, those that the machine lacks.
+async fn absent(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
+    let mut missing = Vec::new();
+    for path in files(work).await? {
+        if read(&work.remote, &path).await?.is_none() {
+            missing.push(path);
+        }
+    }
+    Ok(missing)
+}
+
+async fn read(
+    remote: &RemoteHost,
+    path: &str,
+) -> Result<Option<kopsrun_safe_types::secret::Secret<Vec<u8>>>, StepFailure> {
+    remote
+        .read(path)
+        .await
+        .map_err(|e| StepFailure::new(format!("{}: {e}", remote.name)))
+}

@@ -1,0 +1,57 @@
+//! The machine gets what the other members have.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::copy_binary;
+use crate::node::replace::replace_context::ReplaceContext;
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::foreign::JoinName;
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, .. } = names;
+    let sentence =
+        format!("on {home}: etcd, settings and service as on the other members, not started");
+    StepDefinition::new("prepare", check, run)
+        .title(format!("Prepare the machine of {home}"))
+        .sentence(sentence)
+}
+
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.unprepared().await? {
+        None => StepCheck::Done("program, settings and service are in place".to_owned()),
+        Some(_) => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    let look = work.inspect_target().await?;
+    let mut more = Vec::new();
+    if work.lacks_program(&look) {
+        // The operator may name a program with -e etcd_binary=PATH.
+        if !work.site.request.extra_vars.contains_key("etcd_binary") {
+            more.push(("etcd_binary", bring_program(work).await?));
+        }
+    }
+    work.shape(&work.home.host, "prepare", &more).await
+}
+
+/// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
+async fn bring_program(work: &ReplaceContext) -> Result<String, StepFailure> {
+    let text = format!("bringing etcd from {}", work.template_member.host);
+    work.progress("prepare", text, None, None);
+    let (remote, program) = (&work.template_remote, &work.template_member.program);
+    let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
+    let beside = format!(
+        "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
+        quote(directory)
+    );
+    let beside = remote.script(&beside).await?;
+    let cache_dir = copy_binary::binary_cache_dir(&work.run);
+    for path in beside.lines().chain([program.as_str()]) {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        copy_binary::download_binary(remote, path, &cache_dir.entry(name)).await?;
+    }
+    let name = program.rsplit('/').next().unwrap_or(program);
+    Ok(cache_dir.entry(name).display().to_string())
+}

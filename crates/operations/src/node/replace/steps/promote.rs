@@ -1,0 +1,34 @@
+//! A voter is only taken away again by a removal that has to be judged anew.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::replace_context::ReplaceContext;
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("make {home} a voter");
+    StepDefinition::new("promote", check, run)
+        .title(format!("Promote {home} to a voter"))
+        .sentence(sentence)
+        .point_of_no_return()
+}
+
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    Ok(match work.new_member().await? {
+        Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
+        Some(_) => StepCheck::Needed,
+        None => StepCheck::Blocked(StepFailure::new(
+            "the new member is not in the list any more",
+        )),
+    })
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    work.verify_lock().await?;
+    let new_node = work
+        .new_member()
+        .await?
+        .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
+    Ok(work.etcd.promote(new_node.id).await?)
+}

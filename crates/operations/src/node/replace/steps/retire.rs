@@ -1,0 +1,59 @@
+//! The etcd of the removed member ends.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::facts::{DataDirState, ReplaceStrategy};
+use crate::node::replace::inspect_machine;
+use crate::node::replace::replace_context::ReplaceContext;
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { node, .. } = names;
+    let sentence = format!("on {node}: stop etcd, move its data aside");
+    StepDefinition::new("retire", check, run)
+        .title(format!("Stop the removed etcd on {node}"))
+        .sentence(sentence)
+}
+
+/// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    let Some(remote) = &work.old_remote else {
+        return Ok(StepCheck::Done(format!(
+            "{} can't be reached; its member is removed, so its etcd can't take part any more",
+            work.node.host
+        )));
+    };
+    let look = inspect_machine::inspect_machine(
+        remote,
+        work.template_member.data_dir(),
+        &work.template_member.program,
+    )
+    .await?;
+    Ok(match look.data() {
+        DataDirState::None if !look.running => {
+            StepCheck::Done("no etcd runs there and there are no data".to_owned())
+        }
+        DataDirState::Of(identity)
+            if work
+                .etcd
+                .members()
+                .await?
+                .iter()
+                .any(|m| m.id == identity.member) =>
+        {
+            StepCheck::Blocked(StepFailure::new(format!(
+                "{} runs a member of the cluster",
+                work.node.host
+            )))
+        }
+        _ => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    debug_assert!(
+        work.branch == ReplaceStrategy::LearnerFirst,
+        "only a member elsewhere is retired"
+    );
+    work.shape(&work.node.host, "fence", &[]).await
+}

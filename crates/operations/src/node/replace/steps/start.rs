@@ -1,0 +1,103 @@
+//! The new member starts and joins.
+
+use super::StepNames;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::facts::DataDirState;
+use crate::node::replace::replace_context::ReplaceContext;
+use kopsrun_cluster::MemberHealth;
+use std::time::{Duration, Instant};
+
+/// How long a member may take from its start until it has told its name: an election may come in between, and for a static pod
+/// its image is fetched first.
+const START: Duration = Duration::from_secs(90);
+const START_POD: Duration = Duration::from_secs(600);
+const PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+    let StepNames { home, .. } = names;
+    let sentence = format!("start etcd on {home} with the state 'existing'");
+    StepDefinition::new("start", check, run)
+        .title(format!("Start etcd on {home}"))
+        .sentence(sentence)
+        .undo(undo)
+}
+
+/// Done: the new member has told its name and answers.
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    let Some(new) = work.new_member().await? else {
+        return Ok(StepCheck::Blocked(StepFailure::new(
+            "the new member is not in the list any more",
+        )));
+    };
+    if !new.started() {
+        return Ok(StepCheck::Needed);
+    }
+    let seen = work.etcd.member_health(new).await;
+    Ok(match seen.health {
+        MemberHealth::Healthy { .. } | MemberHealth::Learning => {
+            StepCheck::Done("it has joined and answers".to_owned())
+        }
+        MemberHealth::Sick { .. } | MemberHealth::Unstarted => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    // Data that aren't the newcomer's would keep it from joining, or worse.
+    if !matches!(super::fence::check(work).await?, StepCheck::Done(_)) {
+        return Err(StepFailure::new(format!(
+            "the data directory on {} holds data of an earlier member",
+            work.home.host
+        )));
+    }
+    work.shape(&work.home.host, "start", &[]).await?;
+    let (begin, mut said) = (Instant::now(), 0);
+    let limit = if work.template_member.service.pod {
+        START_POD
+    } else {
+        START
+    };
+    while !matches!(check(work).await?, StepCheck::Done(_)) {
+        if begin.elapsed() > limit {
+            return Err(didnt_start(work, limit).await);
+        }
+        work.check_cancelled()?;
+        let waited = begin.elapsed().as_secs();
+        if waited > said {
+            said = waited;
+            let text = format!("waiting for {} to join ({waited} s)", work.home.host);
+            work.progress("start", text, None, None);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// A learner's process and data are of no use once the learner is removed. A voter is left alone.
+async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
+    if work.new_member().await?.is_some_and(|m| !m.learner) {
+        return Ok("it is a voter, so it is left running".to_owned());
+    }
+    let look = work.inspect_target().await?;
+    // A pod that isn't there yet may come: the kubelet has its manifest.
+    if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
+        return Ok("nothing runs there".to_owned());
+    }
+    work.shape(&work.home.host, "fence", &[]).await?;
+    Ok("etcd was stopped and its data moved aside".to_owned())
+}
+
+async fn didnt_start(work: &ReplaceContext, limit: Duration) -> StepFailure {
+    let service = &work.template_member.service;
+    let log = work.remote.script(service.log()).await.unwrap_or_default();
+    let mut failure = StepFailure::new(format!(
+        "etcd on {} didn't join within {} s",
+        work.home.host,
+        limit.as_secs()
+    ))
+    .hint(service.advice());
+    for line in log.lines() {
+        failure = failure.hint(format!("its log: {line}"));
+    }
+    failure
+}

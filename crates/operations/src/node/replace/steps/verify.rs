@@ -1,0 +1,102 @@
+//! The proof: all members serve the same data.
+
+use super::{BETWEEN, label};
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::replace::replace_context::ReplaceContext;
+use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
+use std::time::{Duration, Instant};
+
+/// How long the cluster may take to be well again after the last change.
+const SETTLE: Duration = Duration::from_secs(60);
+
+pub(super) fn step() -> StepDefinition<ReplaceContext> {
+    let sentence = "all voters healthy, no learner, equal hashes at one revision, data still there";
+    StepDefinition::new("verify", check, run)
+        .title("Verify the cluster")
+        .sentence(sentence)
+}
+
+async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+    let verified = work.verified.get().cloned();
+    Ok(verified.map_or(StepCheck::Needed, StepCheck::Done))
+}
+
+async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+    let begin = Instant::now();
+    loop {
+        let judged = match work.etcd.cluster_view().await {
+            Ok(view) => check_result(work, &view).await,
+            Err(error) => Err(error.into()),
+        };
+        match judged {
+            Ok(sentence) => {
+                work.verified.get_or_init(|| sentence);
+                return Ok(());
+            }
+            Err(why) if begin.elapsed() > SETTLE => return Err(why),
+            Err(_) => tokio::time::sleep(BETWEEN * 3).await,
+        }
+    }
+}
+
+/// Everything that has to be true in the end; the error names the first thing that isn't.
+async fn check_result(work: &ReplaceContext, view: &ClusterView) -> Result<String, StepFailure> {
+    let no = |text: String| Err(StepFailure::new(text));
+    let voters = view.voters();
+    if view.stale {
+        return no("quorum is lost".to_owned());
+    }
+    if let Some(old) = work.old.as_ref().and_then(|o| view.by_id(o.id)) {
+        return no(format!(
+            "the old member {:x} is still in the list",
+            old.member.id
+        ));
+    }
+    if voters.learners > 0 {
+        return no("there is still a learner".to_owned());
+    }
+    if voters.total != work.voters {
+        return no(format!(
+            "{} voters where {} were to be",
+            voters.total, work.voters
+        ));
+    }
+    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+        let why = match &sick.health {
+            MemberHealth::Sick { reason } => reason.as_str(),
+            _ => "it never started",
+        };
+        return no(format!("{} is not healthy: {why}", sick.member.label()));
+    }
+    let Some(leader) = view.leader else {
+        return no("the members agree on no leader".to_owned());
+    };
+    if !view.alarms.is_empty() {
+        return no(format!("alarms: {}", view.alarms.join(", ")));
+    }
+    let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
+    let Some(new) = work.home.find(members.iter()) else {
+        return no(format!("{} has no member", work.home.host));
+    };
+    let mark = work.etcd.get_from(new, LOCK_KEY).await?;
+    if mark.as_deref() != Some(work.mark.as_bytes()) {
+        return no(format!(
+            "{} doesn't have what was written before the change",
+            work.home.host
+        ));
+    }
+    let (revision, same) = work.etcd.compare_hashes(&members).await?;
+    if !same {
+        return Err(StepFailure::new(format!(
+            "the members hold different data at revision {revision}"
+        ))
+        .hint("compare them before anything else is changed: kopsrun etcd status"));
+    }
+    Ok(format!(
+        "{} voters, all healthy, {} more may fail, {} leads, equal hashes at revision {revision}",
+        voters.total,
+        voters.tolerance(),
+        label(view, leader)
+    ))
+}
