@@ -266,14 +266,9 @@ impl OperationArgs {
 
     /// The cluster is named by its inventory: two runs on the same one exclude each other.
     fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
-        let names = context.sources(&self.hosts)?;
-        let names = names.iter().map(|path| {
-            path.canonicalize()
-                .unwrap_or_else(|_| path.clone())
-                .display()
-                .to_string()
-        });
-        Ok(names.collect::<Vec<_>>().join(","))
+        Ok(operations::checks::cluster_identity::inventory_key(
+            &context.sources(&self.hosts)?,
+        ))
     }
 }
 

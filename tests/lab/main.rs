@@ -20,6 +20,7 @@ mod healing;
 mod hostile_agent;
 mod hostile_cluster;
 mod hostile_host;
+mod identity;
 mod kubeadm;
 mod kubernetes;
 mod modules;

@@ -25,6 +25,10 @@ pub struct KnownCluster {
 }
 
 impl KnownCluster {
+    pub fn is(&self, print: &ClusterFingerprint) -> bool {
+        print.compare(&self.fingerprint, &self.earlier) == crate::FingerprintMatch::Same
+    }
+
     /// Its etcd has, or had, the cluster id.
     pub fn had_cluster_id(&self, id: u64) -> bool {
         let id = format!("{id:x}");
@@ -50,23 +54,30 @@ impl KnownClusters {
         }
     }
 
-    /// Note what was seen now. Ids that the cluster had before stay known when it is still the same cluster.
-    pub fn note(&mut self, cluster: &str, mut now: KnownCluster) {
-        if let Some(before) = self.0.get(cluster) {
-            let alike = now
-                .fingerprint
-                .authorities
-                .iter()
-                .any(|(path, key)| before.fingerprint.authorities.get(path) == Some(key));
+    /// What is seen now, with what was seen of the same cluster before, through whichever inventory.
+    pub fn with_history(&self, mut now: KnownCluster) -> KnownCluster {
+        for before in self.0.values() {
+            // A copy that was restored elsewhere is no part of the history of its origin.
+            if !before.is(&now.fingerprint)
+                || before.earlier.contains(&now.fingerprint.etcd_cluster_id)
+            {
+                continue;
+            }
+            now.earlier.extend(before.earlier.iter().cloned());
             if before.fingerprint.etcd_cluster_id == now.fingerprint.etcd_cluster_id {
-                now.earlier.extend(before.earlier.iter().cloned());
                 now.revision = now.revision.max(before.revision);
                 now.raft_index = now.raft_index.max(before.raft_index);
-            } else if now.earlier.contains(&before.fingerprint.etcd_cluster_id) && alike {
-                now.earlier.extend(before.earlier.iter().cloned());
+            } else {
+                now.earlier
+                    .insert(before.fingerprint.etcd_cluster_id.clone());
             }
         }
-        self.0.insert(cluster.to_owned(), now);
+        now
+    }
+
+    /// Note what was seen now through this inventory.
+    pub fn note(&mut self, inventory: &str, now: KnownCluster) {
+        self.0.insert(inventory.to_owned(), self.with_history(now));
     }
 
     pub fn write(&self, root: &Path) -> Result<(), BackupError> {

@@ -16,7 +16,8 @@ use kopsrun_cluster::{EtcdCluster, holder};
 use kopsrun_journal::LockHolder;
 use kopsrun_operations::node::replace::GROUP;
 use kopsrun_operations::{
-    checks::concurrent_maintenance, checks::recent_backup, etcd::status, node,
+    checks::cluster_identity, checks::concurrent_maintenance, checks::recent_backup, etcd::status,
+    node,
 };
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -133,11 +134,23 @@ impl LiveEnvironment {
         }
     }
 
-    fn backup(&self) -> Result<(), String> {
+    async fn backup(
+        &self,
+        etcd: Option<&(EtcdCluster, kopsrun_cluster::ClusterView)>,
+    ) -> Result<(), String> {
+        let (etcd, view) = etcd.ok_or("etcd doesn't say which cluster it is")?;
+        let meant = timeout(
+            ETCD,
+            cluster_identity::of_live(self.prober.site(), etcd, view),
+        )
+        .await;
+        let meant = meant
+            .map_err(|late| late.to_string())?
+            .map_err(|why| why.message)?;
         let ages = self.settings.rules.iter().map(|rule| rule.backup_age);
         let age = ages.min().unwrap_or(SignedDuration::from_hours(24));
         let age = Duration::try_from(age).unwrap_or_default();
-        recent_backup::require_recent_backup(self.prober.site(), age)
+        recent_backup::recent_backup_of(self.prober.site(), Some(&meant), age)
             .map(drop)
             .map_err(|why| why.message)
     }
@@ -197,7 +210,7 @@ impl Environment for LiveEnvironment {
                 self.holder(etcd.as_ref().map(|(etcd, _)| etcd)).await,
                 self.concurrent_maintenance().await,
                 self.gate().await,
-                self.backup(),
+                self.backup(etcd.as_ref()).await,
             ),
             false => (Ok(None), None, Ok(()), Ok(())),
         };

@@ -27,7 +27,12 @@ pub async fn newest(
     site: &ClusterSite,
     sink: &dyn EventSink,
 ) -> Result<Option<BackupSet>, StepFailure> {
-    let ours = cluster_identity::sets_of_this_cluster(site)?;
+    let meant = cluster_identity::expected_cluster(site).await?;
+    let ours = |set: &BackupSet| {
+        meant
+            .as_ref()
+            .is_none_or(|meant| cluster_identity::check_same_cluster(set, meant).is_ok())
+    };
     let wanted = |set: &BackupSet| set.manifest.snapshot.is_some() && ours(set);
     backup_locations::newest(&site.places(), &wanted, sink).await
 }

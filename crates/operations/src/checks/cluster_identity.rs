@@ -2,6 +2,8 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::{status, stored_data};
+use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::AUTHORITIES;
@@ -9,9 +11,13 @@ use kopsrun_backup::snapshot::SnapshotMember;
 use kopsrun_backup::{
     self, BackupSet, ClusterFingerprint, FingerprintMatch, KnownCluster, KnownClusters,
 };
+use kopsrun_cluster::{ClusterView, RemoteHost, host_access::HostAccess};
 use kopsrun_cluster::{EtcdCluster, etcd::kube_object};
+use kopsrun_journal::RunSummary;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
 
 /// The fingerprint of the live cluster. Authorities are read on the first host that has them.
 pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
@@ -68,35 +74,108 @@ pub(crate) async fn note_seen(
 }
 
 /// What is known of the cluster that the inventory means: live where it answers, else as it was seen last.
-pub(crate) async fn expected_cluster(
+pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>, StepFailure> {
+    // One member that answers is enough, so nobody waits for a host that is off.
+    if let Ok((etcd, _)) = status::open_within(site, Duration::from_secs(4)).await
+        && let Ok(view) = etcd.cluster_view().await
+        && !view.stale
+    {
+        return of_live(site, &etcd, &view).await.map(Some);
+    }
+    last_seen(site, &on_disks(&status::remotes(site).await).await)
+}
+
+/// The same for who has looked already.
+pub async fn of_live(
     site: &ClusterSite,
-) -> Result<Option<KnownCluster>, StepFailure> {
-    let known = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
-    let Ok((etcd, _)) = crate::etcd::status::open(site).await else {
-        return Ok(known);
-    };
-    let Ok(view) = etcd.cluster_view().await else {
-        return Ok(known);
-    };
-    if view.stale && known.is_some() {
-        return Ok(known);
-    }
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+) -> Result<KnownCluster, StepFailure> {
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
-    let mut now = KnownClusters::default();
-    if let Some(seen) = known {
-        now.0.insert(site.cluster.clone(), seen);
-    }
-    now.note(
-        &site.cluster,
-        KnownCluster {
-            at: Timestamp::now(),
-            fingerprint: live(&etcd, view.cluster_id).await,
-            earlier: BTreeSet::new(),
-            revision: status().map(|s| s.revision).max().unwrap_or_default(),
-            raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
-        },
-    );
-    Ok(now.0.remove(&site.cluster))
+    let now = KnownCluster {
+        at: Timestamp::now(),
+        fingerprint: live(etcd, view.cluster_id).await,
+        earlier: BTreeSet::new(),
+        revision: status().map(|s| s.revision).max().unwrap_or_default(),
+        raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
+    };
+    Ok(KnownClusters::read(&site.backups)?.with_history(now))
+}
+
+/// What the machines of a cluster that doesn't serve say of it: CAs, and the cluster ids in their data.
+pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> {
+    let read = |remote| async move {
+        let mut print = ClusterFingerprint::default();
+        if let Ok(Some((_, identity))) = stored_data::member_with_data(remote).await {
+            print.etcd_cluster_id = format!("{:x}", identity.cluster);
+        }
+        for path in AUTHORITIES {
+            if let Ok(Some(content)) = remote.read(path).await
+                && let Some(info) = CertificateInfo::read(content.expose())
+            {
+                print
+                    .authorities
+                    .insert((*path).to_owned(), info.spki_sha256);
+            }
+        }
+        print
+    };
+    let mut prints = join_all(remotes.iter().map(read)).await;
+    prints.retain(|print| *print != ClusterFingerprint::default());
+    prints
+}
+
+/// The last sight of the cluster on these disks. The inventory's path counts only where no disk contradicts it.
+pub(crate) fn last_seen(
+    site: &ClusterSite,
+    disks: &[ClusterFingerprint],
+) -> Result<Option<KnownCluster>, StepFailure> {
+    let ids: BTreeSet<&String> = disks
+        .iter()
+        .map(|disk| &disk.etcd_cluster_id)
+        .filter(|id| !id.is_empty())
+        .collect();
+    let fitting = KnownClusters::read(&site.backups)?
+        .0
+        .into_iter()
+        .filter(|(inventory, seen)| {
+            // By its present id alone: a copy that was restored elsewhere once had this one's.
+            let is_on_disks = ids == BTreeSet::from([&seen.fingerprint.etcd_cluster_id]);
+            (is_on_disks || *inventory == site.cluster)
+                && !disks
+                    .iter()
+                    .any(|disk| disk.has_other_ca(&seen.fingerprint))
+        });
+    Ok(fitting.map(|(_, seen)| seen).max_by_key(|seen| seen.at))
+}
+
+/// Runs through this inventory, or through another by which the same cluster was seen; the oldest first.
+pub(crate) fn runs(site: &ClusterSite, meant: Option<&KnownCluster>) -> Vec<RunSummary> {
+    let known = KnownClusters::read(&site.backups).unwrap_or_default();
+    let mut runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
+    runs.retain(|run| {
+        let inventory = inventory_key(&run.meta.inventory);
+        // A run that another controller began has none.
+        inventory.is_empty()
+            || inventory == site.cluster
+            || known
+                .0
+                .get(&inventory)
+                .zip(meant)
+                .is_some_and(|(seen, meant)| meant.is(&seen.fingerprint))
+    });
+    runs
+}
+
+/// What names an inventory on this controller.
+pub fn inventory_key(sources: &[PathBuf]) -> String {
+    let names = sources.iter().map(|path| {
+        path.canonicalize()
+            .unwrap_or_else(|_| path.clone())
+            .display()
+            .to_string()
+    });
+    names.collect::<Vec<_>>().join(",")
 }
 
 /// Tells sets that may be of this site's cluster from those that are known to be another's: sets of all clusters lie side by

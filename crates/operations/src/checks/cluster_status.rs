@@ -4,6 +4,7 @@
 use crate::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
+use crate::checks::cluster_identity;
 use crate::checks::recent_backup;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -96,7 +97,8 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         critical: SignedDuration::ZERO,
     };
     let planes = servers(site);
-    let (kubernetes, etcd, listing) = tokio::join!(
+    let (meant, kubernetes, etcd, listing) = tokio::join!(
+        cluster_identity::expected_cluster(site),
         kubernetes(site),
         status::etcd(site),
         list_certs::list(site, &planes, &[], limits)
@@ -110,14 +112,17 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     problems.extend(kubernetes.iter().flat_map(|k| &k.nodes).filter_map(unwell));
     problems.extend(etcd.iter().flat_map(ailing));
     let soon = |line: &&CertificateLine| line.state > CertificateState::Fine;
-    let backup = match recent_backup::sets(site).map(|sets| newest(&sets)) {
+    let sets = meant
+        .clone()
+        .and_then(|meant| recent_backup::sets(site, meant.as_ref()));
+    let backup = match sets.map(|sets| newest(&sets)) {
         Ok(backup) => backup,
         Err(why) => {
             problems.push(format!("backups: {why}"));
             None
         }
     };
-    let runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
+    let runs = cluster_identity::runs(site, meant.ok().flatten().as_ref());
     let overview = ClusterOverview {
         certificate: listing
             .certificates

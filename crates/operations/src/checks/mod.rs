@@ -1,6 +1,6 @@
 //! What is looked at before anything is changed, and for people: `doctor`, `status`.
 
-pub(crate) mod cluster_identity;
+pub mod cluster_identity;
 pub mod cluster_status;
 pub mod concurrent_maintenance;
 pub mod discover;

@@ -4,7 +4,7 @@ use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_backup::{BackupSet, KnownClusters};
+use kopsrun_backup::{BackupSet, KnownCluster};
 use std::time::Duration;
 
 /// How old it may be unless the person says otherwise.
@@ -13,21 +13,37 @@ pub const USUAL: Duration = Duration::from_hours(24);
 /// Sets of etcd that are this cluster's, the oldest first.
 ///
 /// Looked for here, where sets are made and proven: what lies in a store can't be restored before it was brought.
-pub(crate) fn sets(site: &ClusterSite) -> Result<Vec<BackupSet>, StepFailure> {
-    // Sets of all clusters lie side by side. One that was never seen from here has none.
-    let Some(meant) = KnownClusters::read(&site.backups)?.0.remove(&site.cluster) else {
+pub(crate) fn sets(
+    site: &ClusterSite,
+    meant: Option<&KnownCluster>,
+) -> Result<Vec<BackupSet>, StepFailure> {
+    // Sets of all clusters lie side by side. One that doesn't answer and was never seen from here has none.
+    let Some(meant) = meant else {
         return Ok(Vec::new());
     };
     let mut sets = kopsrun_backup::list(&site.backups)?.sets;
     sets.retain(|set| {
-        set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, &meant).is_ok()
+        set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, meant).is_ok()
     });
     Ok(sets)
 }
 
 /// The name of the newest VERIFIED set of this cluster. An error: there is none, or it is older than `limit`.
-pub fn require_recent_backup(site: &ClusterSite, limit: Duration) -> Result<String, StepFailure> {
-    let mut newest_first = sets(site)?.into_iter().rev();
+pub async fn require_recent_backup(
+    site: &ClusterSite,
+    limit: Duration,
+) -> Result<String, StepFailure> {
+    let meant = cluster_identity::expected_cluster(site).await?;
+    recent_backup_of(site, meant.as_ref(), limit)
+}
+
+/// The same for who knows already which cluster it is.
+pub fn recent_backup_of(
+    site: &ClusterSite,
+    meant: Option<&KnownCluster>,
+    limit: Duration,
+) -> Result<String, StepFailure> {
+    let mut newest_first = sets(site, meant)?.into_iter().rev();
     let proven = newest_first.find(|set| set.mark().is_some());
     let proven = proven.map(|set| (set.manifest.set, set.manifest.taken));
     check_age(proven, limit, Timestamp::now())

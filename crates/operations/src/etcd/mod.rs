@@ -7,4 +7,5 @@ pub mod restore_etcd;
 pub mod snapshot;
 pub mod start_all;
 pub mod status;
+pub(crate) mod stored_data;
 pub(crate) mod update_apiservers;

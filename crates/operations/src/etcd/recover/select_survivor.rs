@@ -9,6 +9,7 @@ use crate::etcd::restore_etcd::collect_facts;
 use crate::etcd::restore_etcd::detect_quorum::majority;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
+use crate::etcd::stored_data;
 use crate::node::replace::{DataDirState, GROUP};
 use futures::future::join_all;
 use kopsrun_backup::KnownClusters;
@@ -73,7 +74,7 @@ pub(super) async fn select_survivor(
     }
     let mut found = Vec::new();
     for remote in &remotes {
-        if let Some((host, identity)) = data(remote).await? {
+        if let Some((host, identity)) = stored_data::member_with_data(remote).await? {
             let position = position(&host).await?;
             found.push((host, identity, position));
         }
@@ -152,7 +153,7 @@ pub(super) async fn is_all(
     rescued: &RescuedSet,
 ) -> Result<bool, StepFailure> {
     let remote = site.host(&rescued.host).await?;
-    Ok(match data(&remote).await? {
+    Ok(match stored_data::member_with_data(&remote).await? {
         Some((host, identity)) if identity.cluster == rescued.cluster => {
             position(&host).await?.index <= rescued.index
         }
@@ -209,20 +210,6 @@ fn furthest(
         .hint(format!("name the host whose data count: --from {first}"))),
         None => Ok(index),
     }
-}
-
-/// The host, when it has the data of a member.
-async fn data(remote: &RemoteHost) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
-    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
-    let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
-        return Ok(None);
-    };
-    let service = EtcdService::read(remote, &settings).await?;
-    let host = member_host::read_member_host(remote, settings, service, false).await?;
-    Ok(match host.data {
-        Some(DataDirState::Of(identity)) => Some((host, identity)),
-        _ => None,
-    })
 }
 
 async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {

@@ -66,8 +66,9 @@ pub(super) async fn gather(
     }
     let hosts = homes(site, options, run, Some(&set), &remotes).await?;
     let MemberCensus { quorum, alive, .. } = majority(&remotes).await;
-    let known = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
-    let foreign = foreign(&set, known.as_ref(), &hosts).await;
+    let disks = cluster_identity::on_disks(&remotes).await;
+    let known = cluster_identity::last_seen(site, &disks)?;
+    let foreign = foreign(&set, known.as_ref(), disks);
     let peers = peers(site, &set, &hosts, &closed).await;
     let shut: Vec<String> = closed
         .iter()
@@ -287,39 +288,21 @@ async fn bring(
 }
 
 /// Why the set isn't known to be of this cluster.
-async fn foreign(
+fn foreign(
     set: &BackupSet,
     known: Option<&KnownCluster>,
-    hosts: &[RestoreHost],
+    disks: Vec<ClusterFingerprint>,
 ) -> Option<String> {
-    if let Some(seen) = known {
-        return cluster_identity::check_same_cluster(set, seen).err();
-    }
-    let mut print = ClusterFingerprint::default();
-    for host in hosts {
-        if let Some(DataDirState::Of(identity)) = host.data {
-            print.etcd_cluster_id = format!("{:x}", identity.cluster);
-        }
-        for path in AUTHORITIES {
-            if let Ok(Some(content)) = host.remote.read(path).await
-                && let Some(info) = CertificateInfo::read(content.expose())
-            {
-                let entry = print.authorities.entry((*path).to_owned());
-                entry.or_insert(info.spki_sha256);
-            }
-        }
-    }
-    if print == ClusterFingerprint::default() {
-        return Some(
-            "nothing says which cluster this is: no host has data or certificates, and it was never seen from here"
-                .to_owned(),
-        );
-    }
-    let here = KnownCluster {
-        fingerprint: print,
+    // Somebody else may have restored it since it was seen from here: then only the disks know its id.
+    let disks = disks.into_iter().map(|fingerprint| KnownCluster {
+        fingerprint,
         ..KnownCluster::default()
-    };
-    cluster_identity::check_same_cluster(set, &here).err()
+    });
+    let mut why = None;
+    for cluster in known.cloned().into_iter().chain(disks) {
+        why.get_or_insert(cluster_identity::check_same_cluster(set, &cluster).err()?);
+    }
+    why.or(Some("nothing says which cluster this is: no host has data or certificates, and it was never seen from here".to_owned()))
 }
 
 /// Peer URLs of all hosts of the group, of those that can't be entered as the set has them.

@@ -156,7 +156,7 @@ pub(crate) async fn part(
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
     {
-        let set = recent_backup::require_recent_backup(site, limit)?;
+        let set = recent_backup::require_recent_backup(site, limit).await?;
         plan.notes
             .push(format!("the backup {set} is proven and fresh"));
     }

@@ -300,7 +300,7 @@ async fn locked(
     if (options.adds || plan.branch != ReplaceStrategy::RemoveFirst)
         && let Some(limit) = options.backup_age
     {
-        let set = recent_backup::require_recent_backup(site, limit)?;
+        let set = recent_backup::require_recent_backup(site, limit).await?;
         plan.notes
             .push(format!("the backup {set} is proven and fresh"));
     }

@@ -111,7 +111,7 @@ async fn locked(
     if targets.iter().any(|target| target.plane) {
         notes.extend(collect_facts::removed(site, &planes, to).await);
         if let Some(limit) = options.backup_age {
-            let set = recent_backup::require_recent_backup(site, limit)?;
+            let set = recent_backup::require_recent_backup(site, limit).await?;
             notes.push(format!("the backup {set} is fresh and proven"));
         }
     }
