@@ -78,6 +78,14 @@ fn members_are_changed_where_the_quorum_bears_it() {
     space_is_won_back(&lab);
     learners_come_and_go(&lab);
 
+    // The leader dies: an election is no lost quorum.
+    lab.succeed(&["etcd", "move-leader", "etcd3", "--yes"]);
+    lab.sh("node3", "pkill -STOP -x etcd");
+    let status = lab.kopsrun(&["etcd", "status"]);
+    assert!(
+        status.text().contains("2 of 3 voters healthy") && !status.text().contains("QUORUM"),
+        "{status}"
+    );
     lab.run(&["kill", "node3"]);
     lab.kopsrun(&["etcd", "add", "https://10.99.0.14:2380", "--yes"])
         .says(5, &["etcd3 is unwell"]);
@@ -98,7 +106,7 @@ fn space_is_won_back(lab: &TestLab) {
     lab.run(&["sh", "node1", "bash", "-c", fill]);
     lab.kopsrun(&["etcd", "alarms"]).says(2, &["NOSPACE"]);
     lab.kopsrun(&["etcd", "alarms", "--disarm", "--yes"])
-        .says(2, &["would come back", "kopsrun etcd defrag"]);
+        .says(2, &["would come back", "kopsrun etcd reclaim"]);
     lab.succeed(&["etcd", "compact", "--keep", "0", "--yes"])
         .says(0, &["the history begins at revision"]);
     lab.succeed(&["etcd", "defrag", "--free", "10", "--yes"])
@@ -107,6 +115,11 @@ fn space_is_won_back(lab: &TestLab) {
         .says(0, &["nothing to do"]);
     lab.succeed(&["etcd", "alarms", "--disarm", "--yes"])
         .says(0, &["no alarm is left"]);
+    lab.run(&["sh", "node1", "bash", "-c", fill]);
+    lab.follow_hint(
+        lab.kopsrun(&["doctor"]).says(2, &["quota of 16 MiB"]),
+        "etcd reclaim",
+    );
     lab.run(&["etcdctl", "node1", "put", "again", "writable"]);
     lab.succeed(&["etcd", "hashkv"]).says(0, &["the same data"]);
 }
@@ -132,7 +145,7 @@ fn learners_come_and_go(lab: &TestLab) {
         .to_owned();
     lab.kopsrun(&["etcd", "promote", &id, "--yes"])
         .says(5, &["would count as dead"]);
-    lab.succeed(&["etcd", "remove", &id, "--yes"])
+    lab.follow_hint(&lab.kopsrun(&["doctor"]), "etcd remove")
         .says(0, &["is removed"]);
     well(lab);
 }

@@ -158,6 +158,10 @@ pub(super) fn compact(args: &CompactArgs, context: &CommandContext) -> Result<u8
     change("etcd compact", member_change, &args.common, context)
 }
 
+pub(super) fn reclaim(args: &MemberChangeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    change("etcd reclaim", MemberChange::Reclaim, args, context)
+}
+
 pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     if args.disarm {
         let member_change = MemberChange::Disarm {

@@ -34,6 +34,9 @@ enum EtcdCommand {
     Remove(members::OfMember),
     Compact(members::CompactArgs),
     Defrag(members::DefragArgs),
+    /// End a NOSPACE alarm: compact all history, defragment every member, disarm
+    #[command(after_help = "Examples:\n  kopsrun etcd reclaim -i inventory.yml")]
+    Reclaim(members::MemberChangeArgs),
     Recover(recover::RecoverArgs),
     Coldstart(recover::ColdstartArgs),
 }
@@ -52,6 +55,7 @@ pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFa
         EtcdCommand::Remove(args) => members::remove(args, context),
         EtcdCommand::Compact(args) => members::compact(args, context),
         EtcdCommand::Defrag(args) => members::defrag(args, context),
+        EtcdCommand::Reclaim(args) => members::reclaim(args, context),
         EtcdCommand::Recover(args) => recover::recover(args, context),
         EtcdCommand::Coldstart(args) => recover::coldstart(args, context),
     }

@@ -274,6 +274,23 @@ impl TestLab {
         ran
     }
 
+    /// Types the command that was advised, as it stands there; it must succeed.
+    #[track_caller]
+    pub fn follow_hint(&self, said: &FinishedCommand, verb: &str) -> FinishedCommand {
+        let text = said.text();
+        let at = text
+            .find(&format!("kopsrun {verb}"))
+            .unwrap_or_else(|| panic!("no hint of {verb}: {said}"));
+        let line = text[at..].split(['\n', ';']).next().unwrap_or_default();
+        self.succeed(
+            &line
+                .split_whitespace()
+                .skip(1)
+                .chain(["--yes"])
+                .collect::<Vec<_>>(),
+        )
+    }
+
     /// Where kopsrun keeps what outlives a command.
     pub fn state(&self) -> PathBuf {
         self.home().join(".local/state/kopsrun")

@@ -37,6 +37,8 @@ pub enum MemberChange {
     Compact {
         keep: i64,
     },
+    /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
+    Reclaim,
     /// Take alarms back whose cause is gone.
     Disarm {
         corrupt: bool,
@@ -92,7 +94,7 @@ fn check_rules(
             voters.total,
             voters.quorum()
         ))
-        .hint("kopsrun restore etcd brings it back from a backup"));
+        .hint("the way back that loses least: kopsrun recover"));
     }
     match member_change {
         MemberChange::Add(url) => add(view, voters, url),
@@ -115,6 +117,19 @@ fn check_rules(
         MemberChange::Compact { keep } => {
             let to = compact_to(view, *keep);
             Ok(vec![format!("forget the history before revision {to}")])
+        }
+        MemberChange::Reclaim => {
+            let parts = [
+                MemberChange::Compact { keep: 0 },
+                MemberChange::Defragment {
+                    member: None,
+                    free: 0,
+                },
+                MemberChange::Disarm { corrupt: false },
+            ];
+            let plans: Result<Vec<_>, _> =
+                parts.iter().map(|part| check_rules(view, part)).collect();
+            Ok(plans?.concat())
         }
         MemberChange::Disarm { corrupt } => disarm(view, *corrupt),
     }
@@ -428,6 +443,7 @@ impl CheckedChange {
             MemberChange::Compact { .. }
                 | MemberChange::Defragment { .. }
                 | MemberChange::Disarm { .. }
+                | MemberChange::Reclaim
         )
     }
 
@@ -462,6 +478,11 @@ impl CheckedChange {
                 let to = compact_to(view, *keep);
                 etcd.compact(to).await?;
                 Ok(format!("the history begins at revision {to}"))
+            }
+            MemberChange::Reclaim => {
+                etcd.compact(compact_to(view, 0)).await?;
+                self.rewrite(None, 0, sink).await?;
+                self.take_back(false).await
             }
             MemberChange::Disarm { corrupt } => self.take_back(*corrupt).await,
         }
@@ -513,7 +534,7 @@ impl CheckedChange {
     async fn take_back(&self, corrupt: bool) -> Result<String, StepFailure> {
         let space = self.view.alarms.iter().any(|a| a.starts_with("NOSPACE"));
         if space {
-            self.has_room()?;
+            self.has_room(&self.etcd.cluster_view().await?)?;
         }
         for seen in &self.view.members {
             let label = seen.member.label();
@@ -535,21 +556,9 @@ impl CheckedChange {
     }
 
     /// Every database is well below its quota; else the alarm comes back at once.
-    fn has_room(&self) -> Result<(), StepFailure> {
-        for seen in &self.view.members {
-            let quota = self
-                .etcd
-                .gates()
-                .find(|gate| gate.settings.name() == Some(&seen.member.name))
-                .and_then(|gate| {
-                    gate.settings
-                        .get("QUOTA_BACKEND_BYTES")?
-                        .parse::<f64>()
-                        .ok()
-                })
-                .filter(|quota| *quota > 0.0)
-                // etcd's own.
-                .unwrap_or(2_147_483_648.0);
+    fn has_room(&self, view: &ClusterView) -> Result<(), StepFailure> {
+        let quota = status::quota(&self.etcd) as f64;
+        for seen in &view.members {
             let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
             if size > quota * ROOM {
                 return Err(StepFailure::new(format!(
@@ -557,7 +566,9 @@ impl CheckedChange {
                     seen.member.label(),
                     100.0 * size / quota
                 ))
-                .hint("make room first: kopsrun etcd compact, then kopsrun etcd defrag"));
+                .hint(match self.member_change {
+MemberChange::Reclaim => "the data themselves are too large: raise quota-backend-bytes on every member, then run this again",
+_ => "make room and take it back: kopsrun etcd reclaim" }));
             }
         }
         Ok(())

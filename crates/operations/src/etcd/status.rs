@@ -10,6 +10,7 @@ use kopsrun_journal::LockHolder;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio::time::timeout;
 
 /// The cluster now, and what kept it from being seen better.
@@ -20,12 +21,15 @@ pub struct EtcdStatus {
     pub closed: Vec<(String, String)>,
     /// Who works on the cluster.
     pub lock: Option<LockHolder>,
+    /// Bytes of a database at which etcd takes no more writes.
+    #[serde(default)]
+    pub quota: i64,
 }
 
 /// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
 pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
     let (etcd, closed) = open(site).await?;
-    let mut view = etcd.cluster_view().await?;
+    let mut view = after_election(&etcd).await?;
     let name = |s: &ObservedMember| s.member.label().to_owned();
     view.members.sort_by_cached_key(name);
     let held = match view.stale {
@@ -34,10 +38,52 @@ pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
         false => holder(&etcd).await.unwrap_or_default(),
     };
     Ok(EtcdStatus {
+        quota: quota(&etcd),
         view,
         closed,
         lock: held.and_then(|text| serde_json::from_str(&text).ok()),
     })
+}
+
+/// A number in the settings of each member; `usual` where it has none, or 0.
+fn setting(etcd: &EtcdCluster, name: &str, usual: i64) -> impl Iterator<Item = i64> {
+    etcd.gates().map(move |gate| {
+        gate.settings
+            .get(name)
+            .and_then(|text| text.parse().ok())
+            .filter(|number| *number > 0)
+            .unwrap_or(usual)
+    })
+}
+
+/// In bytes. The smallest counts: one member's alarm stops all.
+pub(crate) fn quota(etcd: &EtcdCluster) -> i64 {
+    setting(etcd, "QUOTA_BACKEND_BYTES", 2 << 30)
+        .min()
+        .unwrap_or_default()
+}
+
+/// While a majority runs without a leader, it gets two election timeouts: raft begins to vote after one to two.
+async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> {
+    // etcd itself allows no more than 50 s.
+    let milliseconds = setting(etcd, "ELECTION_TIMEOUT", 1000)
+        .max()
+        .unwrap_or_default()
+        .min(50_000);
+    let until = Instant::now() + Duration::from_millis(milliseconds.unsigned_abs()) * 2;
+    loop {
+        let is_last = Instant::now() > until;
+        let view = etcd.cluster_view().await?;
+        let running = view
+            .members
+            .iter()
+            .filter(|s| !s.member.learner && s.status.is_some());
+        let voters = view.voters();
+        if is_last || !view.stale && voters.has_quorum() || running.count() < voters.quorum() {
+            return Ok(view);
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
 }
 
 /// Hands on the hosts of the group `etcd` that can be entered.

@@ -13,9 +13,6 @@ use kopsrun_cluster::MemberHealth;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_language::inventory::HostName;
 
-/// etcd takes no more writes when its database has grown to its quota, 2 GiB unless it is told otherwise.
-const LARGE: i64 = 3 << 29;
-
 fn of_all(what: &'static str, state: FindingState, told: impl Into<String>) -> DoctorFinding {
     DoctorFinding::new(CLUSTER, what, state, told)
 }
@@ -111,6 +108,13 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
         let label = seen.member.label();
         let start = "start it: systemctl restart etcd there; when its machine or its data are lost: kopsrun replace-node NODE";
         let (told, advice) = match &seen.health {
+            MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
+                "is a learner that doesn't answer".to_owned(),
+                format!(
+                    "when nobody is at work on it: kopsrun etcd remove {:x}",
+                    seen.member.id
+                ),
+            ),
             MemberHealth::Sick { reason } => (format!("is unwell: {reason}"), start.to_owned()),
             MemberHealth::Unstarted => ("has never started".to_owned(), start.to_owned()),
             MemberHealth::Learning | MemberHealth::Healthy { .. } => (
@@ -130,7 +134,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
         );
         findings.push(
             of_all("etcd", FindingState::Bad, told)
-                .advise("bring a member back; when that can't be done: kopsrun etcd recover, or kopsrun restore etcd SET"),
+                .advise("the way back that loses least: kopsrun recover"),
         );
     } else if voters.total < 3 {
         let told = format!("{} voters bear no failure", voters.total);
@@ -146,17 +150,18 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     for alarm in &view.alarms {
         findings.push(
             of_all("etcd", FindingState::Bad, format!("alarm: {alarm}"))
-                .advise("NOSPACE: kopsrun etcd defrag, then kopsrun etcd alarms --disarm; CORRUPT: kopsrun replace-node NODE --in-place for that member"),
+                .advise("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun replace-node NODE --in-place for that member"),
         );
     }
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
     let largest = statuses.map(|status| status.db_size).max();
-    if let Some(size) = largest.filter(|size| *size > LARGE) {
+    if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
         let told = format!(
-            "the database has {} MiB; at its quota (2048 MiB unless it was raised) etcd takes no more writes",
-            size >> 20
+            "the database has {} MiB; at its quota of {} MiB etcd takes no more writes",
+            size >> 20,
+            etcd.quota >> 20
         );
-        findings.push(of_all("etcd", FindingState::Warning, told).advise("kopsrun etcd defrag"));
+        findings.push(of_all("etcd", FindingState::Warning, told).advise("kopsrun etcd reclaim"));
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
         let told = format!("there is no way into etcd through it: {why}");

@@ -111,9 +111,14 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
         return Err(quorum_lost(view, &facts.hosts));
     }
     if !view.alarms.is_empty() {
-        return Err(StepFailure::new(format!("etcd has raised an alarm: {}", view.alarms.join(", ")))
-            .hint("NOSPACE: compact and defragment, then disarm it; CORRUPT: replace the corrupt member first")
-            .hint("members aren't changed while an alarm stands, because a new member copies the trouble"));
+        return Err(StepFailure::new(format!(
+            "etcd has raised an alarm: {}",
+            view.alarms.join(", ")
+        ))
+        .hint("NOSPACE: kopsrun etcd reclaim; CORRUPT: replace the corrupt member first")
+        .hint(
+            "members aren't changed while an alarm stands, because a new member copies the trouble",
+        ));
     }
     if view.leader.is_none() {
         return Err(StepFailure::new(
@@ -293,7 +298,7 @@ fn others_gate(
                 "{label} ({:x}) is a learner that this run knows nothing of: something else is changing the members",
                 seen.member.id
             ))
-            .hint("wait for it to be promoted, or remove it if nobody owns it, then run this again"));
+            .hint(format!("wait for it to be promoted; if nobody owns it: kopsrun etcd remove {:x}", seen.member.id)));
         }
         if !seen.healthy() {
             let node = &facts.node.host;
@@ -305,7 +310,8 @@ fn others_gate(
                 "bring {label} back (power on, start etcd) or replace it first: kopsrun replace-node {}",
                 facts.hosts.host(&seen.member)
             ))
-            .hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
+            .hint("several members have lost their data? kopsrun recover")
+.hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
         }
     }
     Ok(())
