@@ -4,6 +4,7 @@
 mod answer_limit;
 mod bootstrap_token;
 mod config_map;
+mod daemon_set;
 mod error;
 mod event_recorder;
 mod kubeconfig;

@@ -7,6 +7,7 @@ mod machine;
 use crate::checks::cluster_status;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::node::api_route::{self, NodeRoute};
 use crate::node::{self, api};
 use futures::future::join_all;
 use kopsrun_connection::LinkError;
@@ -79,8 +80,12 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let machines = join_all(hosts.iter().map(|host| machine(site, host)));
     let planes = node::planes(site);
     let servers = join_all(planes.iter().map(|host| api::answers(site, host)));
-    let (machines, (overview, certificates), servers) =
-        tokio::join!(machines, cluster_status::with_certificates(site), servers);
+    let (machines, (overview, certificates), servers, (routes, _)) = tokio::join!(
+        machines,
+        cluster_status::with_certificates(site),
+        servers,
+        api_route::read_all(site, None)
+    );
     let (mut findings, mut seen) = (Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(machines) {
         match result {
@@ -95,6 +100,18 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let entered = |host: &str| seen.iter().any(|(name, _)| name == host);
     // Where none answers, Kubernetes itself is what is wrong.
     if overview.kubernetes.is_some() {
+        let serving = planes.iter().zip(&servers).filter(|(_, answers)| **answers);
+        let serving: Vec<String> = serving.map(|(host, _)| host.clone()).collect();
+        findings.extend(
+            join_all(
+                routes
+                    .iter()
+                    .map(|route| check_route(site, route, &serving)),
+            )
+            .await
+            .into_iter()
+            .flatten(),
+        );
         let silent = planes.iter().zip(servers).filter(|(_, answers)| !answers);
         findings.extend(silent.filter(|(host, _)| entered(host)).map(|(host, _)| {
             DoctorFinding::new(host, "api", FindingState::Bad, "its API server isn't ready").advise(
@@ -110,6 +127,25 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     ));
     findings.sort_by(|a, b| (b.state, &a.about, a.what).cmp(&(a.state, &b.about, b.what)));
     findings
+}
+
+/// Compares what a node knows with the API servers that serve.
+async fn check_route(
+    site: &ClusterSite,
+    route: &NodeRoute,
+    serving: &[String],
+) -> Option<DoctorFinding> {
+    let (host, port) = route.kubelet.as_ref()?;
+    let finding = |state, told| DoctorFinding::new(&route.remote.name, "route", state, told);
+    if !route.answers().await {
+        let told = format!("no API server is ready where its kubelet asks: {host}, port {port}");
+        return Some(finding(FindingState::Bad, told).advise("a dead control-plane node? kopsrun replace-node NODE; else check the network and `server:` in /etc/kubernetes/kubelet.conf"));
+    }
+    let told = route.balancer_problem(site, serving)?;
+    Some(
+        finding(FindingState::Warning, told)
+            .advise("correct the `server` lines of nginx or haproxy there, and reload it"),
+    )
 }
 
 async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, DoctorFinding> {

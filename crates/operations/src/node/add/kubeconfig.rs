@@ -60,7 +60,7 @@ pub(super) fn is_plain(text: &str) -> bool {
 }
 
 /// The first value of this key in a kubeconfig, if it is plain.
-pub(super) fn value(kubeconfig: &str, key: &str) -> Option<String> {
+pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     let lines = kubeconfig.lines();
     let mut lines = lines.map(|line| line.trim_start_matches([' ', '-']));
     let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;

@@ -5,7 +5,7 @@ mod compare_nodes;
 pub(crate) mod credentials;
 mod inspect_machine;
 mod join_context;
-mod kubeconfig;
+pub(crate) mod kubeconfig;
 mod labels_taints;
 pub(crate) mod node_files;
 mod steps;
@@ -18,6 +18,7 @@ use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationStep, StepFailure};
+use crate::node::api_route::{self, move_endpoint::EndpointChange};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
 use crate::node::rewrite_settings::NodeNames;
@@ -177,7 +178,21 @@ pub(crate) async fn build_steps(
         )
         .hint("name one host, wait until it serves, then the next"));
     }
-    let (peer, peer_node, compared) = peer(site, hosts, plane, all).await?;
+    let (mut peer, peer_node, compared) = peer(site, hosts, plane, all).await?;
+    if let Some(replaced) =
+        replaced.filter(|host| planes.contains(host) && **host != peer.remote.name)
+        && let Some(change) = EndpointChange::away_from(site, replaced).await
+    {
+        peer.follow(&change, !hosts.contains(replaced));
+    }
+    // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
+    if !plane
+        && planes.contains(&peer.remote.name)
+        && let Some(endpoint) = api_route::cluster_endpoint(kube).await?
+        && let Some(own) = kubeconfig::value(&peer.kubeconfig, "server")
+    {
+        peer.kubeconfig = peer.kubeconfig.replace(&own, &endpoint);
+    }
     let provisioner = NodeProvisioner::of(site, &hosts[0], CHOICES)?;
     let provisioner = provisioner.unwrap_or(match peer.kubeadm && !plane {
         true => NodeProvisioner::Kubeadm,
@@ -280,7 +295,8 @@ async fn peer(
         let Some(node) = node::find(site, all, host) else {
             continue;
         };
-        if !is_ready(node) {
+        // Its kubelet may be silent only because it asks the API server that has died.
+        if !(is_ready(node) || plane && node::api::answers(site, host).await) {
             closed.push(format!("{host}: its kubelet isn't ready"));
             continue;
         }

@@ -3,11 +3,13 @@
 
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
+use crate::node::api_route::move_endpoint::EndpointChange;
 use crate::node::rewrite_settings::NodeNames;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Services of every node, and those of the control plane, in the order in which they start.
@@ -64,6 +66,20 @@ pub(super) struct TemplateNode {
 }
 
 impl TemplateNode {
+    /// The new kubelet can't ask the API server that it replaces. Where that address goes `for_good`, no other kubeconfig may either.
+    pub(super) fn follow(&mut self, change: &EndpointChange, for_good: bool) {
+        self.kubeconfig = change.apply(&self.kubeconfig);
+        for (_, file) in self
+            .files
+            .iter_mut()
+            .filter(|(path, _)| for_good && path.ends_with(".conf"))
+        {
+            if let Ok(text) = str::from_utf8(file.bytes.expose()) {
+                file.bytes = Secret::new(change.apply(text).into_bytes());
+            }
+        }
+    }
+
     pub(super) async fn read(
         remote: RemoteHost,
         who: NodeNames,

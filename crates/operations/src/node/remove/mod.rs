@@ -17,7 +17,8 @@ use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationStep, StepFailure};
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::node::balancers::UpdateBalancers;
+use crate::node::api_route::balancers::UpdateBalancers;
+use crate::node::api_route::move_endpoint;
 use crate::node::drain::{self, capacity};
 use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
 use crate::{checks::concurrent_maintenance, checks::recent_backup, node::replace};
@@ -203,13 +204,17 @@ pub(crate) async fn part(
         .steps
         .iter()
         .map(|action| steps::step(*action, &node).on(&work));
-    let steps = hook
-        .into_iter()
-        .chain(balancers.map(|balancers| Box::new(balancers) as Box<dyn OperationStep>))
-        .chain(steps)
-        .chain(servers.map(|servers| Box::new(servers) as Box<dyn OperationStep>))
-        .collect();
-    Ok((PlanPart::new(plan.notes, steps), node))
+    let servers = servers.map(|servers| Box::new(servers) as Box<dyn OperationStep>);
+    let balancers = balancers.map(|balancers| Box::new(balancers) as Box<dyn OperationStep>);
+    let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook);
+    if leaves {
+        part = part
+            .then(move_endpoint::part(site, kube, (Some(&work.options.node), None), stop).await?);
+    }
+    let part = part
+        .ends_with(balancers)
+        .then(PlanPart::new(Vec::new(), steps.collect()));
+    Ok((part.ends_with(servers), node))
 }
 
 /// Facts, read now. Changes nothing.

@@ -32,7 +32,8 @@ use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop, from_end};
 use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::node::balancers::UpdateBalancers;
+use crate::node::api_route::balancers::UpdateBalancers;
+use crate::node::api_route::move_endpoint;
 use crate::node::{self, readiness};
 use crate::{checks::recent_backup, node::drain};
 use jiff::{SignedDuration, Timestamp};
@@ -200,7 +201,8 @@ async fn without_member(
         let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
         let (machine, part) = part.unwrap_or_default();
         let part = part.ends_with(balancers(site, options, run));
-        let part = machine.then(part).ends_with(hook);
+        let routes = api_routes(site, options, kube, stop).await?;
+        let part = routes.then(machine).then(part).ends_with(hook);
         let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
         if ended.end == RunEnd::Done {
             forget_facts(site, home, run);
@@ -214,6 +216,24 @@ async fn without_member(
         ))
     };
     driver::with_cluster_lock(site, run, options.plan_only, work).await
+}
+
+/// Comes first: the API server of a node that leaves ends with its member of etcd.
+async fn api_routes(
+    site: &ClusterSite,
+    options: &ReplaceOptions,
+    kube: &KubeClient,
+    stop: &CancellationToken,
+) -> Result<PlanPart, StepFailure> {
+    if !node::planes(site).contains(&options.node) {
+        return Ok(PlanPart::default());
+    }
+    let (node, home) = (options.node.as_str(), options.target_host());
+    let moving = (
+        (node != home).then_some(node),
+        (node != home || options.adds).then_some(home),
+    );
+    move_endpoint::part(site, kube, moving, stop).await
 }
 
 /// Where a control plane came or moved, the nodes' balancers follow.
@@ -281,7 +301,8 @@ async fn kubernetes_steps(
     part = part.ends_with(balancers(site, options, course.0));
     let (run, of) = (course.0, (COMMAND, options.target_host()));
     let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
-    Ok((machine, part.ends_with(hook)))
+    let routes = api_routes(site, options, &kube, course.1).await?;
+    Ok((routes.then(machine), part.ends_with(hook)))
 }
 
 /// With the cluster's lock in hand: look, decide, ask, do.

@@ -7,7 +7,7 @@ use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node;
 use futures::future::{BoxFuture, join_all};
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::{RemoteHost, pki::port_certificate, quote};
+use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 /// <https://github.com/kubernetes-sigs/kubespray/tree/master/roles/kubernetes/node/templates/loadbalancer>
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 /// Variables of the inventory by which balancers may know a host, as kubespray chooses them.
-const KINDS: [&str; 3] = ["access_ip", "ip", "ansible_host"];
+pub(super) const KINDS: [&str; 3] = ["access_ip", "ip", "ansible_host"];
 /// Gives `$file` the content of `$new`. It stays the same file, because a pod may have it and not its directory. Both balancers read their
 /// settings anew on a signal to their first process, and keep the connections that they have. Of those in containers only the ones
 /// that read this very file are meant.
@@ -30,9 +30,6 @@ haproxy) signal=USR2; at=/usr/local/etc/haproxy/haproxy.cfg;;
 parent=$(sed 's/.*) //' "$p/stat" | cut -d' ' -f2); [ "$(cat "/proc/$parent/comm")" != "$n" ] || continue
 [ "$(cat "$p/root$at")" = "$text" ] || [ "$(cat "$p/root$file")" = "$text" ] || continue
 kill -$signal "${p#/proc/}"; done 2>/dev/null; exit 0"#;
-/// Where the node's kubelet asks for the API: mostly its balancer.
-const SERVER: &str =
-    "sed -n 's/^ *server: //p' /etc/kubernetes/kubelet.conf 2>/dev/null | head -n 1";
 /// How long a balancer may take until it answers with its new settings.
 const ANSWERS: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
@@ -249,15 +246,10 @@ async fn put(
 
 /// Whether an API server answers where the kubelet of this host asks.
 async fn answers(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    let server = remote.script(SERVER).await?;
-    let uri: Option<http::Uri> = server.trim().parse().ok();
-    let Some((host, uri)) = uri.as_ref().and_then(|uri| Some((uri.host()?, uri))) else {
-        return Ok(false);
-    };
-    let host = host.trim_matches(['[', ']']);
-    let status =
-        port_certificate::status(remote, host, uri.port_u16().unwrap_or(443), "/readyz").await;
-    Ok(status.is_some())
+    Ok(super::NodeRoute::read(remote.clone())
+        .await?
+        .answers()
+        .await)
 }
 
 impl OperationStep for UpdateBalancers {

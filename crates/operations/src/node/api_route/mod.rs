@@ -1,0 +1,210 @@
+//! How each node reaches an API server: read for plans and for `doctor`, changed before an address leaves.
+
+pub(crate) mod balancers;
+pub(crate) mod move_endpoint;
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::node;
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::pki::port_certificate;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// Prints addresses only: the keys in kubeconfigs stay on their host.
+const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
+for f in /etc/kubernetes/*.conf; do echo "server $(server "$f")"; done
+s=$(server /etc/kubernetes/kubelet.conf); echo "kubelet $s"; s=${s#*://}
+getent ahosts "${s%:*}" | sed 's/ .*//; s/^/resolves /'
+sed -nE 's/^\s*server\s+(\S+\s+)?(\S+:[0-9]+).*/backend \2/p' /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg 2>/dev/null
+[ ! -e /run/kopsrun-endpoint ] || echo "restart due"
+exit 0"#;
+
+/// What one node knows.
+pub(crate) struct NodeRoute {
+    pub(crate) remote: RemoteHost,
+    /// Where its kubelet asks; none: the machine is no node.
+    pub(crate) kubelet: Option<(String, u16)>,
+    /// The addresses behind that: of its local balancer, or what the name resolves to there.
+    targets: BTreeSet<String>,
+    has_balancer: bool,
+    /// The servers of all its kubeconfigs.
+    servers: BTreeSet<String>,
+    /// A run was killed after it had changed kubeconfigs, before their programs read them.
+    restart_due: bool,
+}
+
+/// Host and port of a URL.
+pub(crate) fn host_and_port(url: &str) -> Option<(String, u16)> {
+    let uri: http::Uri = url.parse().ok()?;
+    Some((
+        uri.host()?.trim_matches(['[', ']']).to_owned(),
+        uri.port_u16().unwrap_or(443),
+    ))
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// All that the inventory calls a host.
+fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
+    let addresses = balancers::KINDS
+        .iter()
+        .filter_map(|kind| (site.variable)(host, kind));
+    // SSH may go through a forwarded port.
+    addresses
+        .chain([host.to_owned()])
+        .filter(|name| !is_loopback(name))
+        .collect()
+}
+
+/// Through TLS: a balancer takes every connection. Where nobody may ask without a name, a refusal is an answer.
+async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
+    matches!(
+        port_certificate::status(from, host, port, "/readyz").await,
+        Some(200 | 401 | 403)
+    )
+}
+
+impl NodeRoute {
+    pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
+        let text = remote.script(READ).await?;
+        let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
+        let kubelet = all("kubelet ").find_map(host_and_port);
+        let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
+        let targets: BTreeSet<String> = match is_local {
+            true => all("backend ")
+                .filter_map(host_and_port)
+                .filter(|(_, port)| *port == PORT)
+                .map(|(host, _)| host)
+                .collect(),
+            false => all("resolves ").map(str::to_owned).collect(),
+        };
+        Ok(Self {
+            has_balancer: is_local && !targets.is_empty(),
+            servers: all("server ")
+                .filter_map(host_and_port)
+                .map(|(host, _)| host)
+                .collect(),
+            restart_due: all("restart ").next().is_some(),
+            remote,
+            kubelet,
+            targets,
+        })
+    }
+
+    /// An API server is ready where the kubelet asks.
+    pub(crate) async fn answers(&self) -> bool {
+        match &self.kubelet {
+            Some((host, port)) => is_ready(&self.remote, host, *port).await,
+            None => false,
+        }
+    }
+
+    /// How its balancer differs from the control plane, of which these hosts serve.
+    pub(crate) fn balancer_problem(
+        &self,
+        site: &ClusterSite,
+        serving: &[String],
+    ) -> Option<String> {
+        if !self.has_balancer {
+            return None;
+        }
+        if let Some(plane) = serving
+            .iter()
+            .find(|plane| names_of(site, plane).is_disjoint(&self.targets))
+        {
+            return Some(format!("its balancer lacks the API server of {plane}"));
+        }
+        let gone = self
+            .targets
+            .iter()
+            .find(|address| plane_at(site, address).is_none())?;
+        Some(format!(
+            "its balancer names {gone}, which is no control-plane node"
+        ))
+    }
+
+    fn describe(&self, site: &ClusterSite) -> Option<String> {
+        let (host, _) = self.kubelet.as_ref()?;
+        let behind = self
+            .targets
+            .iter()
+            .map(|address| plane_at(site, address).unwrap_or_else(|| address.clone()));
+        let behind = behind.collect::<Vec<_>>().join(", ");
+        Some(match () {
+            () if self.has_balancer => format!("local balancer → {behind}"),
+            () if is_loopback(host) || behind == self.remote.name => {
+                "on the node itself".to_owned()
+            }
+            () if self.is_external(site) => {
+                format!("{host} (an external balancer or a virtual address)")
+            }
+            () => format!("{host} = {behind}"),
+        })
+    }
+
+    fn is_external(&self, site: &ClusterSite) -> bool {
+        !self.has_balancer
+            && self
+                .targets
+                .iter()
+                .any(|address| plane_at(site, address).is_none())
+    }
+}
+
+fn plane_at(site: &ClusterSite, address: &str) -> Option<String> {
+    node::planes(site)
+        .into_iter()
+        .find(|plane| names_of(site, plane).contains(address))
+}
+
+/// The routes of all nodes of the inventory but one, and the hosts that can't be asked.
+pub(crate) async fn read_all(
+    site: &ClusterSite,
+    except: Option<&str>,
+) -> (Vec<NodeRoute>, Vec<String>) {
+    let hosts = node::planes(site).into_iter().chain(node::workers(site));
+    let hosts: BTreeSet<String> = hosts.filter(|host| Some(host.as_str()) != except).collect();
+    let read = join_all(
+        hosts
+            .iter()
+            .map(|host| async move { NodeRoute::read(site.host(host).await?).await }),
+    )
+    .await;
+    let closed = hosts
+        .into_iter()
+        .zip(&read)
+        .filter(|(_, route)| route.is_err())
+        .map(|(host, _)| host)
+        .collect();
+    (read.into_iter().flatten().collect(), closed)
+}
+
+/// A line for each way that nodes take.
+fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
+    let mut ways: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for route in routes {
+        if let Some(way) = route.describe(site) {
+            ways.entry(way).or_default().push(&route.remote.name);
+        }
+    }
+    let line = |(way, hosts): (String, Vec<&str>)| match hosts.len() {
+        ..=3 => format!("API server of {}: {way}", hosts.join(", ")),
+        count => format!("API server of {count} nodes: {way}"),
+    };
+    ways.into_iter().map(line).collect()
+}
+
+/// The URL to which the cluster sends new nodes, unless each has a balancer of its own.
+pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>, StepFailure> {
+    let map = kube.config_map("kube-public", "cluster-info").await?;
+    let text = map
+        .and_then(|map| map.data?.remove("kubeconfig"))
+        .unwrap_or_default();
+    let url = node::add::kubeconfig::value(&text, "server");
+    Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(host))))
+}

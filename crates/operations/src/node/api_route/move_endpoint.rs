@@ -1,0 +1,388 @@
+//! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
+//! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
+
+use super::{NodeRoute, cluster_endpoint, describe, host_and_port, is_ready, names_of, read_all};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver::PlanPart;
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::{self, api, control_plane};
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
+use kopsrun_cluster::pki::port_certificate;
+use kopsrun_cluster::quote;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+const CONFIG_MAPS: [(&str, &str); 3] = [
+    ("kube-system", "kubeadm-config"),
+    ("kube-system", "kube-proxy"),
+    ("kube-public", "cluster-info"),
+];
+/// On kube-proxy's ConfigMap from its change until its pods were told to restart.
+const RESTART_DUE: &str = "kopsrun.io/restart-due";
+/// Pause and limit for a restarted kubelet to renew its lease.
+const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
+
+/// Replaces the server `$old` (a pattern) by `$new`. What has to restart is noted first, so that a later run does it if this one is killed.
+const REWRITE: &str = r#"set -e; due=/run/kopsrun-endpoint; line="^( *server: *[\"']?https://)($old):"
+for f in /root/.kube/config /etc/kubernetes/*.conf; do grep -qsE "$line" "$f" || continue
+  echo "${f##*/}" >>$due; sed -i --follow-symlinks -E "s#$line#\1$new:#" "$f"; sync "$f"; done
+for part in kubelet kube-proxy kube-controller-manager kube-scheduler; do
+  grep -qsx -e "$part.conf" -e "${part#kube-}.conf" $due || continue
+  if systemctl is-active -q $part; then systemctl restart $part; echo $part
+  else pkill --ns 1 --nslist net -x "$(printf %.15s $part)" || true; fi; done
+rm -f $due"#;
+
+/// The names of a host that leaves, and the address that takes their place.
+pub(crate) struct EndpointChange {
+    old: BTreeSet<String>,
+    new: String,
+}
+
+fn bracketed(host: &str) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]"),
+        false => host.to_owned(),
+    }
+}
+
+impl EndpointChange {
+    /// To the first other control-plane node whose API server is ready and has a certificate for its address. None: there is none.
+    pub(crate) async fn away_from(site: &ClusterSite, leaving: &str) -> Option<Self> {
+        for host in node::planes(site)
+            .into_iter()
+            .filter(|host| host != leaving)
+        {
+            if let Some(new) = node::address(site, &host)
+                && let Ok(remote) = site.host(&host).await
+                && let Ok(plane) = control_plane::ControlPlane::of(&remote).await
+                && let Some((_, port)) = plane.api
+                && is_ready(&remote, &new, port).await
+                && let Some(shown) = port_certificate::server_certificate(&remote, &new, port).await
+                && CertificateInfo::der(&shown).is_some_and(|certificate| certificate.covers(&new))
+            {
+                return Some(Self {
+                    old: names_of(site, leaving),
+                    new,
+                });
+            }
+        }
+        None
+    }
+
+    /// A kubeconfig, or kubeadm's configuration, with the new address.
+    pub(crate) fn apply(&self, text: &str) -> String {
+        text.split_inclusive('\n')
+            .map(|line| {
+                self.with_host(line, &["server:", "controlPlaneEndpoint:"], &self.new)
+                    .unwrap_or_else(|| line.to_owned())
+            })
+            .collect()
+    }
+
+    /// The line with another host, if it is one of these keys and the old host.
+    fn with_host(&self, line: &str, keys: &[&str], new: &str) -> Option<String> {
+        let value = keys
+            .iter()
+            .find_map(|key| line.trim_start().strip_prefix(key))?;
+        let (host, _) = host_and_port(value.trim().trim_matches(['"', '\'']))
+            .filter(|(host, _)| self.old.contains(host))?;
+        let (before, after) = line.rsplit_once(&bracketed(&host))?;
+        Some(format!("{before}{}{after}", bracketed(new)))
+    }
+
+    /// kubeadm writes the API servers' flags from its list of external etcd members at each upgrade.
+    fn with_etcd_member(&self, text: &str, successor: Option<&str>) -> String {
+        let line = |line: &str| match self.with_host(
+            line,
+            &["- https://"],
+            successor.unwrap_or(&self.new),
+        ) {
+            Some(new) if successor.is_none() || text.contains(&new) => {
+                match text.matches("- https://").count() {
+                    1 => line.to_owned(),
+                    _ => String::new(),
+                }
+            }
+            new => new.unwrap_or_else(|| line.to_owned()),
+        };
+        text.split_inclusive('\n').map(line).collect()
+    }
+}
+
+struct EndpointMove {
+    site: ClusterSite,
+    kube: KubeClient,
+    leaving: String,
+    /// The address of the host that comes instead.
+    successor: Option<String>,
+    change: EndpointChange,
+    stop: CancellationToken,
+}
+
+/// What a plan says of the nodes' routes when a control-plane node leaves or comes, and the step that changes them.
+///
+/// # Errors
+/// A node would lose the last address that it knows.
+pub(crate) async fn part(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    (leaving, coming): (Option<&str>, Option<&str>),
+    stop: &CancellationToken,
+) -> Result<PlanPart, StepFailure> {
+    let (routes, closed) = read_all(site, leaving).await;
+    let mut notes = describe(site, &routes);
+    let successor = coming.and_then(|host| node::address(site, host));
+    if routes.iter().any(|route| route.is_external(site)) {
+        let gone = leaving.and_then(|host| node::address(site, host));
+        notes.extend(gone.map(|address| format!("kopsrun can't change that balancer: take {address} out of it (a hook can: --before-node)")));
+        notes.extend(successor.iter().map(|address| {
+            format!(
+                "kopsrun can't change that balancer: add {address} to it (a hook can: --after-node)"
+            )
+        }));
+    }
+    let Some(leaving) = leaving else {
+        return Ok(PlanPart::new(notes, Vec::new()));
+    };
+    let change = EndpointChange::away_from(site, leaving).await;
+    if let Some(why) = cut_off(site, kube, leaving, &routes, change.is_some()).await? {
+        // With an API server that is dead, nobody has anything left to lose.
+        if api::answers(site, leaving).await {
+            return Err(why);
+        }
+        notes.push(format!("{}: {}", why.message, why.hints.join("; ")));
+    }
+    if !closed.is_empty() {
+        notes.push(format!(
+            "not reached, and may keep the address of {leaving}: {}",
+            closed.join(", ")
+        ));
+    }
+    let step = change.map(|change| {
+        let sentence = format!(
+            "kubeconfigs and ConfigMaps that name {leaving} get {}, one node at a time",
+            change.new
+        );
+        let work = EndpointMove {
+            site: site.clone(),
+            kube: kube.clone(),
+            leaving: leaving.to_owned(),
+            successor,
+            change,
+            stop: stop.clone(),
+        };
+        StepDefinition::new("api-endpoint", check, run)
+            .title(format!("Move clients off the API server of {leaving}"))
+            .sentence(sentence)
+            .on(&Arc::new(work))
+    });
+    Ok(PlanPart::new(notes, Vec::new()).ends_with(step))
+}
+
+/// Who would be left without an API server.
+async fn cut_off(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    leaving: &str,
+    routes: &[NodeRoute],
+    can_move: bool,
+) -> Result<Option<StepFailure>, StepFailure> {
+    let old = names_of(site, leaving);
+    if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
+    {
+        return Ok(Some(
+            StepFailure::new(format!(
+                "nodes may depend on {leaving}, whose IP address the inventory doesn't have"
+            ))
+            .hint("set `ip` for all control-plane nodes"),
+        ));
+    }
+    for route in routes.iter().filter(|route| !route.has_balancer) {
+        let Some((host, _)) = &route.kubelet else {
+            continue;
+        };
+        let only = StepFailure::new(format!(
+            "{} reaches the API server only at {host}, which is {leaving}",
+            route.remote.name
+        ));
+        if old.contains(host) && !can_move {
+            return Ok(Some(
+                only.hint("first add a control-plane node: kopsrun add-node NODE"),
+            ));
+        }
+        if !old.contains(host) && !route.targets.is_empty() && route.targets.is_subset(&old) {
+            return Ok(Some(only.hint(format!(
+                "let {host} resolve to another control-plane node"
+            ))));
+        }
+    }
+    let endpoint = cluster_endpoint(kube).await?;
+    if !endpoint
+        .as_deref()
+        .and_then(host_and_port)
+        .is_some_and(|(host, _)| old.contains(&host))
+        || routes.iter().any(|route| route.has_balancer)
+    {
+        return Ok(None);
+    }
+    let nodes = kube.nodes().await?;
+    let hosts = routes
+        .iter()
+        .map(|route| route.remote.name.as_str())
+        .chain([leaving]);
+    let read: BTreeSet<&str> = hosts
+        .filter_map(|host| node::find(site, &nodes, host))
+        .map(node::name)
+        .collect();
+    let unread = nodes
+        .iter()
+        .filter(|node| kube::is_ready(node))
+        .map(node::name)
+        .find(|name| !read.contains(name));
+    Ok(unread.map(|name| StepFailure::new(format!("{leaving} is the cluster's endpoint, and the kubeconfig of {name} can't be changed from here")).hint(format!("put {name} into the group kube_node, and make SSH work there"))))
+}
+
+impl EndpointMove {
+    async fn stale_nodes(&self) -> Vec<NodeRoute> {
+        let (mut routes, _) = read_all(&self.site, Some(&self.leaving)).await;
+        routes.retain(|route| route.restart_due || !route.servers.is_disjoint(&self.change.old));
+        routes
+    }
+
+    /// The next ConfigMap that needs work, as it should be, and whether that is a change.
+    async fn stale_map(&self) -> Result<Option<(ConfigMap, bool)>, StepFailure> {
+        for (namespace, name) in CONFIG_MAPS {
+            let Some(mut map) = self.kube.config_map(namespace, name).await? else {
+                continue;
+            };
+            let before = map.data.clone();
+            for (_, text) in map.data.iter_mut().flatten() {
+                *text = self
+                    .change
+                    .with_etcd_member(&self.change.apply(text), self.successor.as_deref());
+            }
+            let changed = map.data != before;
+            let notes = map.metadata.annotations.get_or_insert_default();
+            if changed && name == "kube-proxy" {
+                notes.insert(RESTART_DUE.to_owned(), "true".to_owned());
+            }
+            if changed || notes.remove(RESTART_DUE).is_some() {
+                return Ok(Some((map, changed)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn move_node(&self, route: &NodeRoute, node: Option<&str>) -> Result<(), StepFailure> {
+        let (remote, new) = (&route.remote, &self.change.new);
+        if let Some((host, port)) = &route.kubelet
+            && self.change.old.contains(host)
+            && !is_ready(remote, new, *port).await
+        {
+            return Err(StepFailure::new(format!("{} doesn't reach the API server at {new}, port {port}; its kubeconfigs are unchanged", remote.name)).hint("open that port for it in the firewall"));
+        }
+        let old: Vec<String> = self
+            .change
+            .old
+            .iter()
+            .map(|host| bracketed(host).replace('[', r"\[").replace('.', r"\."))
+            .collect();
+        let script = format!(
+            "old={}; new={}; {REWRITE}",
+            quote(&old.join("|")),
+            quote(&bracketed(new))
+        );
+        let restarted = remote.script(&script).await?;
+        if let Some(node) = node.filter(|_| restarted.contains("kubelet")) {
+            let before = self.kube.heartbeat(node).await?;
+            let look = async || {
+                Ok((self.kube.heartbeat(node).await? != before)
+                    .then_some(())
+                    .ok_or(String::new()))
+            };
+            let late = |_| {
+                StepFailure::new(format!(
+                    "the kubelet of {node} is silent with the API server at {new}"
+                ))
+                .hint("see why, on the node: journalctl -u kubelet")
+            };
+            poll_until(look, HEARTBEAT, &self.stop, late).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn check(work: &EndpointMove) -> Result<StepCheck, StepFailure> {
+    Ok(
+        match work.stale_map().await?.is_none() && work.stale_nodes().await.is_empty() {
+            true => StepCheck::Done(format!("none that can be read names {}", work.leaving)),
+            false => StepCheck::Needed,
+        },
+    )
+}
+
+async fn run(work: &EndpointMove) -> Result<(), StepFailure> {
+    let nodes = work.kube.nodes().await?;
+    for route in work.stale_nodes().await {
+        let node = node::find(&work.site, &nodes, &route.remote.name);
+        work.move_node(&route, node.map(node::name)).await?;
+    }
+    // More rounds than maps: a write that meets another one is tried again.
+    for _ in 0..CONFIG_MAPS.len() * 4 {
+        let Some((map, changed)) = work.stale_map().await? else {
+            break;
+        };
+        if !changed {
+            work.kube
+                .restart_daemon_set("kube-system", "kube-proxy")
+                .await?;
+        }
+        work.kube.replace_config_map(&map).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_address_that_leaves_is_replaced() {
+        let change = EndpointChange {
+            old: ["10.0.0.1", "fd00::1", "server"].map(str::to_owned).into(),
+            new: "fd00::2".to_owned(),
+        };
+        for (before, after) in [
+            (
+                "  server: https://10.0.0.1:6443\n",
+                "  server: https://[fd00::2]:6443\n",
+            ),
+            (
+                "server: 'https://server:6443'",
+                "server: 'https://[fd00::2]:6443'",
+            ),
+            (
+                "controlPlaneEndpoint: '[fd00::1]:6443'",
+                "controlPlaneEndpoint: '[fd00::2]:6443'",
+            ),
+        ] {
+            assert_eq!(change.apply(before), after);
+        }
+        let others = "server: https://10.0.0.11:6443\ncertSANs:\n- 10.0.0.1\n";
+        assert_eq!(change.with_etcd_member(&change.apply(others), None), others);
+        let members = "- https://10.0.0.1:2379\n- https://[fd00::2]:2379\n";
+        assert_eq!(
+            change.with_etcd_member(members, None),
+            "- https://[fd00::2]:2379\n"
+        );
+        assert_eq!(
+            change.with_etcd_member(members, Some("10.0.0.6")),
+            members.replace(".1:", ".6:")
+        );
+    }
+}
