@@ -24,6 +24,7 @@ mod lint;
 mod man;
 mod node;
 mod play;
+mod recover;
 mod remove_node;
 mod replace_node;
 mod restore;
@@ -49,6 +50,7 @@ pub(crate) enum CliCommand {
     Lint(lint::LintArgs),
     Status(status::ClusterStatusArgs),
     Doctor(doctor::DoctorArgs),
+    Recover(recover::RecoverClusterArgs),
     Node(node::NodeArgs),
     ReplaceNode(replace_node::ReplaceNode),
     AddNode(add_node::AddNode),
@@ -93,6 +95,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::AddNode(args) => add_node::run(args, context),
         CliCommand::Status(args) => status::run(args, context),
         CliCommand::Doctor(args) => doctor::run(args, context),
+        CliCommand::Recover(args) => recover::run(args, context),
         CliCommand::Node(args) => node::run(args, context),
         CliCommand::RemoveNode(args) => remove_node::run(args, context),
         CliCommand::Upgrade(args) => upgrade::run(args, context),

@@ -7,6 +7,7 @@ pub mod dashboard;
 pub mod engine;
 pub mod etcd;
 pub mod node;
+pub mod recovery;
 pub mod tunnel;
 
 use certs::renew;

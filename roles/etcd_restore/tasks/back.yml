@@ -1,4 +1,10 @@
 ---
+- name: Remove the snapshot, which holds all Secrets
+  file:
+    path: "{{ item }}"
+    state: absent
+  loop: ["{{ etcd_restoring }}.db", "{{ etcd_restoring }}"]
+
 - name: Look for the data that were there
   stat:
     path: "{{ etcd_aside }}"

@@ -15,15 +15,15 @@ use clap::Args;
 
 /// What every change takes.
 #[derive(Debug, Args)]
-pub(super) struct MemberChangeArgs {
+pub(crate) struct MemberChangeArgs {
     /// Show what would be done and change nothing
     #[arg(short = 'C', long, visible_alias = "dry-run")]
-    check: bool,
+    pub(crate) check: bool,
     /// Don't ask before the change
     #[arg(short, long)]
-    yes: bool,
+    pub(crate) yes: bool,
     #[command(flatten)]
-    operation: OperationArgs,
+    pub(crate) operation: OperationArgs,
 }
 
 /// List the members as a majority has them
@@ -188,7 +188,7 @@ pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, 
 }
 
 /// Judge, show, ask, do.
-fn change(
+pub(crate) fn change(
     verb: &str,
     member_change: MemberChange,
     common: &MemberChangeArgs,

@@ -1,6 +1,6 @@
 //! `kopsrun etcd`: looks at etcd, takes snapshots, changes its members, keeps it small, brings it back.
 
-mod members;
+pub(super) mod members;
 mod recover;
 mod snapshot;
 mod status;

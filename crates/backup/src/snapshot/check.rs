@@ -59,6 +59,30 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     })
 }
 
+/// What a member's own database says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredDatabase {
+    pub revision: i64,
+    /// Voters and learners.
+    pub members: usize,
+}
+
+/// Reads a copy of `member/snap/db`, which has no checksum.
+///
+/// # Errors
+/// It is damaged.
+pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
+    let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
+    let file = File::open(path).map_err(reading)?;
+    let size = file.metadata().map_err(reading)?.len();
+    let mut reader = KeyspaceReader::default();
+    BoltFile::open(file, size)?.walk(&mut reader)?;
+    Ok(StoredDatabase {
+        members: reader.members().len(),
+        revision: reader.finish()?.revision,
+    })
+}
+
 /// The hash of the whole file, after the one at its end was compared with what comes before it.
 fn sealed(file: &mut File, size: u64) -> Result<String, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());

@@ -8,7 +8,7 @@ mod pages;
 mod save;
 
 pub use bbolt::BoltError;
-pub use check::{CheckedSnapshot, check};
+pub use check::{CheckedSnapshot, StoredDatabase, check, read_database};
 pub use keyspace::SnapshotSummary;
 pub(super) use save::snapshot_into;
 pub use save::{FILE, SnapshotMember, member_entry, take};

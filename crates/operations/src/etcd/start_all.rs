@@ -5,18 +5,20 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::poll::poll_until;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
+use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::StepFileRun;
-use crate::engine::{self, OperationStep, StepCheck, StepFailure};
+use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::restore_etcd::detect_quorum;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
+use crate::etcd::stored_data;
 use crate::node::replace::{DataDirState, GROUP};
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::etcd::etcd_settings;
 use kopsrun_cluster::etcd::quorum::quorum;
-use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEnd, RunEvent};
+use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +133,13 @@ async fn hosts_with_data(
             )),
         }
     }
-    check_hosts(&hosts, group.len())?;
+    let remotes: Vec<_> = hosts.iter().map(|host| host.remote.clone()).collect();
+    let census = detect_quorum::majority(&remotes).await;
+    let voters = match census.quorum {
+        Some(majority) => majority.voters,
+        None => stored_data::voters(site, &census.members, hosts.first()).await,
+    };
+    check_hosts(&hosts, voters)?;
     Ok((hosts, notes))
 }
 
@@ -158,7 +166,7 @@ fn enough(clusters: &[(String, u64)], all: usize) -> Result<(), StepFailure> {
     match clusters.len() >= quorum(all) {
         true => Ok(()),
         false => Err(StepFailure::new(format!(
-            "{} of {all} hosts of the group have data of etcd and can be reached; {} are needed",
+            "{} of {all} hosts of the members have data of etcd and can be reached; {} are needed",
             clusters.len(),
             quorum(all)
         ))

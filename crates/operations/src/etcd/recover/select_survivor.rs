@@ -4,13 +4,12 @@ use super::{RecoverOptions, RescuedSet};
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::etcd_service::EtcdService;
 use crate::etcd::restore_etcd::collect_facts;
 use crate::etcd::restore_etcd::detect_quorum::majority;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
 use crate::etcd::stored_data;
-use crate::node::replace::{DataDirState, GROUP};
+use crate::node::replace::GROUP;
 use futures::future::join_all;
 use kopsrun_backup::KnownClusters;
 use kopsrun_backup::manifest::MemberThen;
@@ -18,7 +17,7 @@ use kopsrun_backup::snapshot;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use kopsrun_cluster::quote;
-use kopsrun_cluster::{ObservedMember, RemoteHost, etcd::etcd_settings};
+use kopsrun_cluster::{ObservedMember, RemoteHost};
 use kopsrun_journal::RecordedRun;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -32,7 +31,7 @@ pub(super) struct SurvivingData {
     pub(super) size: u64,
     /// Everybody that the cluster had, as far as it is known.
     pub(super) members: Vec<MemberThen>,
-    /// Hosts of the group that can be entered.
+    /// Hosts of the group that can be entered and aren't empty.
     pub(super) hosts: Vec<String>,
 }
 
@@ -93,7 +92,10 @@ pub(super) async fn select_survivor(
         .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
         .collect();
     let index = furthest(&all, options.from.as_deref())?;
-    if all.len() >= quorum(group.len()) && options.from.is_none() {
+    if options.from.is_none()
+        && all.len()
+            >= quorum(stored_data::voters(site, &roll.members, Some(&found[index].0)).await)
+    {
         let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
         return Err(StepFailure::new(format!(
             "{} have data of the cluster, and are a majority: started together they lose nothing",
@@ -134,13 +136,19 @@ pub(super) async fn select_survivor(
         "all that is in the log of {} counts as agreed on from then on; what the others may have had beyond it is lost",
         host.remote.name
     ));
+    let mut hosts = Vec::new();
+    for remote in remotes {
+        if !stored_data::is_empty(&remote).await {
+            hosts.push(remote.name);
+        }
+    }
     let survivor = SurvivingData {
         size: size(&host).await?,
         host,
         identity,
         position,
         members,
-        hosts: remotes.into_iter().map(|remote| remote.name).collect(),
+        hosts,
     };
     Ok((survivor, told))
 }
@@ -220,7 +228,7 @@ async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
 }
 
 /// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
-async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
+pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
     let script = format!(
         "ls {}/member/wal/*.wal 2>/dev/null | tail -n 2; exit 0",
         quote(&host.data_dir)

@@ -8,23 +8,21 @@ use super::{COMMAND, INTENT, plan};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::stored_data;
 use crate::node::copy_binary::{self, EtcdPrograms};
 use crate::node::replace::DataDirState;
 use crate::node::replace::GROUP;
 use crate::{checks::cluster_identity, etcd::recover, etcd::snapshot};
 use futures::future::join_all;
-use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::fingerprint::AUTHORITIES;
 use kopsrun_backup::{
-    self, ArchivedHost, BackupSet, ClusterFingerprint, KnownCluster, KnownClusters, PlainFile,
-    SetListing,
+    self, ArchivedHost, BackupSet, ClusterFingerprint, KnownCluster, PlainFile, SetListing,
 };
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::DirectoryEntry;
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -37,6 +35,10 @@ pub(super) struct RestoreAccess {
     pub(super) hosts: Vec<RestoreHost>,
     pub(super) facts: RestoreFacts,
     pub(super) known: Option<KnownCluster>,
+    /// Hosts of the group that join afterwards.
+    pub(super) empty: Vec<String>,
+    /// For the plan.
+    pub(super) notes: Vec<String>,
 }
 
 pub(super) async fn gather(
@@ -65,15 +67,19 @@ pub(super) async fn gather(
         }
     }
     let hosts = homes(site, options, run, Some(&set), &remotes).await?;
-    let MemberCensus { quorum, alive, .. } = majority(&remotes).await;
+    let MemberCensus {
+        quorum, mut alive, ..
+    } = majority(&remotes).await;
     let disks = cluster_identity::on_disks(&remotes).await;
     let known = cluster_identity::last_seen(site, &disks)?;
     let foreign = foreign(&set, known.as_ref(), disks);
     let peers = peers(site, &set, &hosts, &closed).await;
-    let shut: Vec<String> = closed
-        .iter()
-        .flat_map(|(host, _)| addresses(site, host))
+    let empty = remotes.iter().map(|remote| remote.name.clone());
+    let empty: Vec<String> = empty
+        .filter(|name| !hosts.iter().any(|host| host.remote.name == *name))
         .collect();
+    let shut = closed.iter().map(|(host, _)| host).chain(&empty);
+    let shut: Vec<String> = shut.flat_map(|host| addresses(site, host)).collect();
     let strangers = told
         .members
         .iter()
@@ -84,6 +90,51 @@ pub(super) async fn gather(
         })
         .map(|m| m.name.clone())
         .collect();
+    let earlier = earlier(site, run)?;
+    let made = earlier.as_ref().map(RestoreIntent::cluster_id);
+    let mut notes = Vec::new();
+    for host in hosts.iter().filter(|_| quorum.is_none()) {
+        let answers = alive
+            .iter()
+            .any(|(member, ..)| *member == host.place().member);
+        let is_old = match host.data {
+            Some(DataDirState::Of(identity)) => Some(identity.cluster) != made,
+            data => data == Some(DataDirState::Unreadable),
+        };
+        if answers || !is_old {
+            continue;
+        }
+        let name = &host.remote.name;
+        match stored_data::database(site, host)
+            .await
+            .map_err(|why| why.message)
+            .flatten()
+        {
+            Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),
+            Err(why) => notes.push(format!(
+                "the data of {name} may be newer than the set, and can't be read: {why}"
+            )),
+        }
+    }
+
+    notes.push(format!(
+        "the set is {} minutes old",
+        jiff::Timestamp::now()
+            .duration_since(set.manifest.taken)
+            .as_mins()
+    ));
+    if alive
+        .iter()
+        .any(|(_, revision, _)| *revision > told.summary.revision)
+    {
+        notes
+            .push("a member has newer data than the set; to keep them: kopsrun recover".to_owned());
+    }
+    notes.extend(
+        empty
+            .iter()
+            .map(|host| format!("{host} is an empty machine, and is left out for now")),
+    );
     let (seen_revision, seen_where) = last_seen(&told, known.as_ref(), &alive);
     let indices = alive.iter().map(|(_, _, index)| *index);
     let raft_index = indices
@@ -91,8 +142,6 @@ pub(super) async fn gather(
         .chain([told.raft_index])
         .max()
         .unwrap_or_default();
-    let earlier = earlier(site, run)?;
-    let made = earlier.as_ref().map(RestoreIntent::cluster_id);
     let seen = known.as_ref();
     let facts = RestoreFacts {
         served: made.is_some_and(|id| seen.is_some_and(|seen| seen.had_cluster_id(id))),
@@ -120,6 +169,8 @@ pub(super) async fn gather(
         hosts,
         facts,
         known,
+        empty,
+        notes,
     })
 }
 
@@ -154,8 +205,23 @@ async fn homes(
         .hint("leave --fenced away: its etcd is stopped and its data are moved aside like the others'"));
     }
     let mut hosts = Vec::new();
+    let mut first_lack = None;
     for remote in remotes {
-        hosts.push(read_host(site, set, remote).await?);
+        // An empty machine that the set can't make a member joins afterwards, as any new node does.
+        let in_set = set.is_some_and(|set| set.manifest.node(&remote.name).is_some());
+        match read_host(site, set, remote).await {
+            Ok(host) if !host.machine.can_run && stored_data::is_empty(remote).await => {
+                first_lack =
+                    first_lack.or(Some(crate::etcd::etcd_service::no_kubelet(&remote.name)));
+            }
+            Err(why) if !in_set && stored_data::is_empty(remote).await => {
+                first_lack = first_lack.or(Some(why));
+            }
+            host => hosts.push(host?),
+        }
+    }
+    if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
+        return Err(why);
     }
     bring(options, run, &mut hosts).await?;
     Ok(hosts)
@@ -293,6 +359,13 @@ fn foreign(
     known: Option<&KnownCluster>,
     disks: Vec<ClusterFingerprint>,
 ) -> Option<String> {
+    // One disk from another cluster doesn't speak for the others.
+    if disks
+        .iter()
+        .any(|one| disks.iter().any(|other| one.has_other_ca(other)))
+    {
+        return Some("the hosts have different CAs".to_owned());
+    }
     // Somebody else may have restored it since it was seen from here: then only the disks know its id.
     let disks = disks.into_iter().map(|fingerprint| KnownCluster {
         fingerprint,
@@ -383,7 +456,7 @@ pub(crate) fn earlier(
 }
 
 /// What the run of this directory had decided.
-pub(super) fn intent(dir: &Path) -> Option<RestoreIntent> {
+pub(crate) fn intent(dir: &Path) -> Option<RestoreIntent> {
     let text = std::fs::read(dir.join(INTENT)).ok()?;
     serde_json::from_slice(&text).ok()
 }

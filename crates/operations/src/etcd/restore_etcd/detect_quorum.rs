@@ -100,7 +100,7 @@ fn starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
 }
 
 /// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
-async fn runs(remote: &RemoteHost) -> bool {
+pub(crate) async fn runs(remote: &RemoteHost) -> bool {
     let script = r#"case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading) echo runs; exit 0;; esac
 for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; [ "$n" != etcd ] || { echo runs; exit 0; }; done; exit 0"#;
     let said = remote.script(script).await;

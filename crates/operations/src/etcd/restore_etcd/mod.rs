@@ -15,16 +15,14 @@ mod steps;
 pub use facts::RestoreOverrides;
 
 use crate::backup::drill;
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
+use crate::engine::report::{OperationReport, OperationStop};
 use crate::node::replace::GROUP;
 use futures::future::join_all;
-use kopsrun_journal::{
-    EventSink, FileLock, LockHolder, PlannedStep, RecordedRun, RunEnd, RunEvent,
-};
+use kopsrun_journal::{FileLock, LockHolder, RecordedRun};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -101,14 +99,24 @@ pub async fn run(
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    let part = PlanPart::new(plan.notes, steps::steps(&work)).keeps(INTENT, &work.intent);
+    let part = PlanPart::new([plan.notes, ground.notes].concat(), steps::steps(&work))
+        .keeps(INTENT, &work.intent);
     let title = format!("Restore etcd from {}", options.set);
     let manner = RunManner {
         plan_only: options.plan_only,
         yes: options.yes,
     };
     let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-    let next = vec!["when all is well, old data can go: kopsrun restore commit".to_owned()];
+    let mut next: Vec<String> = ground
+        .empty
+        .iter()
+        .map(|host| format!("{host} is no member yet: kopsrun replace-node {host}"))
+        .collect();
+    next.push(
+        "restart what keeps a cache of the cluster, such as operators and GitOps controllers"
+            .to_owned(),
+    );
+    next.push("when all is well, old data can go: kopsrun restore commit".to_owned());
     let done = (work.verified.get().cloned().unwrap_or_default(), next);
     let undone = match work.running {
         true => "the restored data stay",

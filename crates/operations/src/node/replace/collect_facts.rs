@@ -24,7 +24,7 @@ use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_connection::LinkError;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent, RunState};
-use kopsrun_safe_types::foreign::DirectoryEntry;
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
@@ -493,17 +493,16 @@ impl ClusterAccess {
                     StepFailure::new(format!("in the backup {}, {}", set.manifest.set, wrong.why))
                 }
             },
-            // Some that don't fit are a reason to think; where there are none to be had, it is none to give up.
-            Err(_)
-                if there.as_ref().is_none_or(|wrong| wrong.absent)
-                    && issue_certificates::issue(site, template_member, template_remote, home)
-                        .await
-                        .is_ok() =>
-            {
-                return Ok((CertificateSource::New(template_member.host.clone()), None));
-            }
             Err(why) => why,
         };
+        // A backup that doesn't fit counts as none. What somebody has put on the machine isn't overwritten.
+        if there.as_ref().is_none_or(|wrong| wrong.absent)
+            && issue_certificates::issue(site, template_member, template_remote, home)
+                .await
+                .is_ok()
+        {
+            return Ok((CertificateSource::New(template_member.host.clone()), None));
+        }
         Ok((
             CertificateSource::Missing(missing(&home.host, why, there)),
             None,

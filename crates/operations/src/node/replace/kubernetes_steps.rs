@@ -35,7 +35,8 @@ pub(super) async fn part(
     let now = node::find(site, &all, &options.node).cloned();
     let now = now.as_ref();
     let patience = options.ready_timeout;
-    if options.adds {
+    // The node of a machine that is gone is replaced, whichever command was typed.
+    if options.adds && !(now.is_some() && lacks_node(site, &options.node).await) {
         let home = [options.node.clone()];
         // A run that was killed may have left it half.
         return match now.is_some_and(|node| is_ready(node) && !maintenance_cordon::is_held(node)) {
@@ -168,4 +169,24 @@ async fn falls_silent(
     let late =
         |why| StepFailure::new(why).hint("the old machine runs somewhere else: power it off first");
     poll_until(look, (PAUSE, SILENCE), stop, late).await
+}
+
+/// The host should be a node and isn't, as after a restore of etcd onto a new machine.
+pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
+    let look = async {
+        let Some(kube) = node::open_if_there(site).await? else {
+            return Ok::<_, StepFailure>(false);
+        };
+        let (all, planes) = (kube.nodes().await?, node::planes(site));
+        Ok(match node::find(site, &all, host) {
+            Some(node) => !node::is_at_home(node, &site.host(host).await?).await?,
+            None => {
+                planes.iter().any(|plane| plane == host)
+                    && planes
+                        .iter()
+                        .any(|plane| node::find(site, &all, plane).is_some())
+            }
+        })
+    };
+    look.await.unwrap_or(false)
 }

@@ -23,14 +23,15 @@ pub use facts::{
     CertificateSource, DataDirState, MachineState, MemberHost, ReplaceFacts, ReplaceIntent,
     ReplaceStrategy,
 };
+pub(crate) use kubernetes_steps::lacks_node;
 pub use plan::{ReplaceAction, ReplaceOverrides, ReplacePlan, ReplacePlanStep, plan};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks::{self, release};
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{OperationStep, StepFailure};
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
@@ -316,7 +317,19 @@ async fn locked(
 ) -> Result<OperationReport, OperationStop> {
     let (facts, template_member, template_remote, set) =
         collect_facts::facts(site, options, run, &ground).await?;
-    let mut plan = plan(&facts, options.overrides())?;
+    let mut overrides = options.overrides();
+    // A healthy member stays where only its node is missing.
+    let is_healthy = facts
+        .view
+        .members
+        .iter()
+        .any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url));
+    overrides.adds |= is_healthy
+        && options.with.is_none()
+        && !options.in_place
+        && lacks_node(site, &options.node).await;
+    let next = next_steps(options, &facts);
+    let mut plan = plan(&facts, overrides)?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
     if (options.adds || plan.branch != ReplaceStrategy::RemoveFirst)
         && let Some(limit) = options.backup_age
@@ -390,7 +403,7 @@ async fn locked(
     if ended.end == RunEnd::Done {
         forget_facts(site, &work.home.host, run);
     }
-    let done = (work.verified.get().cloned().unwrap_or_default(), Vec::new());
+    let done = (work.verified.get().cloned().unwrap_or_default(), next);
     Ok(driver::report(
         run,
         ended,
@@ -410,6 +423,28 @@ fn names(facts: &ReplaceFacts, plan: &ReplacePlan) -> steps::StepNames {
             .map_or_else(|| "(gone)".to_owned(), |m| format!("{:x}", m.id)),
         dead: plan.branch == ReplaceStrategy::RemoveFirst,
     }
+}
+
+/// What is left for the person when it is done.
+fn next_steps(options: &ReplaceOptions, facts: &ReplaceFacts) -> Vec<String> {
+    let mut next = Vec::from_iter(options.with.iter().map(|new| {
+        format!(
+            "in the inventory, put {new} into the groups of {0}, and take {0} out",
+            options.node
+        )
+    }));
+    let mut versions = facts.view.members.iter().filter_map(|seen| {
+        seen.status
+            .as_ref()?
+            .version
+            .strip_prefix("3.5.")?
+            .parse::<u32>()
+            .ok()
+    });
+    if versions.any(|patch| (1..20).contains(&patch)) {
+        next.push("before etcd 3.6, upgrade all members to 3.5.32: this version stores a promoted member as a learner (etcd#19557)".to_owned());
+    }
+    next
 }
 
 fn title(options: &ReplaceOptions) -> String {

@@ -1,0 +1,439 @@
+//! `kopsrun recover`: looks at all machines and disks, and chooses the operations that lose least. Changes nothing; each of those
+//! operations checks its own preconditions again.
+
+use crate::checks::{cluster_identity, recent_backup};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
+use crate::etcd::restore_etcd::{self, collect_facts, detect_quorum};
+use crate::etcd::{members, recover, status, stored_data};
+use crate::node::control_plane;
+use crate::node::replace::{self, DataDirState, GROUP};
+use futures::future::join_all;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::KnownCluster;
+use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_cluster::{ClusterView, ObservedMember, RemoteHost};
+use kopsrun_journal::{RunEnd, RunState, RunSummary};
+use kopsrun_safe_types::foreign::JoinName;
+use std::fmt;
+
+/// One operation on the way back. Shown as the command that does the same.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecoveryAction {
+    Coldstart,
+    /// From this host, or from the one whose log goes furthest.
+    FromSurvivor(Option<String>),
+    Restore(String),
+    Reclaim,
+    /// By its id.
+    RemoveMember(String),
+    ReplaceNode(String),
+}
+
+impl fmt::Display for RecoveryAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Coldstart => write!(f, "etcd coldstart"),
+            Self::FromSurvivor(None) => write!(f, "etcd recover"),
+            Self::FromSurvivor(Some(host)) => write!(f, "etcd recover --from {host}"),
+            Self::Restore(set) => write!(f, "restore etcd {set}"),
+            Self::Reclaim => write!(f, "etcd reclaim"),
+            Self::RemoveMember(id) => write!(f, "etcd remove {id}"),
+            Self::ReplaceNode(host) => write!(f, "replace-node {host}"),
+        }
+    }
+}
+
+/// What was found, and what follows from it. After the first action it is made again.
+#[derive(Debug, Default)]
+pub struct RecoveryPlan {
+    pub notes: Vec<String>,
+    pub actions: Vec<RecoveryAction>,
+    /// What no action mends, with what a person can do.
+    pub problems: Vec<String>,
+}
+
+struct DisasterFacts<'a> {
+    site: &'a ClusterSite,
+    fenced: &'a [String],
+    remotes: Vec<RemoteHost>,
+    data: Vec<(RestoreHost, WalIdentity)>,
+    known: Option<KnownCluster>,
+}
+
+/// `fenced`: hosts that are off for certain.
+///
+/// # Errors
+/// Nothing is left to recover from, or a person has to say whose data count.
+pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPlan, StepFailure> {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    if group.is_empty() {
+        return Err(StepFailure::new(format!(
+            "the inventory has no group '{GROUP}' with hosts in it"
+        )));
+    }
+    let (mut plan, mut remotes, mut data) = (RecoveryPlan::default(), Vec::new(), Vec::new());
+    let mut closed = None;
+    for (name, result) in group
+        .iter()
+        .zip(join_all(group.iter().map(|name| site.host(name))).await)
+    {
+        match result.map_err(StepFailure::from) {
+            Ok(remote) => {
+                data.extend(stored_data::member_with_data(&remote).await?);
+                remotes.push(remote);
+            }
+            Err(why) => {
+                plan.problems.push(format!("{name} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {name}"));
+                if !fenced.iter().any(|host| **host == **name) {
+                    closed = Some(why.hint(format!("its data may be the newest; if it is lost or off for certain: --fenced {name}")));
+                }
+            }
+        }
+    }
+    let census = detect_quorum::majority(&remotes).await;
+    let known = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
+    let facts = DisasterFacts {
+        site,
+        fenced,
+        remotes,
+        data,
+        known,
+    };
+    if let Some(action) = facts
+        .interrupted(
+            census
+                .quorum
+                .as_ref()
+                .map(|majority| (majority.cluster_id, majority.voters)),
+        )
+        .await?
+    {
+        plan.notes
+            .push("a restore was interrupted, and is finished first".to_owned());
+        plan.actions.push(action);
+    } else if census.quorum.is_some() {
+        facts.with_quorum(&mut plan).await?;
+    } else {
+        let action = facts.without_quorum(&census.members, &mut plan.notes).await;
+        if let Some(why) = closed.filter(|_| action != Ok(RecoveryAction::Coldstart)) {
+            return Err(why);
+        }
+        plan.actions.push(action?);
+        for remote in &facts.remotes {
+            if stored_data::is_empty(remote).await {
+                plan.actions
+                    .push(RecoveryAction::ReplaceNode(remote.name.clone()));
+            }
+        }
+    }
+    Ok(plan)
+}
+
+impl DisasterFacts<'_> {
+    /// The newest such run of the last day, if it was begun and has come to no end.
+    fn unfinished(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
+        let mut runs = cluster_identity::runs(self.site, None).into_iter().rev();
+        let newest = runs.find(|run| {
+            is_meant(run) && !run.meta.only_plans() && run.state != RunState::Ended(RunEnd::Refused)
+        })?;
+        let is_recent =
+            Timestamp::now().duration_since(newest.last) < SignedDuration::from_hours(24);
+        (is_recent
+            && matches!(
+                newest.state,
+                RunState::Killed | RunState::Ended(RunEnd::Stuck)
+            ))
+        .then_some(newest)
+    }
+
+    /// A restore that has moved data already. What the disks show then is neither the old cluster nor the new one.
+    async fn interrupted(
+        &self,
+        serving: Option<(u64, usize)>,
+    ) -> Result<Option<RecoveryAction>, StepFailure> {
+        let intent = |run: &RunSummary| collect_facts::intent(&self.site.runs.entry(&run.meta.id));
+        let run = self.unfinished(|run| {
+            [restore_etcd::COMMAND, recover::COMMAND].contains(&run.meta.command.as_str())
+                && intent(run).is_some()
+        });
+        let Some(intent) = run.as_ref().and_then(intent) else {
+            return Ok(None);
+        };
+        let id = intent.cluster_id();
+        let mut has_begun = self.data.iter().any(|(_, identity)| identity.cluster == id);
+        for remote in &self.remotes {
+            has_begun |= member_host::list_old_data(remote)
+                .await?
+                .iter()
+                .any(|(path, _)| path.ends_with(&intent.aside()));
+        }
+        // Once it has served, its own data are newer than the set.
+        let has_served = self
+            .known
+            .as_ref()
+            .is_some_and(|seen| seen.had_cluster_id(id));
+        let goes_on = serving.map_or(has_begun && !has_served, |now| {
+            now == (id, intent.members.len())
+        });
+        Ok(goes_on.then(
+            || match run.is_some_and(|run| run.meta.command == recover::COMMAND) {
+                true => RecoveryAction::FromSurvivor(None),
+                false => RecoveryAction::Restore(intent.set),
+            },
+        ))
+    }
+
+    async fn without_quorum(
+        &self,
+        listed: &[ObservedMember],
+        notes: &mut Vec<String>,
+    ) -> Result<RecoveryAction, StepFailure> {
+        let mut sound = Vec::new();
+        for (host, _) in &self.data {
+            let name = &host.remote.name;
+            match stored_data::database(self.site, host).await? {
+                Ok(stored) => {
+                    notes.push(format!(
+                        "{name} has data up to revision {}",
+                        stored.revision
+                    ));
+                    sound.push((stored.revision, host));
+                }
+                Err(why) => notes.push(format!("the data of {name} are damaged: {why}")),
+            }
+        }
+        let best = sound.iter().max_by_key(|(revision, _)| *revision);
+        if let Some(set) = self
+            .newer_backup(best.map(|(revision, _)| *revision), notes)
+            .await?
+        {
+            return Ok(RecoveryAction::Restore(set));
+        }
+        let Some((revision, host)) = best else {
+            return Err(StepFailure::new("no member has usable data, and no verified backup of this cluster is on this controller").hint("look for one, also in stores: kopsrun backup list; then: kopsrun restore etcd SET"));
+        };
+        let voters = stored_data::voters(self.site, listed, Some(host)).await;
+        let all_sound = sound.len() == self.data.len();
+        if sound.len() >= quorum(voters) && all_sound {
+            notes.push(format!(
+                "{} of {voters} members have their data: nothing is lost",
+                sound.len()
+            ));
+            return Ok(RecoveryAction::Coldstart);
+        }
+        let mut host = *host;
+        if !all_sound {
+            if self
+                .data
+                .windows(2)
+                .any(|two| two[0].1.cluster != two[1].1.cluster)
+            {
+                return Err(
+                    StepFailure::new("the disks hold data of different etcd clusters")
+                        .hint("say whose count: kopsrun etcd recover --from NODE"),
+                );
+            }
+            // Acknowledged writes are in the log before they are in the database.
+            let mut furthest = None;
+            for (_, other) in &sound {
+                let position = Some(recover::select_survivor::position(other).await?);
+                if position > furthest {
+                    (furthest, host) = (position, other);
+                }
+            }
+        }
+        notes.push(format!(
+            "the best that is left: the data of {}, up to revision {revision}",
+            host.remote.name
+        ));
+        Ok(RecoveryAction::FromSurvivor(
+            (!all_sound).then(|| host.remote.name.clone()),
+        ))
+    }
+
+    /// The set that goes further than the best disk. Where it isn't certain that it is the best there is, a person decides.
+    async fn newer_backup(
+        &self,
+        on_disk: Option<i64>,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<String>, StepFailure> {
+        let sets = recent_backup::sets(self.site, self.known.as_ref())?;
+        let all = sets
+            .iter()
+            .filter_map(|set| Some((set, set.manifest.snapshot.as_ref()?)));
+        let best =
+            all.max_by_key(|(set, snapshot)| (snapshot.summary.revision, set.mark().is_some()));
+        let Some((set, snapshot)) =
+            best.filter(|(_, snapshot)| Some(snapshot.summary.revision) > on_disk)
+        else {
+            return Ok(None);
+        };
+        let name = &set.manifest.set;
+        if set.mark().is_none() {
+            return Err(StepFailure::new(format!(
+                "{name} has the newest data, and is not verified"
+            ))
+            .hint(format!(
+                "verify it, then run this again: kopsrun backup drill {name}"
+            ))
+            .hint(
+                "if that fails, choose yourself: kopsrun restore etcd SET, or kopsrun etcd recover",
+            ));
+        }
+        for remote in &self.remotes {
+            let why = match stored_data::member_host(remote)
+                .await?
+                .and_then(|host| host.data)
+            {
+                Some(DataDirState::Unreadable) => "their log can't be read",
+                Some(DataDirState::Of(identity))
+                    if format!("{:x}", identity.cluster) != snapshot.cluster_id =>
+                {
+                    "they have another cluster id"
+                }
+                _ => continue,
+            };
+            return Err(StepFailure::new(format!(
+                "the data of {} can't be compared with {name}: {why}",
+                remote.name
+            ))
+            .hint(format!(
+                "see what the backup would lose: kopsrun restore etcd {name} --plan"
+            ))
+            .hint("or keep what is on the disks: kopsrun etcd recover --plan"));
+        }
+        notes.push(format!(
+            "the best that is left: the backup of {}, at revision {}",
+            set.manifest.taken.strftime("%F %T UTC"),
+            snapshot.summary.revision
+        ));
+        Ok(Some(name.clone()))
+    }
+
+    /// Data that don't serve are neither started when they are damaged, nor given up when they are ahead.
+    async fn check_idle_disks(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
+        for (host, identity) in &self.data {
+            let (name, listed) = (&host.remote.name, view.by_id(identity.member));
+            if listed.is_some_and(|seen| seen.status.is_some() || seen.member.learner) {
+                continue;
+            }
+            let failure = match stored_data::database(self.site, host).await? {
+                Ok(stored) if listed.is_some() || stored.revision <= revision => continue,
+                Ok(stored) => StepFailure::new(format!(
+                    "{name} has data up to revision {}, the etcd that serves only up to {revision}",
+                    stored.revision
+                ))
+                .hint(format!(
+                    "to keep them, stop that etcd, then: kopsrun etcd recover --from {name}"
+                )),
+                Err(why) => StepFailure::new(format!("the data of {name} are damaged: {why}")),
+            };
+            return Err(failure.hint(format!(
+                "to give them up: kopsrun replace-node {name} --discard-data"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn with_quorum(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
+        let view = status::etcd(self.site).await?.view;
+        // kubeadm's first member comes back from an empty disk as a cluster of its own. Nobody may join that.
+        let revision = view
+            .members
+            .iter()
+            .filter_map(|seen| Some(seen.status.as_ref()?.revision))
+            .max()
+            .unwrap_or_default();
+        if let Some(seen) = self.known.as_ref().filter(|seen| seen.revision > revision) {
+            return Err(StepFailure::new(format!("the etcd that serves is at revision {revision}, and the cluster was at {}: it has begun anew", seen.revision)).hint("stop that etcd and move its data directory away, then run this again"));
+        }
+        if let Some((host, _)) = self
+            .data
+            .iter()
+            .find(|(_, identity)| identity.cluster != view.cluster_id)
+        {
+            let host = &host.remote.name;
+            return Err(StepFailure::new(format!(
+                "{host} has data of another etcd cluster than the one that serves"
+            ))
+            .hint(format!(
+                "if those that serve are right: kopsrun replace-node {host} --discard-data"
+            ))
+            .hint(format!(
+                "else stop them, then: kopsrun etcd recover --from {host}"
+            )));
+        }
+        self.check_idle_disks(&view, revision).await?;
+        let voters = view.voters();
+        plan.notes.push(format!(
+            "etcd serves: {} of {} voters are healthy",
+            voters.healthy, voters.total
+        ));
+        let (mut stopped, mut missing, mut lost) = (false, Vec::new(), self.fenced.to_vec());
+        for remote in &self.remotes {
+            let name = &remote.name;
+            lost.retain(|host| host != name);
+            let member = self
+                .data
+                .iter()
+                .find(|(host, _)| host.remote.name == *name)
+                .and_then(|(_, identity)| view.by_id(identity.member));
+            let begun = self.unfinished(|run| {
+                run.meta.command == replace::COMMAND
+                    && run.meta.options["node"] == **name
+                    && run.meta.options["with"].is_null()
+            });
+            match member {
+                Some(seen)
+                    if !seen.member.learner
+                        && begun.is_none()
+                        && !replace::lacks_node(self.site, name).await =>
+                {
+                    stopped |= !seen.healthy() || control_plane::lacks(remote).await?.is_some();
+                }
+                // What is half done comes first: etcd has one learner at a time.
+                Some(_) => missing.insert(0, name.clone()),
+                None => {
+                    missing.push(name.clone());
+                    if !detect_quorum::runs(remote).await {
+                        lost.push(name.clone());
+                    }
+                }
+            }
+        }
+        plan.actions
+            .extend(stopped.then_some(RecoveryAction::Coldstart));
+        // etcd adds no member while a voter is down.
+        let dead = lost
+            .iter()
+            .filter(|host| missing.first().is_some_and(|first| first != *host))
+            .filter_map(|host| members::of_host(self.site, &view, host))
+            .filter(|seen| !seen.healthy());
+        plan.actions
+            .extend(dead.map(|seen| RecoveryAction::RemoveMember(format!("{:x}", seen.member.id))));
+        plan.actions.extend(
+            view.alarms
+                .iter()
+                .any(|alarm| alarm.starts_with("NOSPACE"))
+                .then_some(RecoveryAction::Reclaim),
+        );
+        plan.actions
+            .extend(missing.into_iter().map(RecoveryAction::ReplaceNode));
+        let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
+        plan.problems.extend(unhealthy.map(|seen| {
+            format!(
+                "the member {} isn't healthy: kopsrun doctor",
+                seen.member.label()
+            )
+        }));
+        plan.problems.extend(
+            view.alarms
+                .iter()
+                .map(|alarm| format!("etcd has the alarm {alarm}")),
+        );
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! `kopsrun recover`: one command for a cluster that is down. It runs the operations that fit, one after the other.
+
+use super::etcd::members::{self, MemberChangeArgs};
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::operations::etcd::members::MemberChange;
+use crate::operations::etcd::{recover, restore_etcd, start_all};
+use crate::operations::node::replace;
+use crate::operations::recovery::{self, RecoveryAction, RecoveryPlan};
+use clap::Args;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun recover -i inventory.yml --plan
+  kopsrun recover -i inventory.yml --accept-new-host-key node2    node2 is a new, empty machine
+  kopsrun recover -i inventory.yml --fenced node3                 node3 is off for certain
+
+It reads every etcd disk that can be reached and takes what loses least: it starts the members, or recovers from a
+survivor, or restores the newest verified backup. Then empty machines become members and nodes again. Each part
+shows its plan and asks. After an interruption, run the same command again.";
+
+/// Bring etcd and the control plane back, in the way that loses least
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RecoverClusterArgs {
+    /// Show what is left and what will be done; change nothing
+    #[arg(long)]
+    plan: bool,
+    /// Don't ask before changes
+    #[arg(short, long)]
+    yes: bool,
+    /// This host, which can't be reached, is off for certain and stays out; may be given several times
+    #[arg(long, value_name = "NODE")]
+    fenced: Vec<String>,
+    /// Directory of this machine with etcd and etcdutl (before 3.5: etcdctl), for machines that lack them
+    #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
+    programs: Option<PathBuf>,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let mut done = Vec::new();
+    loop {
+        let site = args.operation.site(context)?;
+        let plan = block_on(context, async {
+            Ok(recovery::assess(&site, &args.fenced).await?)
+        })?;
+        show(&plan, context)?;
+        let Some(action) = plan.actions.first() else {
+            return Ok(if plan.problems.is_empty() {
+                0
+            } else {
+                ExitKind::Failed.code()
+            });
+        };
+        // Data are replaced only for the disaster that the person has called us for.
+        let replaces_data = matches!(
+            action,
+            RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
+        );
+        if done.contains(action) || replaces_data && !done.is_empty() {
+            return Err(CliFailure::new(
+                ExitKind::Failed,
+                "the cluster doesn't stay as the last part has left it",
+            )
+            .hint("see what is wrong: kopsrun doctor"));
+        }
+        let code = carry_out(action, args, context)?;
+        if code != 0 || args.plan {
+            return Ok(code);
+        }
+        done.push(action.clone());
+    }
+}
+
+fn show(plan: &RecoveryPlan, context: &CommandContext) -> Result<(), CliFailure> {
+    let actions: Vec<String> = plan.actions.iter().map(ToString::to_string).collect();
+    if context.format == OutputFormat::Json {
+        let event = serde_json::json!({ "event": "recovery", "notes": plan.notes, "actions": actions, "problems": plan.problems });
+        return context.print(&format!("{event}\n"));
+    }
+    let end = match (actions.is_empty(), plan.problems.is_empty()) {
+        (false, _) => format!("To do: {}\n", actions.join(", then ")),
+        (true, false) => plan.problems.join("\n"),
+        (true, true) => {
+            "Nothing is left to recover on the etcd hosts. To check all nodes: kopsrun doctor"
+                .to_owned()
+        }
+    };
+    context.print(&format!("{}\n{end}\n", plan.notes.join("\n")))
+}
+
+/// Each part is a run of its own, as if it had been typed.
+fn carry_out(
+    action: &RecoveryAction,
+    args: &RecoverClusterArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let (operation, plan_only, yes) = (&args.operation, args.plan, args.yes);
+    let site = &operation.site(context)?;
+    let programs = args.programs.as_deref().map(|dir| context.path(dir));
+    let path = context
+        .variable("PATH")
+        .map_or_else(Vec::new, |path| std::env::split_paths(path).collect());
+    let fenced = args.fenced.clone();
+    let change = MemberChangeArgs {
+        check: plan_only,
+        yes,
+        operation: operation.clone(),
+    };
+    match action.clone() {
+        RecoveryAction::Coldstart => operation.carry_out(
+            (start_all::COMMAND, start_all::run),
+            &start_all::ColdstartOptions { plan_only, yes },
+            site,
+            context,
+        ),
+        RecoveryAction::FromSurvivor(from) => {
+            let options = recover::RecoverOptions {
+                fenced,
+                from,
+                programs,
+                path,
+                plan_only,
+                yes,
+            };
+            operation.carry_out((recover::COMMAND, recover::run), &options, site, context)
+        }
+        RecoveryAction::Restore(set) => {
+            let overrides = restore_etcd::RestoreOverrides {
+                fenced,
+                ..Default::default()
+            };
+            let options = restore_etcd::RestoreEtcdOptions {
+                set,
+                overrides,
+                programs,
+                path,
+                plan_only,
+                yes,
+            };
+            operation.carry_out(
+                (restore_etcd::COMMAND, restore_etcd::run),
+                &options,
+                site,
+                context,
+            )
+        }
+        RecoveryAction::Reclaim => {
+            members::change("etcd reclaim", MemberChange::Reclaim, &change, context)
+        }
+        RecoveryAction::RemoveMember(id) => {
+            members::change("etcd remove", MemberChange::Remove(id), &change, context)
+        }
+        RecoveryAction::ReplaceNode(node) => {
+            let options = replace::ReplaceOptions {
+                node,
+                plan_only,
+                yes,
+                ..Default::default()
+            };
+            operation.carry_out((replace::COMMAND, replace::run), &options, site, context)
+        }
+    }
+}
