@@ -20,7 +20,8 @@ fn a_node_that_cant_be_emptied_goes_back_into_service() {
     cluster.serve_web();
     pods_that_never_end(&cluster);
     a_volume_that_never_comes_off(&cluster);
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE)
+    a_deletion_that_a_finalizer_holds(&cluster);
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE[..3])
         .assert_healthy("two runs that were undone");
 }
 
@@ -156,6 +157,28 @@ spec: {{attacher: none, nodeName: {node}, source: {{persistentVolumeName: data-o
     assert!(!cluster.cordoned(node));
     cluster.kubectl(&["delete", "volumeattachment", "stuck", "--wait=false"]);
     cluster.all_available();
+}
+
+fn a_deletion_that_a_finalizer_holds(cluster: &KubeCluster) {
+    let finalizers = |list: &str| {
+        cluster.kubectl(&[
+            "patch",
+            "node",
+            "node6",
+            "-p",
+            &format!(r#"{{"metadata":{{"finalizers":{list}}}}}"#),
+        ])
+    };
+    finalizers(r#"["example.com/keep"]"#);
+    cluster.0.succeed(&["node", "drain", "node6", "--yes"]);
+    cluster.0.succeed(&["node", "uncordon", "node6"]);
+    let stuck = cluster
+        .0
+        .kopsrun(&["remove-node", "node6", "--yes", "--drain-timeout", "2"]);
+    stuck.says(3, &["can't be taken back", "example.com/keep"]);
+    assert!(cluster.cordoned("node6"));
+    finalizers("null");
+    cluster.0.follow_hint(&stuck, "resume");
 }
 
 /// The node that it removes.

@@ -161,6 +161,15 @@ pub(crate) async fn part(
         plan.notes
             .push(format!("the backup {set} is proven and fresh"));
     }
+    if options.goal == RemoveGoal::Remove
+        && let Some(finalizers) = node::find(site, &nodes, &options.node)
+            .and_then(|node| node.metadata.finalizers.as_ref())
+    {
+        plan.notes.push(format!(
+            "its deletion will wait for the finalizers {}",
+            finalizers.join(", ")
+        ));
+    }
     if facts.machine_is_gone() {
         // What was on the machine is lost, whoever agrees.
         (options.drain.emptydir, options.drain.unmanaged) = (true, true);

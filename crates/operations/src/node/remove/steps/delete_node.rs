@@ -2,16 +2,9 @@
 
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::drain;
-use crate::node::maintenance_cordon;
+use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::{PAUSE, already_gone, must_be_silent};
-use crate::node::remove::{RemoveContext, RemoveGoal};
-use indexmap::IndexMap;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{Node, cordoned_by, is_silent};
-use serde_json::json;
 use std::time::Duration;
 
 pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
@@ -25,6 +18,11 @@ pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
 async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.node().await? {
         None => already_gone(),
+        // From the request on it can go at any moment, so it must never take pods again.
+        Some(node) if node.metadata.deletion_timestamp.is_some() => StepCheck::Blocked(waits(
+            work,
+            &node.metadata.finalizers.unwrap_or_default().join(", "),
+        )),
         Some(_) => StepCheck::Needed,
     })
 }
@@ -42,5 +40,22 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
         work.shape("end").await?;
     }
-    Ok(work.kube.delete_node(&work.node).await?)
+    work.kube.delete_node(&work.node).await?;
+    let look = async || {
+        Ok(work.node().await?.map_or(Ok(()), |node| {
+            Err(node.metadata.finalizers.unwrap_or_default().join(", "))
+        }))
+    };
+    let limit = Duration::from_secs(work.options.drain.timeout);
+    poll_until(look, (PAUSE, limit), &work.stop, |finalizers| {
+        waits(work, &finalizers)
+    })
+    .await
+}
+
+fn waits(work: &RemoveContext, finalizers: &str) -> StepFailure {
+    let node = &work.node;
+    StepFailure::new(format!("the deletion of {node} can't be taken back, and waits for the finalizers {finalizers}"))
+.hint("see the log of the controller that owns them")
+.hint(format!(r#"if it is gone for good: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#))
 }
