@@ -137,6 +137,13 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let workers = ["node4", "node5", "node6", "node7", "node8"];
     arrange(lab, cluster.planes(), &workers, &[("node8", KUBEADM)]);
+    // Only new kubelets read it.
+    for worker in &workers[..3] {
+        lab.sh(
+            worker,
+            "echo 'serverTLSBootstrap: true' >>/etc/kubernetes/kubelet-config.yaml",
+        );
+    }
     let add = ["add-node", "node7", "--yes"];
     whenever_it_is_killed(
         lab,
@@ -148,6 +155,10 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         ],
     );
     ready(cluster, "node7");
+    lab.sh(
+        "node7",
+        "curl -s --cacert /etc/kubernetes/ssl/ca.crt https://10.99.0.17:10250/",
+    );
     lab.kopsrun(&add).says(0, &["node7: ready"]);
     whenever_it_is_killed(
         lab,

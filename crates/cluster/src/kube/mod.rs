@@ -13,6 +13,7 @@ mod node;
 mod node_annotation;
 mod optimistic_write;
 mod pod;
+mod serving_certificate;
 mod temporary_account;
 mod tunnel_connector;
 

@@ -386,6 +386,7 @@ impl JoinContext {
         let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
         let is_new = node.is_some_and(|node| self.is_being_made(&node));
+        self.approve_serving_certificate(new_node).await;
         let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
         let step = format!("join-{}", new_node.host);
         let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);

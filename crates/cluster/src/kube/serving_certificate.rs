@@ -1,0 +1,112 @@
+//! The certificate of a kubelet's own port. Kubernetes never approves it by itself, because it can't know a node's addresses.
+//! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/#client-and-serving-certificates>
+
+use super::{KubeClient, KubeError};
+use crate::pki::reissue::encode_pem;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kube::api::{Api, ListParams, Patch, PatchParams};
+use serde_json::json;
+use std::net::IpAddr;
+use x509_parser::prelude::{
+    FromDer, GeneralName, ParsedExtension, X509CertificationRequest, parse_x509_pem,
+};
+
+impl KubeClient {
+    /// Approves what this node's kubelet has asked for, if it names nothing but `known` names and addresses.
+    ///
+    /// # Errors
+    /// [`KubeError::Refused`]: it asks for more.
+    pub async fn approve_serving_certificate(
+        &self,
+        node: &str,
+        known: &[String],
+    ) -> Result<(), KubeError> {
+        let api: Api<CertificateSigningRequest> = Api::all(self.client.clone());
+        let serving = ListParams::default().fields("spec.signerName=kubernetes.io/kubelet-serving");
+        let (what, user) = (
+            format!("approve the serving certificate of {node}"),
+            format!("system:node:{node}"),
+        );
+
+        for request in self.call(&what, || api.list(&serving)).await? {
+            if request.spec.username.as_ref() != Some(&user)
+                || request
+                    .status
+                    .is_some_and(|status| status.conditions.is_some())
+            {
+                continue;
+            }
+            let name = request.metadata.name.unwrap_or_default();
+            let refused = |why: String| KubeError::Refused(format!("the request {name} {why}"));
+            let asked = names(&request.spec.request.0, &user)
+                .ok_or_else(|| refused("isn't a plain one of this kubelet".to_owned()))?;
+            if let Some(other) = asked.iter().find(|name| !known.contains(name)) {
+                return Err(refused(format!(
+                    "asks for {other}, which the inventory doesn't give to {node}"
+                )));
+            }
+            let approved = Patch::Merge(json!({
+                "metadata": { "resourceVersion": request.metadata.resource_version },
+                "status": { "conditions": [{ "type": "Approved", "status": "True", "reason": "kopsrun" }] },
+            }));
+            let params = PatchParams::default();
+            self.call(&what, || api.patch_approval(&name, &params, &approved))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// The names that a request of this user asks for. None also where the cluster might read it otherwise than we do.
+fn names(text: &[u8], user: &str) -> Option<Vec<String>> {
+    let (_, pem) = parse_x509_pem(text).ok()?;
+    let (_, request) = X509CertificationRequest::from_der(&pem.contents).ok()?;
+    let info = &request.certification_request_info;
+    let is_plain = encode_pem("CERTIFICATE REQUEST", &pem.contents).as_bytes() == text
+        && info.attributes().len() == 1
+        && info
+            .subject
+            .iter_common_name()
+            .map(|name| name.as_str().ok())
+            .eq([Some(user)]);
+    let extensions: Vec<_> = request
+        .requested_extensions()
+        .filter(|_| is_plain)?
+        .collect();
+    let [ParsedExtension::SubjectAlternativeName(asked)] = extensions[..] else {
+        return None;
+    };
+    let name = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
+            .map(IpAddr::from)
+            .or(<[u8; 16]>::try_from(bytes).map(IpAddr::from))
+            .ok()
+            .map(|address| address.to_string()),
+        _ => None,
+    };
+    asked.general_names.iter().map(name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_serving_request_hides_no_name() {
+        let asked = ["node7", "10.0.0.7", "kubernetes"]
+            .map(str::to_owned)
+            .to_vec();
+        let mut params = rcgen::CertificateParams::new(asked.clone()).expect("names");
+        params
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "system:node:node7");
+        let request = params
+            .serialize_request(&rcgen::KeyPair::generate().expect("a key"))
+            .expect("a request");
+        let text = encode_pem("CERTIFICATE REQUEST", request.der());
+        assert_eq!(names(text.as_bytes(), "system:node:node7"), Some(asked));
+        assert_eq!(names(text.as_bytes(), "system:node:node8"), None);
+        assert_eq!(names(text.repeat(2).as_bytes(), "system:node:node7"), None);
+    }
+}

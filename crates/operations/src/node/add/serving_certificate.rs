@@ -1,0 +1,46 @@
+//! With `serverTLSBootstrap`, logs and exec work on a node only after somebody has approved its certificate.
+
+use super::join_context::{JoinContext, NewNode};
+use crate::engine::StepFailure;
+use crate::engine::poll::poll_until;
+use kopsrun_cluster::pki::port_certificate;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use std::time::Duration;
+
+const KUBELET_PORT: u16 = 10250;
+const WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(90));
+
+impl JoinContext {
+    /// Until the kubelet shows one. The node works without, so a failure is a warning.
+    pub(super) async fn approve_serving_certificate(&self, new_node: &NewNode) {
+        let asks = self.peer.files.values().any(|file| {
+            let text = String::from_utf8_lossy(file.bytes.expose());
+            text.contains("serverTLSBootstrap: true")
+                || text
+                    .replace("--rotate-server-certificates=false", "")
+                    .contains("--rotate-server-certificates")
+        });
+        if !asks {
+            return;
+        }
+        let (host, who) = (&new_node.host, &new_node.who);
+        let known = ["ip", "ip6", "access_ip", "ansible_host"]
+            .iter()
+            .filter_map(|name| (self.site.variable)(host, name));
+        let known: Vec<String> = known.chain([host.clone(), who.name.clone()]).collect();
+        let look = async || {
+            self.kube
+                .approve_serving_certificate(&who.name, &known)
+                .await?;
+            let shown =
+                port_certificate::server_certificate(&new_node.remote, &who.address, KUBELET_PORT)
+                    .await;
+            Ok(shown
+                .map(drop)
+                .ok_or_else(|| "its kubelet shows no certificate".to_owned()))
+        };
+        if let Err(why) = poll_until(look, WAIT, &self.stop, StepFailure::new).await {
+            self.run.emit(RunEvent::Note { level: MessageLevel::Warning, text: format!("logs and exec may not work here: {why}; see kubectl get csr, then kubectl certificate approve NAME"), host: Some(host.clone()) });
+        }
+    }
+}
