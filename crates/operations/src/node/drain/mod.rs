@@ -277,7 +277,7 @@ async fn late(
     }
     if forbidden {
         failure =
-            failure.hint("more pods elsewhere (kubectl scale) or a smaller budget lets it through");
+            failure.hint("more pods elsewhere (kubectl scale) or a smaller budget lets it through").hint("if its pods never get ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget");
     }
     if hangs {
         failure = failure.hint(format!(

@@ -110,7 +110,8 @@ async fn locked(
     }
     if targets.iter().any(|target| target.plane) {
         notes.extend(collect_facts::removed(site, &planes, to).await);
-        if let Some(limit) = options.backup_age {
+        // The way back is taken when something is broken already.
+        if let Some(limit) = options.backup_age.filter(|_| !options.back) {
             let set = recent_backup::require_recent_backup(site, limit).await?;
             notes.push(format!("the backup {set} is fresh and proven"));
         }

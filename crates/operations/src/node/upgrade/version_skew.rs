@@ -87,7 +87,7 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
                 "the API server of {} runs v{now}: it goes, and lives beside others, one minor version at a time",
                 node.name
             ))
-            .hint(format!("first to v{}.{next}", to.major)));
+            .hint(format!("first to v{0}.{next}, with the number of its newest patch release: --to v{0}.{next}.N", to.major)));
         }
     }
     // They go first, so all kubelets meet them as they are now.
