@@ -9,6 +9,7 @@ mod clouds;
 mod cluster_etcd;
 mod elections;
 mod hostile_answers;
+mod init_import;
 mod link;
 mod names;
 mod play;

@@ -87,6 +87,21 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
             path.display().to_string(),
         ),
     };
+    let mut names = std::collections::BTreeSet::new();
+    if let Some(twice) = draft
+        .machines
+        .iter()
+        .find(|machine| !names.insert(&machine.name))
+    {
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            format!(
+                "{from}: two machines are called {}; nothing was written",
+                twice.name
+            ),
+        )
+        .hint("give each its own hostname there"));
+    }
     // To read a cluster takes its time.
     must_be_free()?;
     host::files::write(&to, draft.text(&from).as_bytes(), FileAttributes::default())

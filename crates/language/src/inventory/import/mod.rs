@@ -96,14 +96,21 @@ fn scalar(text: &str) -> String {
 fn word(node: &YamlNode, path: &[&str]) -> Option<String> {
     let node = path.iter().try_fold(node, |node, key| node.get(key))?;
     let number = || node.as_int().map(|number| number.to_string());
-    node.as_str().map(str::to_owned).or_else(number)
+    // `rke config` writes every key, most of them empty.
+    node.as_str()
+        .filter(|text| !text.is_empty())
+        .map(str::to_owned)
+        .or_else(number)
 }
 
 /// Where a bastion lets us in, as ssh's `-J` takes it.
 fn jump(user: Option<String>, address: &str, port: Option<String>) -> String {
     let user = user.map_or_else(String::new, |user| format!("{user}@"));
     let port = port.map_or_else(String::new, |port| format!(":{port}"));
-    format!("-J {user}{address}{port}")
+    match address.parse::<std::net::Ipv6Addr>() {
+        Ok(_) => format!("-J {user}[{address}]{port}"),
+        Err(_) => format!("-J {user}{address}{port}"),
+    }
 }
 
 #[cfg(test)]
