@@ -14,6 +14,7 @@ pub(crate) mod context;
 pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;
+mod inventory_scope;
 pub(crate) mod list_tasks;
 pub(crate) mod node_args;
 pub(crate) mod operation_args;

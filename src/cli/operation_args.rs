@@ -8,10 +8,11 @@ use super::failure::{CliFailure, ExitKind};
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
 use crate::backup::{DecryptionKeys, encryption};
+use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::ConnectionTarget;
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
-use crate::language::template::{Templar, TemplateSettings, VariableScope};
+use crate::language::template::TemplateSettings;
 use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{ClusterSite, ConfirmPlan, NoConfirmation};
 use crate::operations::engine::report::{OperationReport, OperationStop};
@@ -21,7 +22,6 @@ use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
 use clap::Args;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -321,10 +321,12 @@ impl RenderedVariables {
     }
 
     fn render(&self, vars: InventoryVars, name: &str) -> Option<Value> {
-        let vars = vars.into_iter().map(|(name, var)| (name, var.value));
-        let scope = Arc::new(InventoryHostScope(vars.collect()));
-        let templar = Templar::new(scope, Arc::clone(&self.settings));
-        templar.variable(name).ok().flatten()
+        let scope = InventoryHostVars {
+            inventory: Arc::clone(&self.inventory),
+            settings: Arc::clone(&self.settings),
+            depth: 0,
+        };
+        scope.templar(vars).variable(name).ok().flatten()
     }
 
     /// How root is reached; none where the login user is root already.
@@ -369,18 +371,6 @@ impl RenderedVariables {
                 .text(host, "ansible_become_flags")
                 .or_else(|| typed.flags.clone()),
         })
-    }
-}
-
-struct InventoryHostScope(BTreeMap<String, Value>);
-
-impl VariableScope for InventoryHostScope {
-    fn get(&self, name: &str) -> Option<Value> {
-        self.0.get(name).cloned()
-    }
-
-    fn names(&self) -> Vec<String> {
-        self.0.keys().cloned().collect()
     }
 }
 

@@ -23,3 +23,13 @@ fn backups_follow_the_cluster_and_not_its_inventory() {
     lab.succeed(&["etcd", "status"]);
     assert_eq!(proven_set(&lab, "inventory.yml"), Value::Null);
 }
+
+#[test]
+fn cluster_commands_render_groups_and_hostvars() {
+    let lab = TestLab::hosts(1);
+    lab.write(
+        "group_vars/all.yml",
+        "odd: '{{ 2000 + 222 }}'\nansible_port: \"{{ hostvars[groups['all'][0]].odd }}\"",
+    );
+    lab.kopsrun(&["doctor"]).says(2, &["2222"]);
+}
