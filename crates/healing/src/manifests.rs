@@ -76,8 +76,13 @@ fn cluster_rules(settings: &HealSettings) -> Vec<Value> {
         rule("upgrade.cattle.io", &["plans"], &["list"]),
         rule("cluster.x-k8s.io", &["machines"], &["list"]),
     ];
-    if acts && drains {
+    let reads_pods = rules()
+        .flat_map(|rule| &rule.checks)
+        .any(|check| matches!(check.probe, crate::settings::ProbeKind::Pods { .. }));
+    if acts && drains || reads_pods {
         all.push(rule("", &["pods"], &["get", "list"]));
+    }
+    if acts && drains {
         all.push(rule("", &["pods/eviction"], &["create"]));
         all.push(rule("policy", &["poddisruptionbudgets"], &["list"]));
     }

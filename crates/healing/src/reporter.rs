@@ -16,6 +16,10 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// An API server that restarts is silent for less.
+const OUTAGE: Duration = Duration::from_secs(30);
 
 /// Finds a node's object as it was read last, for events.
 type NodeObjectLookup<'a> = dyn Fn(&str) -> Option<Node> + 'a;
@@ -53,6 +57,8 @@ pub struct Reporter {
     seen: Mutex<BTreeMap<String, NodeSnapshot>>,
     /// Alerts that are firing: of what, about whom.
     firing: Mutex<BTreeSet<(NotifyOccasion, String)>>,
+    /// When this daemon last saw the cluster, if it led then. Without an API server nobody leads.
+    led: Mutex<Option<Instant>>,
 }
 
 impl Reporter {
@@ -74,6 +80,7 @@ impl Reporter {
             said: Mutex::default(),
             seen: Mutex::default(),
             firing: Mutex::default(),
+            led: Mutex::default(),
         }
     }
 
@@ -84,6 +91,7 @@ impl Reporter {
         match news {
             HealingEvent::Blind(why) => {
                 self.changed("", &format!("nothing can be seen: {why}"), true);
+                self.announce_outage();
             }
             HealingEvent::Round {
                 round,
@@ -92,6 +100,7 @@ impl Reporter {
                 leads,
             } => {
                 self.changed("", "", false);
+                *self.led.lock().unwrap_or_else(PoisonError::into_inner) = leads.then(Instant::now);
                 let trouble = self
                     .subscriptions
                     .iter()
@@ -103,7 +112,7 @@ impl Reporter {
                 self.remember(observations);
                 // Several daemons would say the same, or what isn't true of the one that leads.
                 match *leads {
-                    true => self.round(round, records, nodes),
+                    true => self.round(round, records, observations, nodes),
                     false => self.stop_alerting(),
                 }
             }
@@ -130,6 +139,7 @@ impl Reporter {
         &self,
         round: &Evaluation,
         records: &BTreeMap<String, NodeIncident>,
+        observations: &[NodeObservation],
         nodes: &NodeObjectLookup<'_>,
     ) {
         let mut firing = BTreeMap::new();
@@ -152,6 +162,15 @@ impl Reporter {
                     firing.insert((NotifyOccasion::Network, node.clone()), text);
                 }
                 _ => {}
+            }
+            // Who has paused it knows, and a storm has its own message.
+            let is_known = round.storm
+                || decision
+                    .blocked
+                    .iter()
+                    .all(|one| one.guard == super::policy::SafetyGuard::G2);
+            if let Some(why) = decision.held_back().filter(|_| !is_known) {
+                firing.insert((NotifyOccasion::NeedsHuman, node.clone()), why);
             }
             let record = match &decision.course {
                 NextAction::Keep(record) => Some(record),
@@ -178,7 +197,23 @@ impl Reporter {
                 self.write(&json!({ "sees": decision.verdict.to_string(), "node": node, "blocked": decision.blocked }));
             }
         }
-        self.alerts(firing);
+        self.alerts(firing, observations);
+    }
+
+    fn announce_outage(&self) {
+        let led = *self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        if led.is_some_and(|at| at.elapsed() > OUTAGE) {
+            self.notify(
+                NotifyOccasion::NeedsHuman,
+                "cluster",
+                "no API server answers: no node is watched or healed",
+                true,
+            );
+            self.firing
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert((NotifyOccasion::NeedsHuman, "cluster".to_owned()));
+        }
     }
 
     /// Changes of what is seen, for `heal simulate`.
@@ -198,15 +233,32 @@ impl Reporter {
     }
 
     /// What is true now is firing, and nothing else.
-    fn alerts(&self, now: BTreeMap<(NotifyOccasion, String), String>) {
+    fn alerts(
+        &self,
+        now: BTreeMap<(NotifyOccasion, String), String>,
+        observations: &[NodeObservation],
+    ) {
         let mut firing = self.firing.lock().unwrap_or_else(PoisonError::into_inner);
         for ((occasion, node), text) in &now {
             self.notify(*occasion, node, text, true);
         }
-        for (occasion, node) in firing.iter().filter(|key| !now.contains_key(*key)) {
-            self.notify(*occasion, node, "it is over", false);
-        }
-        *firing = now.into_keys().collect();
+        // A check that can't be run on a dead machine isn't mended when the node becomes sick too.
+        let is_broken = |node: &str| {
+            observations
+                .iter()
+                .filter(|one| one.node == node)
+                .flat_map(|one| &one.findings)
+                .any(|finding| matches!(finding.look, CheckResult::Broken(_)))
+        };
+        firing.retain(|key @ (occasion, node)| {
+            let goes_on = now.contains_key(key)
+                || *occasion == NotifyOccasion::CheckBroken && is_broken(node);
+            if !goes_on {
+                self.notify(*occasion, node, "it is over", false);
+            }
+            goes_on
+        });
+        firing.extend(now.into_keys());
     }
 
     /// Another daemon leads, and goes on with the alerts.
@@ -284,7 +336,11 @@ impl Reporter {
             if let ReportChannel::Webhook(to) = &subscription.to {
                 to.send_notice(WebhookNotice {
                     about: format!("{}/{node}", name(&occasion)),
-                    text: format!("{node}: {text}"),
+                    // The same words are sent once an hour; another incident is news.
+                    text: format!(
+                        "{node}: {text} (incident of {})",
+                        record.since.strftime("%F %T UTC")
+                    ),
                     details: json!({ "about": name(&occasion), "node": node, "text": text }),
                 });
             }

@@ -47,6 +47,8 @@ pub struct HealingStatus {
     pub leader: Option<String>,
     /// By node.
     pub incidents: BTreeMap<String, NodeIncident>,
+    /// Nodes that are sick and not worked on, with the reason.
+    pub held: BTreeMap<String, String>,
     pub pauses: Vec<HealingPause>,
     /// When too much was sick at once, the last time.
     pub storm: Option<Timestamp>,
@@ -65,6 +67,7 @@ impl HealingStateStore {
         Ok(HealingStatus {
             leader: leader.filter(|name| !name.is_empty()),
             incidents: records(&all, &fleet_state),
+            held: fleet_state.held,
             pauses: fleet_state.pauses,
             storm: fleet_state.storm,
         })

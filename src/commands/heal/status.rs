@@ -63,10 +63,13 @@ pub(super) struct ResumeHealingArgs {
     fleet: FleetArgs,
 }
 
-/// Have a node healed in the next round, whatever its checks, its last attempts and the window say
+/// Have a sick node healed in the next round, whatever its last attempts and the window say
 #[derive(Debug, Args)]
 pub(super) struct HealNowArgs {
     node: String,
+    /// Also if all its checks are fine
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     fleet: FleetArgs,
 }
@@ -152,6 +155,7 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
 
 pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let wish = HealRequest {
+        force: args.force,
         by: run_record::user(context),
         at: Timestamp::now(),
     };
@@ -159,8 +163,13 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
         fleet_state.requests.insert(args.node.clone(), wish.clone());
     })?;
     let node = &args.node;
+    let unless = if args.force {
+        ""
+    } else {
+        "; not if it is well by then"
+    };
     context.print(&format!(
-        "{node} is healed in the next round of the daemon, if pauses, quorum and brake allow it within ten minutes\n"
+        "{node} is healed in the next round of the daemon, if pauses, quorum and brake allow it within ten minutes{unless}\n"
     ))?;
     Ok(0)
 }
@@ -199,8 +208,13 @@ fn text(found: &Found, now: Timestamp) -> String {
             "storm         too much was sick at once, last at {at}\n"
         ));
     }
+    for (node, why) in &found.held {
+        text.push_str(&format!("SICK          {node}: {why}\n"));
+    }
     if found.incidents.is_empty() {
-        text.push_str("incidents     none\n");
+        if found.held.is_empty() {
+            text.push_str("incidents     none\n");
+        }
         return text;
     }
     let mut table = TextTable::new(["NODE", "STATE", "SINCE (UTC)", "RULE", "WHY"]);
@@ -250,6 +264,7 @@ mod tests {
             asked: false,
         };
         let found = Found {
+            held: Default::default(),
             leader: Some("ops@one_1".to_owned()),
             incidents: BTreeMap::from([("node4".to_owned(), record)]),
             pauses,

@@ -1,5 +1,6 @@
 //! One round over all nodes: what each needs, and which of it may be done now.
 
+use super::diagnosis::FailureKind;
 use super::diagnosis::{Diagnosis, diagnose};
 use super::fleet_state::FleetState;
 use super::guards::{self, BlockedByGuard, GuardInput};
@@ -46,6 +47,26 @@ pub struct NodeDecision {
 }
 
 impl NodeDecision {
+    /// Why a sick node is left as it is. One that only waits for its turn, or for another daemon, isn't.
+    pub fn held_back(&self) -> Option<String> {
+        let Diagnosis::Sick { fault, .. } = &self.verdict else {
+            return None;
+        };
+        if *fault == FailureKind::Network {
+            return Some(format!(
+                "{fault}; nothing that is done to the machine helps"
+            ));
+        }
+        let blocked = self
+            .blocked
+            .iter()
+            .find(|one| ![guards::SafetyGuard::G1, guards::SafetyGuard::G7].contains(&one.guard))?;
+        Some(format!(
+            "{fault}; held back by {}: {}",
+            blocked.guard, blocked.why
+        ))
+    }
+
     /// The act that may be done now, with what has to be written first.
     pub fn act(&self) -> Option<(&NodeIncident, HealingAction)> {
         match &self.course {
@@ -101,7 +122,9 @@ pub fn evaluate(
         }
         let record = records.get(&observation.node);
         let asked = fleet_state.requests.get(&observation.node);
-        let asked = asked.filter(|wish| wish.is_valid(around.now));
+        let asked = asked.filter(|wish| {
+            wish.is_valid(around.now) && (wish.force || *verdict != Diagnosis::Well)
+        });
         let course = next_action(rule, record, observation, verdict, asked, around.now);
         let blocked = match &course {
             NextAction::Do { act, .. } => guards::check_guards(&GuardInput {

@@ -26,6 +26,9 @@ pub struct FleetState {
     pub requests: BTreeMap<String, HealRequest>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub slots: BTreeMap<String, HostHistory>,
+    /// Nodes that are sick and not worked on, with the reason. For people only: nothing is decided by it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub held: BTreeMap<String, String>,
 }
 
 /// What a host has behind it, also after its node was replaced.
@@ -48,6 +51,9 @@ pub struct HostHistory {
 pub struct HealRequest {
     pub by: String,
     pub at: Timestamp,
+    /// Also where no check finds anything.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 impl HealRequest {

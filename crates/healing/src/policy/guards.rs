@@ -177,14 +177,24 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
     let rule = |observation: &&NodeObservation| observation.rule == case.observation.rule;
     let observations: Vec<&NodeObservation> =
         case.seen.iter().map(|(s, _)| *s).filter(rule).collect();
-    if observations.len() < 2 {
+    // A person has looked, or SSH shows a cause that no check made up.
+    if case.asked
+        || case.observation.api != ApiStatus::Ready
+            && matches!(case.observation.ssh, SshStatus::Open { kubelet: false, .. })
+    {
         return None;
     }
+    // Where it can't be run, it neither fails nor passes.
     let everywhere = |check: &str| {
-        observations.iter().all(|observation| {
-            let mut findings = observation.findings.iter();
-            findings.any(|f| f.check == check && f.look != CheckResult::Fine)
-        })
+        let findings = observations
+            .iter()
+            .flat_map(|one| &one.findings)
+            .filter(|f| f.check == check);
+        let bad = findings
+            .clone()
+            .filter(|f| matches!(f.look, CheckResult::Bad(_)))
+            .count();
+        bad > 1 && findings.filter(|f| f.look != CheckResult::Fine).count() >= observations.len()
     };
     let ripe: BTreeSet<&str> = case
         .observation

@@ -114,9 +114,14 @@ impl TestFleet {
 
     fn asked(&mut self, node: &str, minutes: i64) {
         let (by, at) = ("alice".to_owned(), ago(minutes));
-        self.fleet_state
-            .requests
-            .insert(node.to_owned(), HealRequest { by, at });
+        self.fleet_state.requests.insert(
+            node.to_owned(),
+            HealRequest {
+                by,
+                at,
+                force: true,
+            },
+        );
     }
 
     fn decide(&self, node: &str) -> NodeDecision {

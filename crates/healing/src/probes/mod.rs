@@ -2,7 +2,9 @@
 
 mod alert;
 mod http;
+mod silent_hosts;
 mod ssh;
+mod stuck_pods;
 
 pub use http::query_prometheus;
 
@@ -57,6 +59,7 @@ pub struct NodeProber {
     own: Option<String>,
     pub alerts: FiringAlerts,
     web: http::HttpProber,
+    silent: silent_hosts::SilentHosts,
     /// When a check of a node had its last turn.
     turns: Mutex<BTreeMap<(String, usize), Instant>>,
 }
@@ -74,6 +77,7 @@ impl NodeProber {
             own,
             alerts,
             web: http::HttpProber::default(),
+            silent: silent_hosts::SilentHosts::default(),
             turns: Mutex::default(),
         }
     }
@@ -188,8 +192,16 @@ impl NodeProber {
         let due = rule.checks.iter().enumerate();
         let due = due.map(|(index, check)| !rested || self.is_due(&watched.name, index, check));
         let due: Vec<bool> = due.collect();
+        let begin = tokio::time::Instant::now();
+        // The last look before an act asks the host itself.
+        let silent = watched
+            .host
+            .as_deref()
+            .filter(|_| rested)
+            .and_then(|host| self.silent.reason(host));
         let remote = match &watched.host {
             None => None,
+            Some(_) if silent.is_some() => silent.map(Err),
             Some(host) => Some(match timeout(HOST, self.site.host(host)).await {
                 Ok(Ok(remote)) => Ok(remote),
                 Ok(Err(why)) => Err(StepFailure::from(why).message),
@@ -220,6 +232,11 @@ impl NodeProber {
             }
         }));
         let ((ssh, facts), programs) = join(glance, programs).await;
+        if let (Some(host), SshStatus::Closed(why)) = (&watched.host, &ssh)
+            && silent_hosts::was_slow(begin)
+        {
+            self.silent.add(&self.site, host, why);
+        }
         let mut looks = Vec::new();
         for ((check, due), ran) in rule.checks.iter().zip(&due).zip(programs) {
             looks.push(match (due, ran) {
@@ -228,6 +245,9 @@ impl NodeProber {
                 (true, None) => Some(match &check.probe {
                     ProbeKind::Condition { condition, is, not } => {
                         of_condition(watched.node.as_ref(), condition, is, not)
+                    }
+                    ProbeKind::Pods { stuck } => {
+                        (stuck_pods::probe(kube, &watched.name, *stuck).await, None)
                     }
                     ProbeKind::Etcd {} => (of_member(member), None),
                     ProbeKind::Http { .. } | ProbeKind::Tcp { .. } => {

@@ -4,6 +4,7 @@ use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_operations::node::api_route::{host_and_port, is_ready};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 
 /// For the quick script.
 const GLANCE: Duration = Duration::from_secs(10);
+const API: Duration = Duration::from_secs(4);
 /// What a program may print to standard error before it is cut off.
 const WORDS: usize = 400;
 
@@ -20,15 +22,13 @@ const ALWAYS: &str = "echo boot=$(cat /proc/sys/kernel/random/boot_id)
 echo kubelet=$(systemctl is-active kubelet.service 2>/dev/null)
 echo time=$(date +%s.%N)
 ";
-/// Whether the machine reaches the API server, at the address that its kubelet uses.
-const REACHES: &str = r#"p=$(pidof -s kubelet) && a=$(tr '\0' '\n' </proc/$p/cmdline)
+/// Where the kubelet asks for the API server.
+const SERVER: &str = r#"p=$(pidof -s kubelet) && a=$(tr '\0' '\n' </proc/$p/cmdline)
 c=$(printf '%s\n' "$a" | sed -n -e 's/^--kubeconfig=//p' -e '/^--kubeconfig$/{n;p;}' | head -n 1)
 for f in "$c" /etc/kubernetes/kubelet.conf /etc/kubernetes/kubelet.kubeconfig; do
   [ -r "$f" ] && s=$(sed -n 's/^ *server: *//p' "$f" | head -n 1) && [ -n "$s" ] && break
 done
-s=${s#*://}; s=${s%%/*}; h=${s%:*}; q=${s##*:}; [ "$q" != "$s" ] || q=443
-h=${h#[}; h=${h%]}
-if timeout 3 bash -c 'exec 3<>"/dev/tcp/$0/$1"' "$h" "$q" 2>/dev/null; then echo reaches=yes; else echo reaches=no; fi
+echo "server=$s"
 "#;
 
 /// What the script printed.
@@ -69,7 +69,7 @@ pub(super) async fn probe_host(
         };
     }
     if suspicious {
-        script.push_str(REACHES);
+        script.push_str(SERVER);
     }
     let asked = Timestamp::now();
     let said = match timeout(GLANCE, remote.script(&script)).await {
@@ -92,9 +92,19 @@ pub(super) async fn probe_host(
     let ssh = SshStatus::Open {
         boot: value("boot").to_owned(),
         kubelet: value("kubelet") == "active",
-        reaches_api: value("reaches") != "no",
+        reaches_api: !suspicious || reaches_api(remote, value("server")).await,
     };
     (ssh, facts)
+}
+
+/// Through TLS: a local balancer takes every connection, whatever is behind it.
+async fn reaches_api(remote: &RemoteHost, server: &str) -> bool {
+    let Some((host, port)) = host_and_port(server.trim_matches(['"', '\''])) else {
+        return false;
+    };
+    timeout(API, is_ready(remote, &host, port))
+        .await
+        .unwrap_or(false)
 }
 
 impl HostReadings {

@@ -3,7 +3,7 @@
 use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading};
 use super::policy::{
     ActionResult, BlockedByGuard, CheckStatus, ClusterState, Diagnosis, Evaluation, FailureCounter,
-    FailureKind, HealingAction, IncidentPhase, NextAction, NodeDecision, NodeIncident,
+    FailureKind, FleetState, HealingAction, IncidentPhase, NextAction, NodeDecision, NodeIncident,
     NodeObservation, SafetyGuard, can_help, diagnose, evaluate,
 };
 use super::settings::{HealMode, HealSettings, HealingRule, HealthCheck, ProbeKind, RemedyStep};
@@ -259,6 +259,30 @@ impl<W: Environment> Reconciler<W> {
             }
         }
         self.release(view, now).await;
+        self.note_held_back(round, view).await;
+    }
+
+    /// For `heal status`. A request for a node that has recovered ends here too.
+    async fn note_held_back(&self, round: &Evaluation, view: &ClusterReading) {
+        let amend = |state: &mut FleetState| {
+            state
+                .held
+                .retain(|node, _| view.nodes.iter().any(|seen| seen.observation.node == *node));
+            for decision in &round.decisions {
+                state.held.remove(&decision.node);
+                state
+                    .held
+                    .extend(decision.held_back().map(|why| (decision.node.clone(), why)));
+                state.requests.retain(|node, wish| {
+                    *node != decision.node || wish.force || decision.verdict != Diagnosis::Well
+                });
+            }
+        };
+        let mut amended = view.fleet_state.clone();
+        amend(&mut amended);
+        if amended != view.fleet_state {
+            let _again_next_round = self.world.update_fleet_state(amend).await;
+        }
     }
 
     /// The settings have changed, or labels, and no rule is about these nodes any more: what was done to them is taken back.

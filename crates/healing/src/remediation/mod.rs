@@ -38,6 +38,9 @@ const DOWN: Duration = Duration::from_secs(90);
 const SHORT: Duration = Duration::from_mins(6);
 const PROCESS: SignedDuration = SignedDuration::from_hours(3);
 const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+/// A kubelet can't run without its runtime, and one that is disabled is lost at the next boot.
+const BEFORE_KUBELET: &str = r#"for u in containerd crio; do ! systemctl is-enabled -q $u 2>/dev/null || { systemctl reset-failed $u; systemctl start $u; }; done
+[ "$(systemctl is-enabled kubelet)" != disabled ] || systemctl enable -q kubelet"#;
 /// What the node service checker notes on a node that it has drained.
 const COMPAT: &str = "node-svc-checker-drain-state";
 
@@ -306,18 +309,18 @@ impl Remediator {
         unit: &str,
     ) -> Result<ActionResult, StepFailure> {
         let remote = self.enter(sick_node).await?;
+        let before = match unit.trim_end_matches(".service") {
+            "kubelet" => BEFORE_KUBELET,
+            _ => "",
+        };
         let unit = quote(unit);
-        let script = format!("systemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}");
-        remote.script(&script).await?;
-        sleep(PAUSE).await;
-        let script = format!("systemctl is-active {unit} || true");
-        let state = remote.script(&script).await?;
-        match state.trim() {
-            "active" => Ok(ActionResult::Done),
-            state => Ok(ActionResult::Failed(format!(
-                "{unit} is {state} after its restart"
-            ))),
-        }
+        remote
+            .script(&format!(
+                "{before}\nsystemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}"
+            ))
+            .await?;
+        // Whether that helped, the checks say within the step's `wait`.
+        Ok(ActionResult::Done)
     }
 
     /// Another boot id shows that it restarted, whoever told it to.

@@ -71,6 +71,11 @@ pub enum ProbeKind {
         path: String,
         free_below: u8,
     },
+    /// New pods of several owners haven't started there for this long, and no other has since.
+    Pods {
+        #[schemars(with = "String")]
+        stuck: SignedDuration,
+    },
     /// Less than this is available, in percent.
     Memory { free_below: u8 },
     /// The host's clock is off by more than this.
@@ -199,6 +204,7 @@ impl ProbeKind {
             Self::Unit { unit } => unit.clone(),
             Self::Etcd {} => "etcd".to_owned(),
             Self::Disk { path, .. } => format!("disk {path}"),
+            Self::Pods { .. } => "pods".to_owned(),
             Self::Memory { .. } => "memory".to_owned(),
             Self::Clock { .. } => "clock".to_owned(),
             Self::Certificate { port, .. } => format!("certificate {port}"),

@@ -1,7 +1,7 @@
 //! The way into Kubernetes, and the nodes that the inventory's hosts are.
 
 pub mod add;
-pub(crate) mod api_route;
+pub mod api_route;
 pub(crate) mod control_plane;
 pub(crate) mod copy_binary;
 pub mod disruption_budget;

@@ -37,7 +37,7 @@ pub(crate) struct NodeRoute {
 }
 
 /// Host and port of a URL.
-pub(crate) fn host_and_port(url: &str) -> Option<(String, u16)> {
+pub fn host_and_port(url: &str) -> Option<(String, u16)> {
     let uri: http::Uri = url.parse().ok()?;
     Some((
         uri.host()?.trim_matches(['[', ']']).to_owned(),
@@ -62,7 +62,7 @@ fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
 }
 
 /// Through TLS: a balancer takes every connection. Where nobody may ask without a name, a refusal is an answer.
-async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
+pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
     matches!(
         port_certificate::status(from, host, port, "/readyz").await,
         Some(200 | 401 | 403)
@@ -110,7 +110,12 @@ impl NodeRoute {
         site: &ClusterSite,
         serving: &[String],
     ) -> Option<String> {
-        if !self.has_balancer {
+        // Names in the inventory can't be compared with addresses.
+        if !self.has_balancer
+            || node::planes(site)
+                .iter()
+                .any(|plane| node::address(site, plane).is_none())
+        {
             return None;
         }
         if let Some(plane) = serving
@@ -206,5 +211,5 @@ pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>
         .and_then(|map| map.data?.remove("kubeconfig"))
         .unwrap_or_default();
     let url = node::add::kubeconfig::value(&text, "server");
-    Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(host))))
+    Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(&host))))
 }
