@@ -12,7 +12,7 @@ containers() {
     install_programs "$host" kubeadm kubelet kubectl
     # As the packages of kubeadm have it.
     service "$host" kubelet --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf \
-      --config=/var/lib/kubelet/config.yaml '$KUBELET_KUBEADM_ARGS'
+      --housekeeping-interval=1m --config=/var/lib/kubelet/config.yaml '$KUBELET_KUBEADM_ARGS'
     inside "$host" sh -c 'systemctl daemon-reload && systemctl enable -q --now containerd && systemctl enable -q kubelet'
   done
 }

@@ -52,10 +52,13 @@ kind: ClusterConfiguration
 kubernetesVersion: $(kubernetes_version)
 controlPlaneEndpoint: $at:6443
 networking: {serviceSubnet: 10.233.0.0/18}
+apiServer: {extraArgs: [{name: enable-priority-and-fairness, value: "false"}]}
 etcd: {local: {imageTag: $(etcd_tag)}}
 controllerManager: {extraArgs: [{name: node-monitor-period, value: 2s}, {name: node-monitor-grace-period, value: 24s}]}
 ---
 $(kubelet_settings)
+nodeStatusUpdateFrequency: 2s
+nodeStatusReportFrequency: 1m
 TEXT
 }
 

@@ -60,22 +60,18 @@ start_parts() { # host, services
 }
 
 serving() {
-  local i
-  for i in $(seq 600); do
-    ! inside "$1" curl -fsk --max-time 2 https://127.0.0.1:6443/readyz >/dev/null 2>&1 || return 0
-    sleep 0.2
-  done
-  die "the API server of $1 doesn't get ready; see: lab sh $1 journalctl -u kube-apiserver"
+  inside "$1" curl -fsk --max-time 2 --retry 120 --retry-delay 1 --retry-all-errors https://127.0.0.1:6443/readyz >/dev/null 2>&1 ||
+    die "the API server of $1 doesn't get ready; see: lab sh $1 journalctl -u kube-apiserver"
 }
 
 # What a node said of itself before that moment (as in 2026-01-01T00:00:00Z) doesn't count.
 nodes_ready() { # since, how many
   local ready
   local said='{range .items[*].status.conditions[?(@.type=="Ready")]}{.status} {.lastHeartbeatTime}{"\n"}{end}'
-  for _ in $(seq 480); do
+  for _ in $(seq 240); do
     ready=$( (kubectl get nodes -o "jsonpath=$said") 2>/dev/null | awk -v since="$1" '$1 == "True" && $2 >= since' | wc -l) || true
     [ "$ready" -lt "$2" ] || return 0
-    sleep 0.25
+    sleep 0.7
   done
   die "only $ready of $2 nodes are ready"
 }
@@ -199,7 +195,7 @@ install_node() {
     access "$host" kube-proxy.conf "$at" /CN=system:kube-proxy
     service "$host" kube-apiserver $(apiserver_flags "$host" "$planes")
     service "$host" kube-controller-manager $(controller_flags)
-    service "$host" kube-scheduler --kubeconfig=$CONF/scheduler.conf --leader-elect=true
+    service "$host" kube-scheduler --kubeconfig=$CONF/scheduler.conf --leader-elect=true --secure-port=0
   else
     access "$host" kubelet.conf 127.0.0.1 "/O=system:nodes/CN=system:node:$host"
     access "$host" kube-proxy.conf 127.0.0.1 /CN=system:kube-proxy
@@ -268,13 +264,14 @@ apiserver_flags() { # host, members
 TEXT
 }
 
-# Dead nodes and leaders are noticed sooner than after kubespray's 40 s and 15 s: tests wait for it.
+# Dead nodes and leaders are noticed sooner than after kubespray's 40 s and 15 s: tests wait for it. A port that nobody asks would cost two RSA keys
+# at each start.
 controller_flags() {
   cat <<TEXT
 --kubeconfig=$CONF/controller-manager.conf --leader-elect=true --use-service-account-credentials=true
 --cluster-signing-cert-file=$CONF/ssl/ca.crt --cluster-signing-key-file=$CONF/ssl/ca.key --root-ca-file=$CONF/ssl/ca.crt
 --service-account-private-key-file=$CONF/ssl/sa.key --node-monitor-period=2s --node-monitor-grace-period=24s
---leader-elect-lease-duration=9s --leader-elect-renew-deadline=7s --leader-elect-retry-period=2s
+--leader-elect-lease-duration=9s --leader-elect-renew-deadline=7s --leader-elect-retry-period=2s --secure-port=0
 TEXT
 }
 
