@@ -11,7 +11,7 @@ pub fn proven_set(lab: &TestLab) -> String {
     drilled_set(lab)
 }
 
-fn drilled_set(lab: &TestLab) -> String {
+pub fn drilled_set(lab: &TestLab) -> String {
     lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
     let list: Value = serde_json::from_str(&list.stdout).expect("JSON");

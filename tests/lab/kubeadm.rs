@@ -46,26 +46,77 @@ fn a_cluster_of_kubeadm_grows() {
         .assert_healthy("its growth");
 }
 
+/// The cluster's endpoint is the address of node1.
 #[test]
-fn a_cluster_of_kubeadm_is_repaired_and_upgraded() {
-    let lab = cluster("kubeadm-repair", &HOSTS);
+fn a_cluster_of_kubeadm_loses_its_endpoint_and_is_upgraded() {
+    let mut lab = cluster("kubeadm-repair", &HOSTS);
+    lab.more(&["node5"]);
+    lab.write_inventory();
     arrange(&lab, &HOSTS[..3]);
-    let begin = Instant::now();
-    let told = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
-
-    a_dead_control_plane_is_replaced_by_an_empty_machine(&lab);
-    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
-        .with_known_fault(STORED_LEARNER)
-        .assert_healthy("a replacement");
-    told("another machine");
+    let through = |words: &[&str]| {
+        lab.patiently(&[&["kubectl", "--server=https://10.99.0.13:6443"], words].concat())
+    };
+    let proxy = lab.write("proxy.yml", KUBE_PROXY);
+    through(&["apply", "-f", proxy.to_str().expect("a path")]);
+    lab.run(&["kill", "node1"]);
+    through(&["wait", "node/node1", "--for=condition=Ready=Unknown"]);
+    lab.kopsrun(&["doctor"])
+        .says(2, &["where its kubelet asks: 10.99.0.11"]);
+    let replace = [
+        "replace-node",
+        "node1",
+        "--with",
+        "node5",
+        "--fenced",
+        "--yes",
+    ];
+    lab.kopsrun(&replace)
+        .says(0, &["10.99.0.11 = node1", "3 voters, all healthy"]);
+    let proxy = through(&[
+        "get",
+        "-n",
+        "kube-system",
+        "cm/kube-proxy",
+        "ds/kube-proxy",
+        "-o",
+        "yaml",
+    ]);
+    assert!(
+        proxy.contains("https://10.99.0.12:6443")
+            && proxy.contains("restartedAt")
+            && !proxy.contains("restart-due"),
+        "{proxy}"
+    );
+    through(&[
+        "delete",
+        "-n",
+        "kube-system",
+        "cm/kube-proxy",
+        "ds/kube-proxy",
+    ]);
+    let planes = ["node2", "node3", "node5"];
+    arrange(&lab, &planes);
+    let check = ClusterCheck::of(&lab, &planes, &["node2", "node3", "node4", "node5"])
+        .with_known_fault(STORED_LEARNER);
+    check.assert_healthy("a replacement");
     it_is_upgraded_by_kubeadm(&lab);
-    told("an upgrade");
-    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
-        .with_known_fault(STORED_LEARNER)
-        // While the other two wait for their turn.
+    // While the other two wait for their turn.
+    check
         .with_known_fault("its kubelet of v1.34.3 doesn't go with an API server of v1.33.4")
         .assert_healthy("an upgrade");
 }
+
+/// A stand-in for kubeadm's add-on, whose image no registry of packages has: its objects, on no node.
+const KUBE_PROXY: &str = "---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: kube-proxy, namespace: kube-system}, data: {kubeconfig.conf: 'server: https://10.99.0.11:6443'}}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: kube-proxy, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: proxy}}
+  template: {metadata: {labels: {app: proxy}}, spec: {nodeSelector: {none: here}, containers: [{name: proxy, image: lab/idle:1}]}}
+";
 
 /// Its static pods are taken away and come back, also when kopsrun is killed in between.
 #[test]
@@ -84,6 +135,7 @@ fn a_cluster_of_kubeadm_is_restored() {
     lab.kopsrun(&restore).says(0, &["3 members serve the same"]);
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).assert_healthy("a restore");
     lab.has_nothing_to_do(&restore, &[]);
+    two_of_three_machines_are_new_and_empty(&lab);
 }
 
 /// The lab's inventory with other groups.
@@ -137,12 +189,23 @@ fn a_control_plane_joins_with_its_member_of_etcd(lab: &TestLab, planes: &[&str])
     lab.succeed(&add);
 }
 
-/// It has an operating system and nothing else: no kubelet that could run a member of etcd.
-fn a_dead_control_plane_is_replaced_by_an_empty_machine(lab: &TestLab) {
-    lab.run(&["replace", "node3"]);
-    let replace = ["replace-node", "node3", "--yes", "--accept-new-host-key"];
-    lab.kopsrun(&[&replace[..], &["node3"]].concat())
-        .says(0, &["3 voters, all healthy"]);
+/// They have an operating system and nothing else: no kubelet that could run a member of etcd. One of them was the cluster's endpoint.
+fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
+    lab.run(&["kubectl", "create", "configmap", "in-no-backup"]);
+    lab.etcdctl("node2", &["get", "health"]);
+    lab.run(&["replace", "node1", "node3"]);
+    let recover = [
+        "recover",
+        "--yes",
+        "--accept-new-host-key=node1",
+        "--accept-new-host-key=node3",
+    ];
+    lab.kopsrun(&recover)
+        .says(0, &["the data of node2", "3 of 3 voters are healthy"]);
+    ClusterCheck::of(lab, &HOSTS[..3], &HOSTS)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a second disaster");
+    lab.run(&["kubectl", "get", "configmap", "in-no-backup"]);
 }
 
 /// kubeadm takes a minute and a half for a control plane: usually one is enough.
@@ -150,7 +213,7 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab) {
     let variables = "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n";
     lab.write("group_vars/all.yml", variables);
     let (hosts, limit, count): (&[&str], _, _) = match every_step() {
-        true => (&HOSTS, "all", "4 nodes"),
+        true => (&["node2", "node3", "node4", "node5"], "all", "4 nodes"),
         false => (&HOSTS[1..2], "node2", "1 node"),
     };
     for host in hosts {

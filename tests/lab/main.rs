@@ -28,6 +28,7 @@ mod node_troubles;
 mod nodes;
 mod packages;
 mod play;
+mod recover;
 mod replace_node;
 mod restore_etcd;
 mod schedule;

@@ -323,9 +323,10 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a new control plane");
 
+    // It is the endpoint in kubeadm-config and cluster-info.
     let remove = [
         "remove-node",
-        "node9",
+        "node1",
         "--yes",
         "--force",
         "--without-backup",
@@ -342,8 +343,11 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     );
     voters(lab, "3 of 3 voters healthy");
     let unit = lab.sh("node2", "systemctl cat kube-apiserver");
-    assert!(!unit.contains("10.99.0.19"), "{unit}");
-    lab.kopsrun(&["remove-node", "node1", "--yes", "--without-backup"])
+    assert!(!unit.contains("10.99.0.11"), "{unit}");
+    lab.kopsrun(&["remove-node", "node2", "--yes", "--without-backup"])
         .says(5, &["2 voters would be left"]);
-    is_whole(cluster, &NODES, "a control plane's removal");
+    lab.sh("node1", "rm -f /etc/kubernetes/admin.conf");
+    ClusterCheck::new(cluster, &planes[1..], &nodes[1..])
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a control plane's removal");
 }

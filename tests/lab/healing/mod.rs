@@ -1,6 +1,7 @@
 //! `kopsrun heal` on a real Kubernetes whose nodes fall sick: API servers, controllers, scheduler and kubelets, on six hosts with
 //! etcd; only the containers are empty. Needs root and the lab; required, never skipped.
 
+mod causes;
 mod monitoring;
 mod others;
 mod partitions;

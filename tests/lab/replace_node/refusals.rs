@@ -47,7 +47,8 @@ fn nothing_is_done_that_the_cluster_cannot_bear() {
     certificates_that_would_not_serve_are_refused(&cluster);
 }
 
-/// The machine comes back at another address than those of its certificates: told before the old member is gone.
+/// The machine comes back at another address than those of its certificates: new ones are issued. Without the CA's key that is told
+/// before the old member is gone.
 fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     let before = cluster.members("node1");
     cluster.lose("node3");
@@ -56,6 +57,14 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     let other = text.replacen("node3:", "node3:\n      access_ip: 10.99.0.99", 1);
     assert_ne!(text, other);
     std::fs::write(&inventory, &other).expect("written");
+    let rename = |from: &str, to: &str| {
+        ["node1", "node2"].map(|host| {
+            cluster
+                .lab
+                .sh(host, &format!("[ ! -e {from} ] || mv {from} {to}"))
+        })
+    };
+    rename("/etc/ssl/etcd/ssl/ca-key.pem", "/root/key");
     cluster.replace("node3", &[]).says(
         5,
         &[
@@ -64,5 +73,14 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
         ],
     );
     assert_eq!(cluster.members("node1"), before);
-    std::fs::write(&inventory, &text).expect("written");
+    rename("/root/key", "/etc/ssl/etcd/ssl/ca-key.pem");
+    cluster.lab.sh("node3", r"ip address add 10.99.0.99/24 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/'); ip route add 10.99.0.8/29 src 10.99.0.99 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/')");
+    cluster
+        .replace("node3", &[])
+        .says(0, &["signs new ones", "3 voters, all healthy"]);
+    assert!(
+        cluster
+            .etcdctl("node1", &["endpoint", "status", "--cluster"])
+            .contains("10.99.0.99")
+    );
 }

@@ -1,0 +1,80 @@
+//! The cause decides what is done, and what isn't done is told.
+
+use super::HealDaemon;
+use crate::cluster_check::ClusterCheck;
+use crate::machines::kubernetes::{KubeCluster, ONE_PLANE};
+
+const SETTINGS: &str = "
+mode: act
+every: 1s
+brake: {sick: 3, at_once: 3, per_hour: 50}
+rules:
+- name: workers
+  hosts: kube_node:!kube_control_plane
+  grace: 0s
+  healthy_for: 1s
+  checks: [{kind: condition, for: 1s}, {kind: pods, stuck: 5s}]
+  steps: [{restart-service: kubelet, wait: 90s}, {reboot: {}}]
+  attempts: {max: 1}
+";
+
+#[test]
+fn each_cause_gets_its_own_remedy_or_a_message() {
+    let cluster = KubeCluster::with_one_plane("causes");
+    let lab = &cluster.0;
+    let status_says = |words: &str| {
+        cluster.until(words, || {
+            lab.kopsrun(&["heal", "status"]).text().contains(words)
+        });
+    };
+    let started =
+        |host: &str, unit: &str| lab.sh(host, &format!("systemctl show -p InvocationID {unit}"));
+    let untouched = || {
+        [
+            started("node4", "kubelet"),
+            started("node5", "ssh"),
+            started("node6", "ssh"),
+        ]
+    };
+    let before = untouched();
+    let daemon = HealDaemon::start(&cluster, "causes", SETTINGS);
+    daemon.until_said("this daemon leads");
+    lab.succeed(&["heal", "now", "node4"]);
+    cluster.until("the request for a well node is dropped", || {
+        !cluster
+            .kubectl(&["get", "configmaps", "-n", "kube-system", "-o", "yaml"])
+            .contains("wishes")
+    });
+
+    // The check fails on all three, for three reasons. The balancer on node4 still takes connections.
+    lab.run(&["part", "node4", "node1"]);
+    lab.sh("node5", "systemctl stop containerd kubelet");
+    lab.sh("node6", "systemctl disable -q --now kubelet");
+    status_says("node4: it can't reach the API server");
+    cluster.until("both kubelets run", || {
+        ["node5", "node6"].iter().all(|host| {
+            lab.sh(host, "systemctl is-active containerd kubelet; true") == "active\nactive"
+        })
+    });
+    assert_eq!(untouched(), before);
+    // Its kubelet takes a while to notice that the way is open again.
+    lab.succeed(&["heal", "pause", "node4", "-m", "the network is back"]);
+    lab.run(&["unpart"]);
+    status_says("incidents     none");
+
+    // Ready, and no pod gets a network. Its one attempt is used up.
+    lab.sh("node6", "mv /opt/cni/bin/host-local /root");
+    for pod in ["a", "b"] {
+        cluster.kubectl(&[
+            "run",
+            pod,
+            "--image=lab/idle:1",
+            r#"--overrides={"spec":{"nodeName":"node6"}}"#,
+        ]);
+    }
+    status_says("node6: it is ready, and doesn't do its work; held back by G9");
+    daemon.kill();
+    lab.sh("node6", "mv /root/host-local /opt/cni/bin");
+    cluster.kubectl(&["delete", "pod", "a", "b", "--force"]);
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("healing");
+}

@@ -1,0 +1,84 @@
+//! `kopsrun recover` chooses what loses least, one disaster after the other. Needs root and the lab; required, never skipped.
+
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::TestLab;
+
+const NODES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
+const RECOVER: [&str; 2] = ["recover", "--yes"];
+const STOP: &str = "systemctl stop etcd";
+const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
+
+#[track_caller]
+fn has_keys(lab: &TestLab, wanted: &[&str]) {
+    ClusterCheck::of_etcd(lab, &NODES[..lab.names().len()])
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a recovery");
+    let keys = lab.etcdctl("node3", &["get", "", "--from-key", "--keys-only"]);
+    assert_eq!(keys.split_whitespace().collect::<Vec<_>>(), wanted);
+}
+
+#[test]
+fn the_newer_of_survivor_and_backup_is_taken() {
+    let lab = TestLab::with_etcd("night", "35");
+    lab.sh("node1", STOP);
+    lab.etcdctl("node2", &["put", "a", "in the backup, not on node1"]);
+    lab.succeed(&["backup", "create"]);
+    for host in &NODES[1..3] {
+        lab.sh(host, LOSE);
+    }
+    lab.kopsrun(&RECOVER)
+        .says(5, &["is not verified", "kopsrun backup drill"]);
+    let set = crate::disasters::drilled_set(&lab);
+    lab.kopsrun(&["recover"])
+        .says(5, &[&format!("To do: restore etcd {set}"), "not confirmed"]);
+    assert!(lab.kill_at(&RECOVER, ("step_succeeded", "restore", 0)));
+    lab.kopsrun(&RECOVER).says(0, &["was interrupted"]);
+    has_keys(&lab, &["a"]);
+
+    lab.etcdctl("node1", &["put", "b", "in no backup"]);
+    lab.run(&["replace", "node2", "node3"]);
+    lab.sh("node1", STOP);
+    lab.kopsrun(&RECOVER)
+        .says(5, &["--accept-new-host-key node3", "--fenced node3"]);
+    let plan = lab.kopsrun(&[
+        "restore",
+        "etcd",
+        &set,
+        "--plan",
+        "--accept-new-host-key=node2",
+        "--accept-new-host-key=node3",
+    ]);
+    plan.says(0, &["LOST", "the disk of node1"]);
+    members_are_counted_in_the_data(&lab);
+    lab.follow_hint(&plan, "recover").says(
+        0,
+        &["etcd recover, then replace-node node2, then replace-node node3"],
+    );
+    has_keys(&lab, &["a", "b"]);
+    lab.has_nothing_to_do(&RECOVER, &[]);
+}
+
+/// Somebody has taken the lost machines out of the group.
+fn members_are_counted_in_the_data(lab: &TestLab) {
+    let all = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write(
+        "alone.yml",
+        &all.replace("        node2:\n", "")
+            .replace("        node3:\n", ""),
+    );
+    lab.bare(&["etcd", "coldstart", "--yes", "-i", "alone.yml"])
+        .says(5, &["1 of 3", "2 are needed"]);
+}
+
+/// Each of the two is "another dead member" for the replacement of the other.
+#[test]
+fn two_of_five_members_are_lost_in_a_full_stop() {
+    let lab = TestLab::with("five", "etcd-35", &NODES);
+    lab.etcdctl("node1", &["put", "a", "kept"]);
+    for (host, fate) in NODES.iter().zip([STOP, LOSE, LOSE, STOP, STOP]) {
+        lab.sh(host, fate);
+    }
+    lab.kopsrun(&RECOVER)
+        .says(0, &["3 of 5 members have their data: nothing is lost"]);
+    has_keys(&lab, &["a"]);
+}
