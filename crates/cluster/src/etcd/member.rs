@@ -124,6 +124,12 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// As many voters as a majority needs say their status, whether or not they have a leader.
+    pub fn enough_run(&self) -> bool {
+        let voters = self.members.iter().filter(|s| !s.member.learner);
+        voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
+    }
+
     pub fn voters(&self) -> VoterCount {
         let voters = self.members.iter().filter(|s| !s.member.learner);
         VoterCount {

@@ -9,14 +9,13 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::StepFileRun;
 use crate::engine::{StepCheck, StepFailure};
-use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::etcd_service::no_kubelet;
 use crate::etcd::restore_etcd::detect_quorum;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
 use crate::etcd::stored_data;
 use crate::node::replace::{DataDirState, GROUP};
 use futures::future::{join_all, try_join_all};
-use kopsrun_cluster::etcd::etcd_settings;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
@@ -118,13 +117,10 @@ async fn hosts_with_data(
                 continue;
             }
         };
-        let failed = |error: std::io::Error| StepFailure::new(format!("{name}: {error}"));
-        let Some(settings) = etcd_settings::settings(&remote).await.map_err(failed)? else {
+        let Some(host) = stored_data::member_host(&remote).await? else {
             notes.push(format!("{name} has no settings of etcd, and is left out"));
             continue;
         };
-        let service = EtcdService::read(&remote, &settings).await?;
-        let host = member_host::read_member_host(&remote, settings, service, false).await?;
         match host.data {
             Some(DataDirState::Of(_)) if !host.machine.can_run => return Err(no_kubelet(name)),
             Some(DataDirState::Of(_)) => hosts.push(host),

@@ -74,12 +74,8 @@ async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> 
     loop {
         let is_last = Instant::now() > until;
         let view = etcd.cluster_view().await?;
-        let running = view
-            .members
-            .iter()
-            .filter(|s| !s.member.learner && s.status.is_some());
         let voters = view.voters();
-        if is_last || !view.stale && voters.has_quorum() || running.count() < voters.quorum() {
+        if is_last || !view.stale && voters.has_quorum() || !view.enough_run() {
             return Ok(view);
         }
         tokio::time::sleep(Duration::from_millis(250)).await;

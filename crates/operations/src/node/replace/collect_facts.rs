@@ -7,7 +7,7 @@ use super::facts::{
 use super::inspect_machine;
 use super::issue_certificates;
 use super::member_settings::{self, address};
-use super::plan::{enough_run, quorum_lost};
+use super::plan::quorum_lost;
 use super::replace_context::TemplateMember;
 use crate::certs::etcd_member_certs;
 use crate::checks::cluster_identity;
@@ -235,7 +235,7 @@ pub(super) async fn majority(
         if !view.stale {
             return Ok(());
         }
-        if !enough_run(&view) || Instant::now() > until {
+        if !view.enough_run() || Instant::now() > until {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
             return Err(quorum_lost(&view, &ground.hosts(site, &members)));
         }

@@ -139,7 +139,7 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
 /// Why nothing can be done without a majority, and what can.
 pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFailure {
     let (voters, quorum) = (view.voters(), view.voters().quorum());
-    if enough_run(view) {
+    if view.enough_run() {
         return StepFailure::new(format!(
             "enough of the {} voters run, but none answers a linearizable read: they have no leader",
             voters.total
@@ -171,12 +171,6 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
             "their disks are lost? replacing members can't help: kopsrun etcd recover takes the data of one that is left, \
              kopsrun restore etcd SET those of a backup",
         )
-}
-
-/// As many voters as a majority needs say their status, whether or not they have a leader.
-pub(super) fn enough_run(view: &ClusterView) -> bool {
-    let voters = view.members.iter().filter(|s| !s.member.learner);
-    voters.filter(|s| s.status.is_some()).count() >= view.voters().quorum()
 }
 
 fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
