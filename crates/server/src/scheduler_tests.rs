@@ -280,9 +280,14 @@ async fn a_night(seed: u64) {
             .count();
         assert!(times >= 1, "seed {seed}: {hour}:00 was missed: {done:?}");
     }
-    let moments: std::collections::BTreeSet<_> =
-        history_of(&world).iter().map(|d| d.moment).collect();
-    let doubles = done.len().saturating_sub(moments.len());
+    // Counted in what was done: the history may lack a job that ended in the night's last second.
+    let hours: BTreeSet<_> = done.iter().map(|(_, at)| at.as_second() / 3600).collect();
+    let doubles = done.len() - hours.len();
+    let noted = history_of(&world).len();
+    assert!(
+        noted + excused >= KILLS as usize,
+        "seed {seed}: {noted} are in the history"
+    );
     assert!(
         doubles <= excused,
         "seed {seed}: {doubles} were done twice, {excused} excused"
@@ -297,11 +302,18 @@ fn history_of(world: &SchedulerWorld) -> Vec<JobResult> {
     })
 }
 
+fn play(seed: u64) {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build();
+    runtime.expect("a runtime").block_on(a_night(seed));
+}
+
 #[test]
 fn nothing_is_missed_or_doubled_whoever_dies() {
-    fuzz_support::histories("nights of a keeper", |seed| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build();
-        runtime.expect("a runtime").block_on(a_night(seed));
-    });
+    fuzz_support::histories("nights of a keeper", play);
+}
+
+#[test]
+fn a_job_may_end_as_the_night_does() {
+    play(17_783_952_139_878_415);
 }
