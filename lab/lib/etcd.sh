@@ -5,8 +5,8 @@ SSL=/etc/ssl/etcd/ssl
 
 etcd() {
   local version=35 host members began=$SECONDS
-  case ${1:-} in 34 | 35) version=$1; shift ;; esac
-  [ $# -ge 1 ] || die "usage: lab etcd [34|35] HOST HOST HOST"
+  case ${1:-} in 3[4-7] | 3.*) version=$1; shift ;; esac
+  [ $# -ge 1 ] || die "usage: lab etcd [VERSION] HOST HOST HOST"
   need_known "$@"
   for host; do running "$host" || die "$host is off"; done
   members="$*"
@@ -71,13 +71,18 @@ etcdctl() {
 # --- programs
 
 fetch_etcd_once() {
-  case $1 in 34 | 35) ;; *) die "etcd 34 or 35" ;; esac
-  locked "$STORE/etcd.lock" fetch_etcd "$1"
+  [[ $1 =~ ^3([4-7]|\.[5-9]\.[0-9]+)$ ]] || die "versions of etcd are 34, 35, 36, 37, or a release like 3.5.37"
+  [ -x "$STORE/etcd/$1/etcd" ] || locked "$STORE/etcd.lock" fetch_etcd "$1"
 }
 
 fetch_etcd() {
   local dir=$STORE/etcd/$1 suite=trixie
   [ ! -x "$dir/etcd" ] || return 0
+  case $1 in
+    36) build_etcd 3.6.17 "$dir"; return ;;
+    37) build_etcd 3.7.4 "$dir"; return ;;
+    3.*) build_etcd "$1" "$dir"; return ;;
+  esac
   [ "$1" != 34 ] || suite=bookworm
   fetch_etcd_debian "$suite" "$dir" || die "cannot fetch etcd of Debian's $suite: $(tail -2 "$STORE/etcd.log")"
 }
@@ -87,6 +92,22 @@ fetch_etcd_debian() {
   { own_apt "$suite" "$apt" deb && unpack_debs "$apt/root" etcd-server etcd-client; } </dev/null >"$STORE/etcd.log" 2>&1 || return 1
   keep_etcd "$apt/root/usr/bin" "$dir"
   rm -rf "$apt"
+}
+
+# No distribution has these versions: Go builds them from their modules.
+build_etcd() { # release, directory
+  local work=$2.build
+  echo "lab: building etcd $1 (once, two minutes)" >&2
+  command -v go >/dev/null || [ -x "$STORE/go/bin/go" ] || conda_install "$STORE/go" go-nocgo=1.26
+  rm -rf "$work"
+  mkdir -p "$work"
+  (
+    export PATH=$PATH:$STORE/go/bin CGO_ENABLED=0 GOGC=400
+    cd "$work" && go mod init lab && go get -tool go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$1" &&
+      go build -trimpath -ldflags '-s -w' -o bin/ tool && mv bin/server bin/etcd
+  ) </dev/null >"$STORE/etcd.log" 2>&1 9>&- || die "etcd $1 can't be built; the end of $STORE/etcd.log: $(tail -5 "$STORE/etcd.log")"
+  keep_etcd "$work/bin" "$2"
+  rm -rf "$work"
 }
 
 keep_etcd() {

@@ -30,8 +30,8 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-34 | etcd-35 | kubernetes-v[0-9]* | kubeadm-v[0-9]*) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-34, etcd-35, kubernetes-VERSION and kubeadm-VERSION" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubeadm-v[0-9]*) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubernetes-VERSION and kubeadm-VERSION" ;;
   esac
 }
 
