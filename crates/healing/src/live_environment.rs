@@ -5,7 +5,7 @@ use super::leader_election::LeaderStatus;
 use super::policy::{
     ActionResult, CheckResult, Diagnosis, FleetState, HealingAction, NodeIncident,
 };
-use super::probes::{NodeProber, WatchedNode, query_prometheus};
+use super::probes::{NodeProber, WatchedNode};
 use super::remediation::{RemediationTarget, Remediator};
 use super::reporter::Reporter;
 use super::settings::{HealMode, HealSettings};
@@ -122,16 +122,7 @@ impl LiveEnvironment {
         let Some(gate) = &self.settings.gate else {
             return Ok(());
         };
-        match query_prometheus(&gate.url, &gate.query).await {
-            Ok(series) if series.is_empty() => Ok(()),
-            Ok(series) => {
-                let name = series.iter().find_map(|labels| labels.get("alertname"));
-                let name = name.map_or_else(|| gate.query.clone(), Clone::clone);
-                Err(format!("Prometheus says: {name}"))
-            }
-            // As kured: who can't be asked hasn't agreed.
-            Err(why) => Err(format!("Prometheus can't be asked: {why}")),
-        }
+        kopsrun_health::prometheus::gate(&gate.url, &gate.query).await
     }
 
     async fn backup(

@@ -5,17 +5,15 @@ use crate::policy::CheckResult;
 use crate::settings::{HealSettings, HealthCheck, ProbeKind};
 use futures::future::join_all;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_health::prometheus::{SeriesLabels, innermost_reason, query_prometheus};
 use kopsrun_operations::node;
 use reqwest::{Certificate, Client, redirect};
-use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-
-const PROMETHEUS: Duration = Duration::from_secs(10);
 
 /// One client for each authority that certificates are checked by.
 #[derive(Default)]
@@ -130,8 +128,6 @@ impl HttpProber {
 /// What Prometheus answered: the labels of each series.
 pub(super) struct PrometheusResults(BTreeMap<(String, String), Result<Vec<SeriesLabels>, String>>);
 
-type SeriesLabels = BTreeMap<String, String>;
-
 impl PrometheusResults {
     pub(super) fn about(&self, watched: &WatchedNode, url: &str, query: &str) -> CheckResult {
         let answer = self.0.get(&(url.to_owned(), query.to_owned()));
@@ -160,59 +156,9 @@ impl PrometheusResults {
     }
 }
 
-/// The labels of each series of an instant query's result.
-pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels>, String> {
-    #[derive(Deserialize)]
-    struct QueryResponse {
-        data: QueryData,
-    }
-    #[derive(Deserialize)]
-    struct QueryData {
-        #[serde(rename = "resultType")]
-        kind: String,
-        result: serde_json::Value,
-    }
-    #[derive(Deserialize)]
-    struct QuerySeries {
-        metric: SeriesLabels,
-    }
-    let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let client = Client::builder().timeout(PROMETHEUS).build();
-    let mut address = url::Url::parse(&format!("{}/api/v1/query", url.trim_end_matches('/')))
-        .map_err(|error| format!("{url}: {error}"))?;
-    address.query_pairs_mut().append_pair("query", query);
-    let request = client.map_err(|e| innermost_reason(&e))?.get(address);
-    let answer = request.send().await.map_err(|e| innermost_reason(&e))?;
-    let status = answer.status();
-    let text = answer.text().await.map_err(|e| innermost_reason(&e))?;
-    if !status.is_success() {
-        return Err(format!("Prometheus answers {status}"));
-    }
-    let answer: QueryResponse = serde_json::from_str(&text)
-        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
-    if answer.data.kind != "vector" {
-        return Err(format!(
-            "the query gives a {}, not a vector",
-            answer.data.kind
-        ));
-    }
-    let series: Vec<QuerySeries> = serde_json::from_value(answer.data.result)
-        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
-    Ok(series.into_iter().map(|series| series.metric).collect())
-}
-
 fn bracketed(ip: &str) -> String {
     match ip.contains(':') {
         true => format!("[{ip}]"),
         false => ip.to_owned(),
     }
-}
-
-/// The innermost reason says most.
-fn innermost_reason(error: &reqwest::Error) -> String {
-    let mut reason: &dyn std::error::Error = error;
-    while let Some(source) = reason.source() {
-        reason = source;
-    }
-    reason.to_string()
 }

@@ -6,8 +6,6 @@ mod silent_hosts;
 mod ssh;
 mod stuck_pods;
 
-pub use http::query_prometheus;
-
 use super::environment::NodeReading;
 use super::notify::FiringAlerts;
 use super::policy::{ApiStatus, CheckResult, CordonStatus, NodeObservation, SshStatus};

@@ -4,6 +4,7 @@ use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_health::{clock, disk, memory};
 use kopsrun_operations::node::api_route::{host_and_port, is_ready};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,10 +18,9 @@ const API: Duration = Duration::from_secs(4);
 /// What a program may print to standard error before it is cut off.
 const WORDS: usize = 400;
 
-/// Which boot, whether the kubelet runs, and what time it is there.
+/// Which boot, and whether the kubelet runs.
 const ALWAYS: &str = "echo boot=$(cat /proc/sys/kernel/random/boot_id)
 echo kubelet=$(systemctl is-active kubelet.service 2>/dev/null)
-echo time=$(date +%s.%N)
 ";
 /// Where the kubelet asks for the API server.
 const SERVER: &str = r#"p=$(pidof -s kubelet) && a=$(tr '\0' '\n' </proc/$p/cmdline)
@@ -37,6 +37,8 @@ pub(super) struct HostReadings {
     values: BTreeMap<String, String>,
     /// The host's clock minus ours.
     off_by: SignedDuration,
+    disks: BTreeMap<String, disk::DiskUse>,
+    memory: Option<memory::MemoryUse>,
 }
 
 pub(super) async fn probe_host(
@@ -55,16 +57,10 @@ pub(super) async fn probe_host(
                 )
             }
             ProbeKind::Disk { path, .. } => {
-                let path = quote(path);
-                writeln!(
-                    script,
-                    "echo disk:{path}=$(df -P {path} | awk 'NR==2{{print 100-$5}}')"
-                )
+                writeln!(script, "{}; disk {}", disk::FUNCTION, quote(path))
             }
-            ProbeKind::Memory { .. } => writeln!(
-                script,
-                "awk '/^MemTotal/{{t=$2}}/^MemAvailable/{{a=$2}}END{{printf \"memory=%d\\n\",a*100/t}}' /proc/meminfo"
-            ),
+            ProbeKind::Memory { .. } => writeln!(script, "{}", memory::SCRIPT),
+            ProbeKind::Clock { .. } => writeln!(script, "{}", clock::SCRIPT),
             _ => Ok(()),
         };
     }
@@ -80,8 +76,7 @@ pub(super) async fn probe_host(
             return (SshStatus::Closed(why), HostReadings::default());
         }
     };
-    let took = Timestamp::now().duration_since(asked);
-    let facts = HostReadings::read(&said, asked.saturating_add(took / 2).unwrap_or(asked));
+    let facts = HostReadings::read(&said, [asked, Timestamp::now()]);
     let value = |key: &str| {
         facts
             .values
@@ -108,19 +103,17 @@ async fn reaches_api(remote: &RemoteHost, server: &str) -> bool {
 }
 
 impl HostReadings {
-    fn read(said: &str, now: Timestamp) -> Self {
+    fn read(said: &str, asked: [Timestamp; 2]) -> Self {
         let lines = said.lines().filter_map(|line| line.rsplit_once('='));
         let values: BTreeMap<String, String> = lines
             .map(|(key, value)| (key.to_owned(), value.trim().to_owned()))
             .collect();
-        let seconds: Option<f64> = values.get("time").and_then(|text| text.parse().ok());
-        let off_by = seconds.map_or(SignedDuration::ZERO, |there| {
-            SignedDuration::try_from_secs_f64(
-                (there - now.as_duration().as_secs_f64()).clamp(-1e10, 1e10),
-            )
-            .unwrap_or_default()
-        });
-        Self { values, off_by }
+        Self {
+            values,
+            off_by: clock::offset(said, asked),
+            disks: disk::read(said),
+            memory: memory::read(said),
+        }
     }
 
     /// What a check finds in them.
@@ -128,12 +121,12 @@ impl HostReadings {
         if !matches!(ssh, SshStatus::Open { .. }) {
             return CheckResult::Broken("the host can't be entered".to_owned());
         }
-        let low = |key: &str, what: &str, limit: u8| match self
-            .values
-            .get(key)
-            .and_then(|text| text.parse::<u8>().ok())
+        let low = |share: Option<f64>, what: &str, limit: u8| match share
+            .map(|share| (share * 100.0).floor())
         {
-            Some(free) if free < limit => CheckResult::Bad(format!("{free} % of {what} is free")),
+            Some(free) if free < f64::from(limit) => {
+                CheckResult::Bad(format!("{free} % of {what} is free"))
+            }
             Some(_) => CheckResult::Fine,
             None => CheckResult::Broken(format!("nobody says how much of {what} is free")),
         };
@@ -143,8 +136,16 @@ impl HostReadings {
                 Some(state) if !state.is_empty() => CheckResult::Bad(format!("{unit} is {state}")),
                 _ => CheckResult::Broken(format!("systemd says nothing of {unit}")),
             },
-            ProbeKind::Disk { path, free_below } => low(&format!("disk:{path}"), path, *free_below),
-            ProbeKind::Memory { free_below } => low("memory", "the memory", *free_below),
+            ProbeKind::Disk { path, free_below } => low(
+                self.disks.get(path).map(|disk| disk.space),
+                path,
+                *free_below,
+            ),
+            ProbeKind::Memory { free_below } => low(
+                self.memory.map(|memory| memory.share),
+                "the memory",
+                *free_below,
+            ),
             ProbeKind::Clock { off_by } if self.off_by.abs() > *off_by => CheckResult::Bad(
                 format!("its clock is off by {:.1} s", self.off_by.as_secs_f64()),
             ),
@@ -224,9 +225,8 @@ mod tests {
     #[test]
     fn facts_are_read_from_what_the_script_prints() {
         let now = Timestamp::from_second(1000).expect("a time");
-        let said =
-            "boot=abc\nkubelet=active\ntime=1007.5\nunit:a=b.service=failed\ndisk:/=4\nmemory=60\n";
-        let facts = HostReadings::read(said, now);
+        let said = "boot=abc\nkubelet=active\ntime 1007.5\nunit:a=b.service=failed\ndisk / 1 100 4 9 9\nmemory 60 100\n";
+        let facts = HostReadings::read(said, [now; 2]);
         let open = SshStatus::Open {
             boot: "abc".to_owned(),
             kubelet: true,
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn no_time_of_a_host_ends_the_daemon() {
-        let off_by = |said| HostReadings::read(said, Timestamp::UNIX_EPOCH).off_by;
-        assert!(off_by("time=nan").is_zero() && off_by("time=-inf").abs().as_hours() > 24);
+        let off_by = |said| HostReadings::read(said, [Timestamp::UNIX_EPOCH; 2]).off_by;
+        assert!(off_by("time nan").is_zero() && off_by("time -inf").abs().as_hours() > 24);
     }
 }

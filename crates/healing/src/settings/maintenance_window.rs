@@ -2,8 +2,6 @@
 
 use super::step::StepKind;
 use jiff::Timestamp;
-use jiff::civil::{Time, Weekday};
-use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -51,57 +49,11 @@ fn disruptive() -> Vec<StepKind> {
 impl MaintenanceWindow {
     /// Whether it is open then. An error says which part of the settings can't be read.
     pub fn is_open(&self, now: Timestamp) -> Result<bool, String> {
-        let zone =
-            TimeZone::get(&self.tz).map_err(|_| format!("there is no time zone {}", self.tz))?;
-        let (from, to) = (time(&self.from)?, time(&self.to)?);
-        let mut days = Vec::new();
-        for text in &self.days {
-            days.extend(range(text)?);
-        }
-        let now = now.to_zoned(zone);
-        let (at, today) = (now.time(), now.weekday());
-        // From 22:00 to 05:00: in the morning, yesterday's night is the one that counts.
-        let (open, day) = match from <= to {
-            true => (from <= at && at < to, today),
-            false if at < to => (true, today.previous()),
-            false => (from <= at, today),
-        };
-        Ok(open && (days.is_empty() || days.contains(&day)))
+        let Self {
+            days, from, to, tz, ..
+        } = self.clone();
+        kopsrun_health::window::WeeklyHours { days, from, to, tz }.is_open(now)
     }
-}
-
-fn time(text: &str) -> Result<Time, String> {
-    let wrong = || format!("{text} isn't a time like 01:00");
-    let (hour, minute) = text.split_once(':').ok_or_else(wrong)?;
-    let parts = (hour.parse().ok(), minute.parse().ok());
-    let (Some(hour), Some(minute)) = parts else {
-        return Err(wrong());
-    };
-    Time::new(hour, minute, 0, 0).map_err(|_| wrong())
-}
-
-fn weekday(text: &str) -> Result<Weekday, String> {
-    Ok(match text.trim().to_ascii_lowercase().as_str() {
-        "mon" | "monday" => Weekday::Monday,
-        "tue" | "tuesday" => Weekday::Tuesday,
-        "wed" | "wednesday" => Weekday::Wednesday,
-        "thu" | "thursday" => Weekday::Thursday,
-        "fri" | "friday" => Weekday::Friday,
-        "sat" | "saturday" => Weekday::Saturday,
-        "sun" | "sunday" => Weekday::Sunday,
-        _ => return Err(format!("{text} isn't a day like mon")),
-    })
-}
-
-fn range(text: &str) -> Result<Vec<Weekday>, String> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (mut day, last) = (weekday(first)?, weekday(last)?);
-    let mut days = vec![day];
-    while day != last {
-        day = day.next();
-        days.push(day);
-    }
-    Ok(days)
 }
 
 #[cfg(test)]

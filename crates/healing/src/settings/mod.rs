@@ -164,7 +164,7 @@ pub struct PrometheusGate {
 }
 
 fn firing() -> String {
-    "ALERTS{alertstate=\"firing\",severity=\"critical\"}".to_owned()
+    kopsrun_health::prometheus::CRITICAL_ALERTS.to_owned()
 }
 
 /// Which nodes, what says that they are sick, and what is done about it.

@@ -4,44 +4,26 @@ use super::{DoctorFinding, FindingState};
 use crate::engine::StepFailure;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_health::disk::{self, DiskUse, FULL, INODES, SPACE};
+use kopsrun_health::{clock, memory};
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
-/// Prints a line for everything: a word, then what it is. A service that fails is named, and a directory comes with the number of its
-/// device, and with the blocks of 1024 bytes and the inodes that this has and has left.
+/// Prints a line for everything: a word, then what it is.
 const SCRIPT: &str = r#"
-echo "time $(date +%s)"
 echo "user $(id -u)"
 echo "id $(cat /etc/machine-id 2>/dev/null)"
 echo "name $(cat /proc/sys/kernel/hostname)"
 systemd-detect-virt -cq 2>/dev/null && echo "container yes"
 echo "synchronized $(timedatectl show -p NTPSynchronized --value 2>/dev/null)"
-sed -n 's/^MemAvailable: *\([0-9]*\) kB/memory \1/p' /proc/meminfo
 systemctl list-units --failed --plain --no-legend 2>/dev/null | sed 's/^\([^ ]*\).*/failed \1/'
 for d in /var /var/lib/etcd /var/lib/kubelet /var/lib/containerd /tmp; do
   [ -d "$d" ] || continue
   [ -w "$d" ] || echo "readonly $d"
-  echo "disk $d $(stat -c %d "$d") $(df -Pk "$d" | sed 1d | (read -r _ all _ left _; echo "$all $left")) $(df -Pi "$d" | sed 1d | (read -r _ all _ left _; echo "$all $left"))"
+  disk "$d"
 done
 exit 0
 "#;
-
-/// etcd complains of members whose clocks are further apart; new certificates aren't valid yet on a host that is much behind.
-const DRIFT: [SignedDuration; 2] = [SignedDuration::from_secs(1), SignedDuration::from_secs(30)];
-/// Below these parts of a disk and of its inodes kubelets evict pods (<https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/>).
-const SPACE: f64 = 0.10;
-const INODES: f64 = 0.05;
-/// Below this part nothing can be relied on.
-const FULL: f64 = 0.02;
-/// Kibibytes of memory below which kubelets evict pods.
-const MEMORY: u64 = 100 * 1024;
-
-/// What a directory's disk has, and what is left.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct DiskUse {
-    device: u64,
-    blocks: [u64; 2],
-    inodes: [u64; 2],
-}
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct MachineReadings {
@@ -53,7 +35,7 @@ pub(super) struct MachineReadings {
     container: bool,
     /// None: nothing there says so.
     synchronized: Option<bool>,
-    memory: Option<u64>,
+    memory: Option<memory::MemoryUse>,
     failed: Vec<String>,
     read_only: Vec<String>,
     disks: BTreeMap<String, DiskUse>,
@@ -62,65 +44,33 @@ pub(super) struct MachineReadings {
 impl MachineReadings {
     pub(super) async fn read_machine(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let told = remote.script(SCRIPT).await?;
+        let told = remote
+            .script(&[clock::SCRIPT, memory::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))
+            .await?;
         Ok(Self::read(&told, before, Timestamp::now()))
     }
 
     fn read(told: &str, before: Timestamp, after: Timestamp) -> Self {
-        let mut machine = Self::default();
+        let mut machine = Self {
+            ahead: clock::offset(told, [before, after]),
+            memory: memory::read(told),
+            disks: disk::read(told),
+            ..Self::default()
+        };
         for line in told.lines() {
             let (word, text) = line.split_once(' ').unwrap_or((line, ""));
             match word {
-                "time" => {
-                    let there = text.parse().ok();
-                    let there = there.and_then(|seconds| Timestamp::from_second(seconds).ok());
-                    machine.ahead = there.map_or(SignedDuration::ZERO, |t| ahead(t, before, after));
-                }
                 "user" => machine.root = text == "0",
                 "id" => text.clone_into(&mut machine.id),
                 "name" => text.clone_into(&mut machine.name),
                 "container" => machine.container = true,
                 "synchronized" if !text.is_empty() => machine.synchronized = Some(text == "yes"),
-                "memory" => machine.memory = text.parse().ok(),
                 "failed" => machine.failed.push(text.to_owned()),
                 "readonly" => machine.read_only.push(text.to_owned()),
-                "disk" => machine.disks.extend(disk(text)),
                 _ => {}
             }
         }
         machine
-    }
-}
-
-/// None while the time there, which has no parts of a second, may be ours.
-fn ahead(there: Timestamp, before: Timestamp, after: Timestamp) -> SignedDuration {
-    let before = before - SignedDuration::from_secs(1);
-    match there {
-        there if there < before => there.duration_since(before),
-        there if there > after => there.duration_since(after),
-        _ => SignedDuration::ZERO,
-    }
-}
-
-fn disk(text: &str) -> Option<(String, DiskUse)> {
-    let mut words = text.split_whitespace();
-    let place = words.next()?.to_owned();
-    // Some file systems have no count of inodes, and say `-`.
-    let mut number = || words.next().map(|word| word.parse().unwrap_or(0));
-    let disk = DiskUse {
-        device: number()?,
-        blocks: [number()?, number()?],
-        inodes: [number()?, number()?],
-    };
-    Some((place, disk))
-}
-
-/// What is left of it, as a part; some file systems have no end of inodes, and say 0.
-fn part([all, left]: [u64; 2]) -> f64 {
-    match all {
-        0 => 1.0,
-        #[expect(clippy::cast_precision_loss, reason = "a part of a disk, for a limit")]
-        all => left as f64 / all as f64,
     }
 }
 
@@ -136,8 +86,8 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
     findings.push(clock(host, machine));
     findings.extend(disks(host, machine));
     findings.push(match machine.memory {
-        Some(left) if left < MEMORY => {
-            let told = format!("{} MiB of memory are left", left / 1024);
+        Some(left) if left.free_mib < memory::LIMIT_MIB => {
+            let told = format!("{} MiB of memory are left", left.free_mib);
             DoctorFinding::new(host, "memory", FindingState::Warning, told)
                 .advise("kubelets evict pods below 100 MiB: see who takes it: ps aux --sort=-rss")
         }
@@ -164,12 +114,12 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
     let off = machine.ahead.abs();
     let set =
         "let one service set all clocks: systemctl enable --now systemd-timesyncd (or chrony)";
-    if off > DRIFT[0] {
+    if off > clock::WARNING {
         let direction = match machine.ahead.is_negative() {
             true => "behind",
             false => "ahead of",
         };
-        let state = match off > DRIFT[1] {
+        let state = match off > clock::LIMIT {
             true => FindingState::Bad,
             false => FindingState::Warning,
         };
@@ -201,7 +151,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
             continue;
         }
         known.push(disk.device);
-        let (space, inodes) = (part(disk.blocks), part(disk.inodes));
+        let (space, inodes) = (disk.space, disk.inodes);
         if space >= SPACE && inodes >= INODES {
             continue;
         }
@@ -213,7 +163,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
             true => format!(
                 "{:.0} % of the disk of {place} are left, {} MiB",
                 space * 100.0,
-                disk.blocks[1] / 1024
+                disk.free_mib
             ),
             false => format!("{:.0} % of the inodes of {place} are left", inodes * 100.0),
         };
@@ -270,7 +220,7 @@ pub(super) fn together(machines: &[(String, MachineReadings)]) -> Vec<DoctorFind
 mod tests {
     use super::*;
 
-    const TOLD: &str = "time 1766300000\nuser 0\nid 0af\nname node1\nsynchronized yes\nmemory 512000\n\
+    const TOLD: &str = "time 1766300000\nuser 0\nid 0af\nname node1\nsynchronized yes\nmemory 512000 900000\n\
         disk /var 1 1000000 500000 65536 60000\ndisk /tmp 2 1000000 500000 65536 60000\n";
 
     fn at(seconds: i64) -> Timestamp {

@@ -1,0 +1,76 @@
+//! Queries to Prometheus.
+
+use reqwest::Client;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const PROMETHEUS: Duration = Duration::from_secs(10);
+/// The usual query of a gate.
+pub const CRITICAL_ALERTS: &str = r#"ALERTS{alertstate="firing",severity="critical"}"#;
+
+pub type SeriesLabels = BTreeMap<String, String>;
+
+/// An error while the query has a result: nothing disruptive begins then.
+pub async fn gate(url: &str, query: &str) -> Result<(), String> {
+    match query_prometheus(url, query).await {
+        Ok(series) if series.is_empty() => Ok(()),
+        Ok(series) => {
+            let name = series.iter().find_map(|labels| labels.get("alertname"));
+            let name = name.map_or_else(|| query.to_owned(), Clone::clone);
+            Err(format!("Prometheus says: {name}"))
+        }
+        // As kured: who can't be asked hasn't agreed.
+        Err(why) => Err(format!("Prometheus can't be asked: {why}")),
+    }
+}
+
+/// The labels of each series of an instant query's result.
+pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels>, String> {
+    #[derive(Deserialize)]
+    struct QueryResponse {
+        data: QueryData,
+    }
+    #[derive(Deserialize)]
+    struct QueryData {
+        #[serde(rename = "resultType")]
+        kind: String,
+        result: serde_json::Value,
+    }
+    #[derive(Deserialize)]
+    struct QuerySeries {
+        metric: SeriesLabels,
+    }
+    let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let client = Client::builder().timeout(PROMETHEUS).build();
+    let mut address = url::Url::parse(&format!("{}/api/v1/query", url.trim_end_matches('/')))
+        .map_err(|error| format!("{url}: {error}"))?;
+    address.query_pairs_mut().append_pair("query", query);
+    let request = client.map_err(|e| innermost_reason(&e))?.get(address);
+    let answer = request.send().await.map_err(|e| innermost_reason(&e))?;
+    let status = answer.status();
+    let text = answer.text().await.map_err(|e| innermost_reason(&e))?;
+    if !status.is_success() {
+        return Err(format!("Prometheus answers {status}"));
+    }
+    let answer: QueryResponse = serde_json::from_str(&text)
+        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
+    if answer.data.kind != "vector" {
+        return Err(format!(
+            "the query gives a {}, not a vector",
+            answer.data.kind
+        ));
+    }
+    let series: Vec<QuerySeries> = serde_json::from_value(answer.data.result)
+        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
+    Ok(series.into_iter().map(|series| series.metric).collect())
+}
+
+/// The innermost reason says most.
+pub fn innermost_reason(error: &reqwest::Error) -> String {
+    let mut reason: &dyn std::error::Error = error;
+    while let Some(source) = reason.source() {
+        reason = source;
+    }
+    reason.to_string()
+}
