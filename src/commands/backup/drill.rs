@@ -54,6 +54,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         .hint("take one: kopsrun backup create"),
     })?;
     let wanted = DrillPrograms {
+        release: None,
         configured: args.programs.as_deref().map(|dir| context.path(dir)),
         path: context
             .variable("PATH")

@@ -4,6 +4,7 @@ mod copy;
 mod create;
 mod diff;
 mod drill;
+mod import;
 mod list;
 mod prune;
 mod trust;
@@ -46,6 +47,7 @@ enum BackupCommand {
     Drill(drill::DrillArgs),
     Prune(prune::PruneBackupsArgs),
     Fetch(list::FetchBackupArgs),
+    Import(import::ImportSnapshotArgs),
     Trust(trust::TrustArgs),
 }
 
@@ -79,6 +81,7 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
         BackupCommand::Drill(args) => drill::run(args, context),
         BackupCommand::Prune(args) => prune::run(args, context),
         BackupCommand::Fetch(args) => list::fetch(args, context),
+        BackupCommand::Import(args) => import::run(args, context),
         BackupCommand::Trust(args) => trust::run(args, context),
     }
 }
@@ -234,6 +237,7 @@ fn find_set(
 fn nowhere(name: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("there is no backup set {name}"))
         .hint("list them: kopsrun backup list")
+        .hint("a snapshot file becomes a set first: kopsrun backup import FILE")
 }
 
 /// Stores that couldn't be looked into, told after what the others have.

@@ -22,6 +22,7 @@ pub struct CheckedSnapshot {
     pub summary: SnapshotSummary,
     /// Ids of the members that it lists, in hexadecimal without leading zeros.
     pub members: Vec<String>,
+    pub cluster: super::StoredCluster,
 }
 
 /// Read the whole file twice, at the same time: for the seal, and for what is in it.
@@ -55,6 +56,7 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
         size,
         sha256,
         members: reader.members().to_vec(),
+        cluster: std::mem::take(&mut reader.cluster),
         summary: reader.finish()?,
     })
 }

@@ -6,6 +6,7 @@
 use super::bbolt::{BoltError, BoltVisitor};
 use crc::{CRC_32_ISCSI, Crc, Table};
 use kopsrun_cluster::etcd::protobuf::{Message, StoredKey, StoredValue};
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
@@ -33,6 +34,25 @@ pub struct SnapshotSummary {
     pub resources: BTreeMap<String, u64>,
 }
 
+/// The member list in a database. etcd 3.6 begins with this one, earlier versions with another that they keep beside it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoredCluster {
+    /// The version that all members have agreed on, like `3.5.0`.
+    pub version: String,
+    pub members: Vec<StoredMember>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct StoredMember {
+    pub id: u64,
+    pub name: String,
+    #[serde(rename = "peerURLs")]
+    pub peer_urls: Vec<String>,
+    #[serde(rename = "isLearner")]
+    pub learner: bool,
+}
+
 /// Counts and hashes what it is shown.
 pub struct KeyspaceReader {
     summary: SnapshotSummary,
@@ -44,6 +64,7 @@ pub struct KeyspaceReader {
     resources: HashMap<String, u64>,
     /// Ids of the members that the file lists, in hexadecimal.
     members: Vec<String>,
+    pub(super) cluster: StoredCluster,
 }
 
 impl Default for KeyspaceReader {
@@ -56,6 +77,7 @@ impl Default for KeyspaceReader {
             hashing: RandomState::new(),
             resources: HashMap::new(),
             members: Vec::new(),
+            cluster: StoredCluster::default(),
         }
     }
 }
@@ -77,7 +99,14 @@ impl BoltVisitor for KeyspaceReader {
                 self.summary.consistent_index = index.ok();
                 Ok(())
             }
+            b"cluster" if key == b"clusterVersion" => {
+                self.cluster.version = String::from_utf8_lossy(value).into_owned();
+                Ok(())
+            }
             MEMBERS => {
+                self.cluster
+                    .members
+                    .extend(serde_json::from_slice(value).ok());
                 self.members.push(String::from_utf8_lossy(key).into_owned());
                 Ok(())
             }

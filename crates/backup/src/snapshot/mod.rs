@@ -2,6 +2,7 @@
 
 mod bbolt;
 mod check;
+mod import;
 mod keyspace;
 pub mod objects;
 mod pages;
@@ -9,6 +10,7 @@ mod save;
 
 pub use bbolt::BoltError;
 pub use check::{CheckedSnapshot, StoredDatabase, check, read_database};
-pub use keyspace::SnapshotSummary;
+pub use import::import;
+pub use keyspace::{SnapshotSummary, StoredCluster, StoredMember};
 pub(super) use save::snapshot_into;
 pub use save::{FILE, SnapshotMember, member_entry, take};

@@ -6,6 +6,7 @@ use crate::error::BackupError;
 use crate::manifest::{HashKv, MemberThen, SetManifest, SnapshotManifest};
 use crate::progress::ProgressMeter;
 use jiff::Timestamp;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::FileName;
@@ -40,7 +41,16 @@ impl SnapshotMember {
             .filter_map(|s| Some((s, s.status.as_ref()?)))
             .max_by_key(|(s, status)| {
                 let follower = view.leader != Some(s.member.id);
-                (s.healthy(), follower, status.applied_index)
+                // During an upgrade, only data of the older version can be restored on every member.
+                let minor = EtcdVersion::parse(&status.version)
+                    .filter(|_| s.healthy())
+                    .map(|version| version.minor);
+                (
+                    s.healthy(),
+                    std::cmp::Reverse(minor),
+                    follower,
+                    status.applied_index,
+                )
             });
         let (seen, status) = best?;
         let statuses = || view.members.iter().filter_map(|s| s.status.as_ref());

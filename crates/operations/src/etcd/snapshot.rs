@@ -4,11 +4,14 @@ use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status;
+use crate::etcd::stored_data;
+use futures::future::join_all;
 use kopsrun_backup::snapshot::{self, SnapshotMember, check};
 use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, manifest};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
+use std::path::PathBuf;
 
 /// Take a snapshot into a new set.
 pub async fn take(site: &ClusterSite, sink: &dyn EventSink) -> Result<BackupSet, StepFailure> {
@@ -18,6 +21,22 @@ pub async fn take(site: &ClusterSite, sink: &dyn EventSink) -> Result<BackupSet,
         cluster_identity::note_seen(site, &etcd, &source, sink)
     );
     Ok(set?)
+}
+
+/// Make a set of a snapshot that another program took. The cluster may be down.
+pub async fn import(site: &ClusterSite, file: PathBuf) -> Result<BackupSet, StepFailure> {
+    let remotes = status::remotes(site).await;
+    let members = join_all(remotes.iter().map(stored_data::member_with_data)).await;
+    let disks: Vec<_> = members
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|(_, identity)| identity)
+        .collect();
+    let root = site.backups.clone();
+    let imported =
+        tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks)).await;
+    Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
 }
 
 /// The cluster, and the member that a snapshot should come from; what a person should know of either is told.

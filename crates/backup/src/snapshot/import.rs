@@ -1,0 +1,97 @@
+//! A snapshot that another program took becomes a set.
+
+use super::objects::{self, ObjectLookup};
+use super::{FILE, check};
+use crate::backup_set::{IncompleteSet, finish, private_file};
+use crate::manifest::{MemberThen, SetManifest, SnapshotManifest};
+use crate::{BackupError, BackupSet, ClusterFingerprint};
+use jiff::Timestamp;
+use kopsrun_cluster::etcd::{kube_object, wal::WalIdentity};
+use kopsrun_safe_types::foreign::FileName;
+use std::fs::File;
+use std::path::Path;
+
+/// Copies `file` into a new set under `root`, which counts as taken when the file was written.
+///
+/// A snapshot doesn't hold its cluster id. It gets that of a member on one of `disks` which it lists.
+///
+/// # Errors
+/// The file is no sound snapshot, or the set can't be written.
+pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupSet, BackupError> {
+    let mut from = File::open(file).map_err(BackupError::io(file))?;
+    let written = from
+        .metadata()
+        .and_then(|meta| meta.modified())
+        .map_err(BackupError::io(file))?;
+    let taken = Timestamp::try_from(written)
+        .unwrap_or_default()
+        .min(Timestamp::now());
+    let made = IncompleteSet::new(root, "etcd", taken)?;
+    let path = made.part.join(FILE);
+    let mut copy = private_file(&path)?;
+    std::io::copy(&mut from, &mut copy)
+        .and_then(|_| copy.sync_all())
+        .map_err(BackupError::io(&path))?;
+    let damaged = |why: super::BoltError| BackupError::Damaged {
+        path: file.to_owned(),
+        reason: why.to_string(),
+    };
+    let checked = check(&path).map_err(damaged)?;
+    let kube_system_uid =
+        match objects::find(&path, &[kube_object::KUBE_SYSTEM.into()]).map_err(damaged)? {
+            ObjectLookup::Found(entry) => kube_object::uid(&entry.value),
+            ObjectLookup::Near(_) => None,
+        };
+    let listed = &checked.cluster.members;
+    let disk = disks
+        .iter()
+        .find(|disk| listed.iter().any(|member| member.id == disk.member));
+    let cluster_id = disk.map_or_else(
+        || "unknown".to_owned(),
+        |disk| format!("{:x}", disk.cluster),
+    );
+    let members = listed.iter().map(|member| MemberThen {
+        name: member.name.clone(),
+        id: format!("{:x}", member.id),
+        peer_urls: member.peer_urls.clone(),
+        learner: member.learner,
+        version: None,
+        raft_index: None,
+    });
+    let snapshot = SnapshotManifest {
+        file: FileName::made_of(FILE),
+        size: checked.size,
+        sha256: checked.sha256,
+        cluster_id: cluster_id.clone(),
+        member_id: checked.members.first().cloned().unwrap_or_default(),
+        member: "an imported file".to_owned(),
+        members: members.collect(),
+        etcd_version: checked.cluster.version,
+        revision_before: checked.summary.revision,
+        raft_index: checked.summary.consistent_index.unwrap_or_default(),
+        without_majority: false,
+        summary: checked.summary,
+        hash_kv: None,
+    };
+    let manifest = SetManifest {
+        version: 1,
+        set: made.set.clone(),
+        taken,
+        paths: Vec::new(),
+        nodes: Vec::new(),
+        missing: Vec::new(),
+        snapshot: Some(snapshot),
+        cluster: Some(ClusterFingerprint {
+            etcd_cluster_id: cluster_id,
+            kube_system_uid,
+            ..ClusterFingerprint::default()
+        }),
+        kubernetes_version: None,
+        stored: Vec::new(),
+    };
+    finish(root, &made.part, &made.dir, &manifest)?;
+    Ok(BackupSet {
+        dir: made.dir.clone(),
+        manifest,
+    })
+}

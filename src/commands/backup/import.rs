@@ -1,0 +1,42 @@
+//! `kopsrun backup import`: a snapshot of `etcdctl` or kubespray becomes a backup set.
+
+use crate::cli::block_on;
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::operation_args::OperationArgs;
+use crate::cli::shared_args::OutputFormat;
+use crate::operations::etcd::snapshot;
+use clap::Args;
+use std::path::PathBuf;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun backup import /var/backups/etcd-2026-11-21/snapshot.db -i inventory.yml
+
+The file is copied and checked. The set counts as taken when the file was last written, so keep that time when you copy
+it (scp -p). It holds no certificates, isn't encrypted, and isn't copied into stores.";
+
+/// Make a backup set of a file that `etcdctl snapshot save` wrote
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct ImportSnapshotArgs {
+    /// The snapshot, on this machine
+    file: PathBuf,
+    #[command(flatten)]
+    operation: OperationArgs,
+}
+
+pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let site = args.operation.site(context)?;
+    let set = block_on(context, async {
+        Ok(snapshot::import(&site, context.path(&args.file)).await?)
+    })?;
+    let name = &set.manifest.set;
+    match context.format {
+        OutputFormat::Json => context.print_json(&serde_json::json!(set.manifest))?,
+        OutputFormat::Text => context.print(&format!(
+            "imported as {name}\nprove it: kopsrun backup drill {name}\n"
+        ))?,
+    }
+    Ok(0)
+}
