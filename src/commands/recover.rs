@@ -154,6 +154,12 @@ fn carry_out(
         RecoveryAction::Reclaim => {
             members::change("etcd reclaim", MemberChange::Reclaim, &change, context)
         }
+        RecoveryAction::RemoveCorrupt(ids) => members::change(
+            "etcd remove",
+            MemberChange::RemoveCorrupt(ids),
+            &change,
+            context,
+        ),
         RecoveryAction::RemoveMember(id) => {
             members::change("etcd remove", MemberChange::Remove(id), &change, context)
         }

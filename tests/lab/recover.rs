@@ -2,6 +2,8 @@
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::TestLab;
+use std::time::Duration;
+use std::time::Instant;
 
 const NODES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 const RECOVER: [&str; 2] = ["recover", "--yes"];
@@ -81,4 +83,23 @@ fn two_of_five_members_are_lost_in_a_full_stop() {
     lab.kopsrun(&RECOVER)
         .says(0, &["3 of 5 members have their data: nothing is lost"]);
     has_keys(&lab, &["a"]);
+}
+
+/// The leader's data are the wrong ones, so its alarm may name a sound member.
+#[test]
+fn the_majority_decides_who_is_corrupt() {
+    let lab = TestLab::with_etcd("corrupt", "35");
+    lab.etcdctl("node1", &["put", "a", "the-right-value"]);
+    lab.sh("node1", "systemctl stop etcd; sed -i s/the-right-value/the-wrong-value/g /var/lib/etcd/member/snap/db; \
+         echo ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME=5s >>/etc/etcd.env; systemctl start etcd");
+    let begin = Instant::now();
+    while !lab.etcdctl("node2", &["alarm", "list"]).contains("CORRUPT") {
+        lab.kopsrun(&["etcd", "move-leader", "etcd1", "--yes"]);
+        assert!(begin.elapsed() < Duration::from_secs(120), "no alarm");
+        std::thread::sleep(Duration::from_secs(2));
+    }
+    lab.follow_hint(&lab.kopsrun(&["doctor"]), "recover")
+        .says(0, &["end the CORRUPT alarm, then replace-node node1"]);
+    has_keys(&lab, &["a"]);
+    assert!(lab.etcdctl("node1", &["get", "a"]).contains("right"));
 }

@@ -27,6 +27,7 @@ pub enum RecoveryAction {
     FromSurvivor(Option<String>),
     Restore(String),
     Reclaim,
+    RemoveCorrupt(Vec<u64>),
     /// By its id.
     RemoveMember(String),
     ReplaceNode(String),
@@ -40,6 +41,7 @@ impl fmt::Display for RecoveryAction {
             Self::FromSurvivor(Some(host)) => write!(f, "etcd recover --from {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
+            Self::RemoveCorrupt(_) => write!(f, "end the CORRUPT alarm"),
             Self::RemoveMember(id) => write!(f, "etcd remove {id}"),
             Self::ReplaceNode(host) => write!(f, "replace-node {host}"),
         }
@@ -365,6 +367,20 @@ impl DisasterFacts<'_> {
             .hint(format!(
                 "else stop them, then: kopsrun etcd recover --from {host}"
             )));
+        }
+        if view.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
+            let ids =
+                crate::etcd::corruption::outliers(&status::open(self.site).await?.0, &view).await?;
+            plan.actions
+                .push(RecoveryAction::RemoveCorrupt(ids.clone()));
+            let hosts = self
+                .data
+                .iter()
+                .filter(|(_, identity)| ids.contains(&identity.member));
+            plan.actions.extend(
+                hosts.map(|(host, _)| RecoveryAction::ReplaceNode(host.remote.name.clone())),
+            );
+            return Ok(());
         }
         self.check_idle_disks(&view, revision).await?;
         let voters = view.voters();

@@ -94,6 +94,22 @@ impl EtcdCluster {
             .map(drop)
     }
 
+    /// Ids that CORRUPT alarms name: also of members that have gone, and 0 where etcd can't tell who is wrong.
+    pub async fn corrupt_members(&self) -> Result<Vec<u64>, EtcdError> {
+        let raised = self
+            .call_any_member("read the alarms", CALL, |mut client| async move {
+                client
+                    .alarm(AlarmAction::Get, AlarmType::Corrupt, None)
+                    .await
+            })
+            .await?;
+        Ok(raised
+            .alarms()
+            .iter()
+            .map(etcd_client::AlarmMember::member_id)
+            .collect())
+    }
+
     /// Take back the alarms of a kind on one member.
     pub async fn disarm(&self, member: u64, corrupt: bool) -> Result<(), EtcdError> {
         let kind = match corrupt {

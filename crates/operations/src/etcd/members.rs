@@ -39,6 +39,8 @@ pub enum MemberChange {
     },
     /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
     Reclaim,
+    /// The way out of CORRUPT: remove these members, whose data differ from the majority's, and disarm.
+    RemoveCorrupt(Vec<u64>),
     /// Take alarms back whose cause is gone.
     Disarm {
         corrupt: bool,
@@ -130,6 +132,18 @@ fn check_rules(
             let plans: Result<Vec<_>, _> =
                 parts.iter().map(|part| check_rules(view, part)).collect();
             Ok(plans?.concat())
+        }
+        MemberChange::RemoveCorrupt(ids) => {
+            let members = ids.iter().filter_map(|id| view.by_id(*id));
+            let lines = members.map(|seen| {
+                format!(
+                    "remove {}, whose data differ from the majority's; they stay on its disk",
+                    describe_member(&seen.member)
+                )
+            });
+            Ok(lines
+                .chain(["disarm the CORRUPT alarm".to_owned()])
+                .collect())
         }
         MemberChange::Disarm { corrupt } => disarm(view, *corrupt),
     }
@@ -360,7 +374,7 @@ fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure>
         return Err(StepFailure::new(format!(
             "an alarm says that data differ: {alarm}. Taking it back doesn't mend them"
         ))
-        .hint("replace that member: kopsrun replace-node NODE; kopsrun etcd hashkv compares the members")
+        .hint("replace the member that differs: kopsrun recover")
         .hint("when they are equal again: --corrupt"));
     }
     Ok(view
@@ -417,8 +431,8 @@ impl CheckedChange {
             Err(LeaseError::Held(held)) => {
                 return Err(StepFailure::new(LockHolder::describe_holder(&held)));
             }
-            // Without room etcd takes no key, and making room is what is wanted.
-            Err(LeaseError::Etcd(_)) if self.makes_room() => None,
+            // Under an alarm etcd takes no key.
+            Err(LeaseError::Etcd(_)) if self.leads_out_of_alarm() => None,
             Err(LeaseError::Etcd(error)) => return Err(error.into()),
         };
         let done = match self.check_again().await {
@@ -437,14 +451,17 @@ impl CheckedChange {
         check_rules(&self.view, &self.member_change).map(drop)
     }
 
-    fn makes_room(&self) -> bool {
-        matches!(
-            self.member_change,
-            MemberChange::Compact { .. }
-                | MemberChange::Defragment { .. }
-                | MemberChange::Disarm { .. }
-                | MemberChange::Reclaim
-        )
+    fn leads_out_of_alarm(&self) -> bool {
+        !self.view.alarms.is_empty()
+            && matches!(
+                self.member_change,
+                MemberChange::Compact { .. }
+                    | MemberChange::Defragment { .. }
+                    | MemberChange::Disarm { .. }
+                    | MemberChange::Reclaim
+                    | MemberChange::RemoveCorrupt(_)
+                    | MemberChange::Remove(_)
+            )
     }
 
     async fn act(&self, sink: &dyn EventSink) -> Result<String, StepFailure> {
@@ -484,6 +501,7 @@ impl CheckedChange {
                 self.rewrite(None, 0, sink).await?;
                 self.take_back(false).await
             }
+            MemberChange::RemoveCorrupt(ids) => super::corruption::end_alarm(etcd, view, ids).await,
             MemberChange::Disarm { corrupt } => self.take_back(*corrupt).await,
         }
     }
@@ -576,7 +594,7 @@ _ => "make room and take it back: kopsrun etcd reclaim" }));
 }
 
 /// The healthy voter that has applied most.
-fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
+pub(crate) fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
     view.members
         .iter()
         .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)

@@ -1,5 +1,6 @@
 //! Members of etcd: look at them, change them, start, restore and recover them.
 
+pub(crate) mod corruption;
 pub(crate) mod etcd_service;
 pub mod members;
 pub mod recover;

@@ -150,7 +150,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     for alarm in &view.alarms {
         findings.push(
             of_all("etcd", FindingState::Bad, format!("alarm: {alarm}"))
-                .advise("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun replace-node NODE --in-place for that member"),
+                .advise("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun recover"),
         );
     }
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());

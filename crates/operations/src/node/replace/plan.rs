@@ -115,7 +115,7 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
             "etcd has raised an alarm: {}",
             view.alarms.join(", ")
         ))
-        .hint("NOSPACE: kopsrun etcd reclaim; CORRUPT: replace the corrupt member first")
+        .hint("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun recover")
         .hint(
             "members aren't changed while an alarm stands, because a new member copies the trouble",
         ));
