@@ -15,6 +15,7 @@ mod disasters;
 mod doctor;
 mod etcd_members;
 mod etcd_recover;
+mod etcd_versions;
 mod faults;
 mod healing;
 mod hostile_agent;

@@ -20,6 +20,8 @@ pub struct DrillPrograms {
     /// Directories of the controller: the one that was configured, then those of PATH.
     pub configured: Option<PathBuf>,
     pub path: Vec<PathBuf>,
+    /// Of a node's programs, only this version.
+    pub release: Option<EtcdVersion>,
 }
 
 /// The newest set with a snapshot that may be of this cluster: here, else in a store.
@@ -194,7 +196,7 @@ pub(crate) async fn place(
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
     if wanted.configured.is_none()
-        && let Some(node) = on_node(site, of, node, sink).await
+        && let Some(node) = on_node(site, (of, wanted.release), node, sink).await
     {
         return Ok(TemporaryEtcdHost::Node(node));
     }
@@ -207,7 +209,7 @@ pub(crate) async fn place(
         .collect();
     Err(StepFailure::new(match there.as_slice() {
         [] => format!(
-            "no etcd {}.{} with etcdutl or etcdctl beside it was found",
+            "no etcd {}.{} with etcdutl (before 3.6: or etcdctl) beside it was found",
             of.major, of.minor
         ),
         there => format!(
@@ -221,7 +223,7 @@ pub(crate) async fn place(
 /// The first node that has an etcd for such data.
 async fn on_node(
     site: &ClusterSite,
-    of: EtcdVersion,
+    (of, release): (EtcdVersion, Option<EtcdVersion>),
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
 ) -> Option<NodeEtcd> {
@@ -229,8 +231,14 @@ async fn on_node(
         Some(remote) => vec![remote.clone()],
         None => status::remotes(site).await,
     };
-    for remote in remotes {
-        match NodeEtcd::prepare(&remote).await {
+    let releases =
+        release.map_or_else(|| of.fitting_releases().into(), |one| vec![one.to_string()]);
+    let tries: Vec<_> = releases
+        .iter()
+        .flat_map(|release| remotes.iter().map(move |remote| (remote, release)))
+        .collect();
+    for (remote, release) in tries {
+        match NodeEtcd::prepare(remote, release).await {
             Ok(Some(node)) if node.version.takes(of) => return Some(node),
             Ok(Some(node)) => node.stop().await,
             Ok(None) => {}

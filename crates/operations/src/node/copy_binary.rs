@@ -70,9 +70,13 @@ impl EtcdPrograms {
     }
 
     /// Copies of a host's programs in `into`; None where it lacks one.
-    pub(crate) async fn of(remote: &RemoteHost, into: &Path) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn of(
+        remote: &RemoteHost,
+        release: &str,
+        into: &Path,
+    ) -> Result<Option<Self>, StepFailure> {
         let script = format!(
-            "{FIND_PROGRAMS} r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
+            "release='{release}'; {FIND_PROGRAMS} r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
              $found/etcd --version | sed -n 1p; \
              ETCDCTL_API=3 $found/$r snapshot restore --help 2>&1 | grep -c bump-revision; exit 0"
         );

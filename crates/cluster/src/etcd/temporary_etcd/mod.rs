@@ -65,6 +65,12 @@ impl EtcdVersion {
         })
     }
 
+    /// Patterns for grep of the versions that start from its data, the better first.
+    pub fn fitting_releases(self) -> [String; 2] {
+        [self.minor, self.minor.saturating_add(1)]
+            .map(|minor| format!("{}.{minor}[.].*", self.major))
+    }
+
     /// Whether this etcd may start from data of `other`: the same minor version or the next one.
     pub fn takes(self, other: Self) -> bool {
         self.major == other.major && (self.minor == other.minor || self.minor == other.minor + 1)
@@ -93,7 +99,8 @@ impl EtcdBinaries {
             .await
             .ok()?;
         let version = EtcdVersion::parse(&String::from_utf8_lossy(&output.stdout))?;
-        Some(Self {
+        // Since 3.6 etcdctl can't restore.
+        (version.minor < 6 || restorer.ends_with("etcdutl")).then_some(Self {
             etcd,
             restorer,
             version,

@@ -16,12 +16,14 @@ const ROOM: u64 = 3;
 const LOG: u64 = 512 << 20;
 
 /// Those of the etcd that runs, which may be in a container; those of the host; those of images that containerd or CRI-O has unpacked.
+/// `$release`, if set, is a pattern of their version. Since 3.6 `etcdctl` can't restore.
 pub const FIND_PROGRAMS: &str = "for c in /proc/[0-9]*; do n=; read -r n 2>/dev/null <$c/comm; \
     if [ \"$n\" = etcd ]; then e=$(readlink $c/exe); r=$c/root${e%/*}; break; fi; done; \
     found=; for d in $r /usr/local/bin /usr/bin /opt/bin \
     /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/usr/local/bin \
     /var/lib/containers/storage/overlay/*/diff/usr/local/bin; do \
-    [ -x $d/etcd ] || continue; [ -x $d/etcdutl ] || [ -x $d/etcdctl ] || continue; found=$d; break; done; \
+    [ -x $d/etcd ] || continue; [ -z \"$release\" ] || $d/etcd --version | grep -q \"Version: $release$\" || continue; \
+    [ -x $d/etcdutl ] || ETCDCTL_API=3 $d/etcdctl snapshot restore --help 2>&1 | grep -q data-dir || continue; found=$d; break; done; \
     [ -n \"$found\" ] || exit 0; ";
 
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
@@ -42,12 +44,15 @@ fn prefix() -> String {
 }
 
 impl NodeEtcd {
-    /// None where the node has no etcd with etcdctl.
-    pub async fn prepare(remote: &RemoteHost) -> Result<Option<Self>, RemoteHostError> {
+    /// None where the node has no etcd of this `release` (a pattern for grep) that can restore.
+    pub async fn prepare(
+        remote: &RemoteHost,
+        release: &str,
+    ) -> Result<Option<Self>, RemoteHostError> {
         let (prefix, me) = (prefix(), std::process::id());
         Self::sweep(remote, &prefix).await?;
         let script = format!(
-            "{FIND_PROGRAMS} [ -x $found/etcdctl ] || exit 0; umask 077; \
+            "release='{release}'; {FIND_PROGRAMS} [ -x $found/etcdctl ] || exit 0; umask 077; \
              t=$(mktemp -d {prefix}.{me}.XXXXXXXX) || exit 1; \
              for p in etcd etcdctl etcdutl; do [ ! -x $found/$p ] || cp -L $found/$p $t/ || {{ rm -rf $t; exit 1; }}; done; \
              echo $t; df -Pk $t | awk 'NR == 2 {{ print $4 }}'; $t/etcd --version | sed -n 1p"

@@ -43,6 +43,7 @@ pub(super) async fn rescue(
         .hint("start etcd there, or put its program back, then run this again")
     })?;
     let wanted = drill::DrillPrograms {
+        release: None,
         configured: options.programs.clone(),
         path: options.path.clone(),
     };

@@ -66,7 +66,14 @@ pub(super) async fn gather(
             Err(why) => closed.push((name.to_string(), StepFailure::from(why).message)),
         }
     }
-    let hosts = homes(site, options, run, Some(&set), &remotes).await?;
+    let hosts = homes(
+        site,
+        options,
+        run,
+        (Some(&set), EtcdVersion::parse(&told.etcd_version)),
+        &remotes,
+    )
+    .await?;
     let MemberCensus {
         quorum, mut alive, ..
     } = majority(&remotes).await;
@@ -93,6 +100,16 @@ pub(super) async fn gather(
     let earlier = earlier(site, run)?;
     let made = earlier.as_ref().map(RestoreIntent::cluster_id);
     let mut notes = Vec::new();
+    for host in &hosts {
+        if let (Some(own), Some(new)) = (host.version, host.machine.version)
+            && own != new
+        {
+            notes.push(format!(
+                "{} gets etcd {new} instead of {own}, as the data need",
+                host.remote.name
+            ));
+        }
+    }
     for host in hosts.iter().filter(|_| quorum.is_none()) {
         let answers = alive
             .iter()
@@ -182,7 +199,7 @@ pub(crate) async fn check(
     remotes: &[RemoteHost],
     (version, size): (Option<EtcdVersion>, u64),
 ) -> Result<(), StepFailure> {
-    let hosts = homes(site, options, run, None, remotes).await?;
+    let hosts = homes(site, options, run, (None, version), remotes).await?;
     let machines: Vec<RestoreMachine> = hosts.into_iter().map(|host| host.machine).collect();
     plan::machines(&machines, version, size)
 }
@@ -192,7 +209,7 @@ async fn homes(
     site: &ClusterSite,
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
-    set: Option<&BackupSet>,
+    (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
     remotes: &[RemoteHost],
 ) -> Result<Vec<RestoreHost>, StepFailure> {
     // A host that is said to be off and answers isn't off.
@@ -223,7 +240,7 @@ async fn homes(
     if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
         return Err(why);
     }
-    bring(options, run, &mut hosts).await?;
+    bring(options, run, of, &mut hosts).await?;
     Ok(hosts)
 }
 
@@ -238,6 +255,7 @@ fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
     found.ok_or_else(|| {
         StepFailure::new(format!("there is no backup set {name}"))
             .hint("list them: kopsrun backup list")
+            .hint("a snapshot file becomes a set first: kopsrun backup import FILE")
     })
 }
 
@@ -315,9 +333,19 @@ fn archived(
 async fn bring(
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
+    of: Option<EtcdVersion>,
     hosts: &mut [RestoreHost],
 ) -> Result<(), StepFailure> {
-    if hosts.iter().all(|h| h.machine.version.is_some()) {
+    let fits = |version: EtcdVersion| of.is_none_or(|of| version.takes(of));
+    let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
+    let lacks = |host: &RestoreHost| match host.machine.version {
+        None => true,
+        // What lies beside a pod was left by an earlier try.
+        Some(_) if host.service.pod => options.programs.is_some(),
+        // An upgrade was half-way, and the data are of a member that had it.
+        Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
+    };
+    if !hosts.iter().any(lacks) {
         return Ok(());
     }
     let mut found = None;
@@ -329,10 +357,12 @@ async fn bring(
             std::fs::create_dir_all(&dir)
                 .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
             // What a step before this one has brought.
-            found = EtcdPrograms::brought(&dir);
-            for host in hosts.iter() {
-                if found.is_none() {
-                    found = EtcdPrograms::of(&host.remote, &dir).await?;
+            found = EtcdPrograms::brought(&dir).filter(|brought| fits(brought.programs.version));
+            for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
+                for host in hosts.iter() {
+                    if found.is_none() {
+                        found = EtcdPrograms::of(&host.remote, &release, &dir).await?;
+                    }
                 }
             }
             options.path.iter().collect()
@@ -340,14 +370,16 @@ async fn bring(
     };
     for dir in dirs {
         if found.is_none() {
-            found = EtcdPrograms::from_directory(dir).await;
+            found = EtcdPrograms::from_directory(dir)
+                .await
+                .filter(|there| fits(there.programs.version));
         }
     }
     let Some(programs) = found else {
         // The gates say which host lacks them.
         return Ok(());
     };
-    for host in hosts.iter_mut().filter(|h| h.machine.version.is_none()) {
+    for host in hosts.iter_mut().filter(|host| lacks(host)) {
         host.take(&programs);
     }
     Ok(())
@@ -467,14 +499,16 @@ impl RestoreHost {
         let name = programs.restorer.file_name().unwrap_or_default();
         self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
-        let mut version = Some(programs.version);
-        match self.service.pod {
-            true => version = self.version.or(version),
-            false => self
-                .bring
-                .push((programs.etcd.clone(), self.program.clone())),
+        let keeps_own =
+            self.service.pod || self.version.is_some_and(|own| own.takes(programs.version));
+        if !keeps_own {
+            self.bring
+                .push((programs.etcd.clone(), self.program.clone()));
         }
-        self.machine.version = version;
+        self.machine.version = self
+            .version
+            .filter(|_| keeps_own)
+            .or(Some(programs.version));
         self.machine.bumps = *bumps;
     }
 }

@@ -119,7 +119,7 @@ async fn tools(
     let script = format!(
         r#"b={}; d={}
 for r in "$b/etcdutl" "$b/etcdctl"; do
-  if [ -x "$r" ]; then echo "restorer $r"
+  if ETCDCTL_API=3 "$r" snapshot restore --help 2>&1 | grep -q data-dir; then echo "restorer $r"
     ETCDCTL_API=3 "$r" snapshot restore --help 2>&1 | grep -q bump-revision && echo bumps
     break
   fi

@@ -91,6 +91,7 @@ pub async fn run(
         left: plan.left,
         known: ground.known,
         programs: drill::DrillPrograms {
+            release: None,
             configured: options.programs.clone(),
             path: options.path.clone(),
         },

@@ -216,7 +216,7 @@ pub(super) fn machines(
         match machine.version {
             None => {
                 return Err(StepFailure::new(format!(
-                    "{host} has no etcd with etcdutl or etcdctl, and no other host gives one"
+                    "{host} has no etcd with etcdutl (before 3.6: or etcdctl), and no other host gives one"
                 ))
                 .hint("name a directory of this machine that holds them: --programs DIR"));
             }

@@ -6,6 +6,7 @@ use crate::etcd::etcd_service::UNIT;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::RestoreOptions;
+use kopsrun_backup::archive::digest;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::quote;
 use kopsrun_journal::{MessageLevel, NullSink};
@@ -78,6 +79,18 @@ async fn unprepared(host: &RestoreHost) -> Result<Option<&'static str>, StepFail
         .await?;
     if tool.trim() != "yes" {
         return Ok(Some("the program that restores"));
+    }
+    for (from, to) in &host.bring {
+        let (sum, _) = digest(from)
+            .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
+        if !host
+            .remote
+            .script(&format!("sha256sum {}; exit 0", quote(to)))
+            .await?
+            .starts_with(&sum)
+        {
+            return Ok(Some("programs that fit the data"));
+        }
     }
     Ok(uncertified(host).await?.then_some("certificates"))
 }

@@ -1,0 +1,122 @@
+//! Every etcd operation on each supported version, and half-way between two. Needs root and the lab.
+#![allow(
+    clippy::print_stdout,
+    reason = "how long each operation took is worth knowing"
+)]
+use crate::cluster_check::ClusterCheck;
+use crate::machines::TestLab;
+use std::fs;
+
+const NODES: [&str; 3] = ["node1", "node2", "node3"];
+const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
+
+#[test]
+fn etcd_3_6() {
+    every_operation("36", None);
+}
+
+#[test]
+#[ignore = "another version of what etcd_3_6 does: make test-long"]
+fn etcd_3_5_30() {
+    every_operation("3.5.30", None);
+}
+
+#[test]
+#[ignore = "another version of what etcd_3_6 does: make test-long"]
+fn etcd_3_7() {
+    every_operation("37", None);
+}
+
+#[test]
+#[ignore = "other versions of what etcd_3_6 does: make test-long"]
+fn mixed_3_5_and_3_6() {
+    every_operation("3.5.37", Some("36"));
+}
+
+#[test]
+#[ignore = "other versions of what etcd_3_6 does: make test-long"]
+fn mixed_3_6_and_3_7() {
+    every_operation("36", Some("37"));
+}
+
+/// node2 has the `newer` one.
+fn every_operation(version: &str, newer: Option<&str>) {
+    let name = format!("v{}-{}", version.replace('.', ""), newer.unwrap_or("all"));
+    let mut lab = TestLab::with_etcd(&name, version);
+    lab.etcdctl("node1", &["put", "a", "kept"]);
+    if let Some(newer) = newer {
+        lab.sh("node2", "systemctl stop etcd");
+        for file in fs::read_dir(lab.run(&["fetch-etcd", newer]).trim_end())
+            .expect("programs")
+            .flatten()
+        {
+            fs::copy(
+                file.path(),
+                lab.disk("node2")
+                    .join("usr/local/bin")
+                    .join(file.file_name()),
+            )
+            .expect("copied");
+        }
+        lab.sh("node2", "systemctl start etcd");
+    }
+    lab.more(&["node4"]);
+    lab.write_inventory();
+    let run = |line: &str| {
+        let ran = lab.succeed(&line.split(' ').collect::<Vec<_>>());
+        println!("{:.1} s: {line}", ran.took.as_secs_f32());
+        ran
+    };
+    let change = |line: &str| {
+        run(&format!("{line} --yes"));
+        ClusterCheck::of_etcd(&lab, &NODES).assert_healthy(line);
+        assert!(lab.etcdctl("node3", &["get", "a"]).contains("kept"));
+    };
+    for line in [
+        "etcd status",
+        "etcd snapshot",
+        "backup create",
+        "backup drill",
+    ] {
+        run(line);
+    }
+    change("certs renew --only etcd");
+    lab.sh("node3", LOSE);
+    change("replace-node node3");
+
+    let three = fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write(
+        "inventory.yml",
+        &three.replace(
+            "    etcd:\n      hosts:\n",
+            "    etcd:\n      hosts:\n        node4:\n",
+        ),
+    );
+    run("add-node node4 --yes");
+    change("etcd remove node4");
+    lab.sh("node4", "systemctl disable -q --now etcd");
+    lab.write("inventory.yml", &three);
+
+    // A snapshot of somebody's cron job; and the first host has nothing that can restore it.
+    lab.etcdctl("node1", &["snapshot", "save", "/root/cron.db"]);
+    lab.sh("node1", "rm /usr/local/bin/etcdutl");
+    for host in ["node1", "node3"] {
+        lab.sh(host, LOSE);
+    }
+    let file = lab.disk("node1").join("root/cron.db").display().to_string();
+    lab.kopsrun(&["backup", "drill", &file])
+        .says(4, &["kopsrun backup import"]);
+    let imported = run(&format!("backup import {file}")).stdout;
+    let set = imported.split_whitespace().last().expect("a set");
+    run(&format!("backup drill {set}"));
+    change(&format!("restore etcd {set}"));
+
+    for host in NODES {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    change("etcd coldstart");
+    for host in ["node1", "node3"] {
+        lab.sh(host, LOSE);
+    }
+    change("etcd recover");
+}
