@@ -3,6 +3,7 @@
 
 mod cluster;
 mod machine;
+mod stored_learner;
 
 use crate::checks::cluster_status;
 use crate::engine::StepFailure;
@@ -125,6 +126,10 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
         &certificates,
         entered,
     ));
+    if let Some(etcd) = &overview.etcd {
+        let hosts: Vec<&str> = seen.iter().map(|(host, _)| host.as_str()).collect();
+        findings.extend(stored_learner::check(site, &etcd.view, &hosts).await);
+    }
     findings.sort_by(|a, b| (b.state, &a.about, a.what).cmp(&(a.state, &b.about, b.what)));
     findings
 }
