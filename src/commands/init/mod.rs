@@ -106,6 +106,16 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     must_be_free()?;
     host::files::write(&to, draft.text(&from).as_bytes(), FileAttributes::default())
         .map_err(|error| wrong(&to, &error.to_string()))?;
+    let read_back = Inventory::load(std::slice::from_ref(&to));
+    if !read_back.is_ok_and(|read| {
+        read.hosts().len() == names.len() && names.iter().all(|name| read.has_host(name))
+    }) {
+        fs::remove_file(&to).map_err(|error| wrong(&to, &error.to_string()))?;
+        let why = format!("{from}: these machines give no usable inventory; nothing was written");
+        return Err(CliFailure::new(ExitKind::Input, why).hint(
+            "host names have letters, digits, dots and dashes; the file's name ends in .yml",
+        ));
+    }
     let file = args.to.display();
     context.print(&format!(
         "{file}: {} hosts\nSee whether all is well: kopsrun doctor -i {file}\n",
