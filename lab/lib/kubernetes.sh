@@ -167,7 +167,7 @@ TEXT
 # kubectl as administrator, by the API server of the first control plane that is on.
 kubectl() {
   local plane
-  for plane in $(cat "$STATE/etcd"); do
+  for plane in $(cat "$STATE/etcd") $(ls "$STATE/hosts"); do
     ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] ||
       GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$NETNS" "$(kubernetes_programs "$(kubernetes_version)")/kubectl" \
       --kubeconfig="$(host_dir "$plane")/root$CONF/admin.conf" "$@"

@@ -87,3 +87,19 @@ spec:
     name: etcd-data
 TEXT
 }
+
+# etcd_image VERSION HOST...: these hosts have an image of that etcd, as if they had pulled it. Prints its name.
+etcd_image() {
+  local version=$1 name dir host
+  shift
+  need_known "$@"
+  fetch_etcd_once "$version"
+  name=registry.k8s.io/etcd:$("$STORE/etcd/$version/etcd" --version | sed -n 's/^etcd Version: //p')-0
+  dir=$(mktemp -d)
+  for host; do
+    ln -sfn "/proc/$(leader "$host")/root/run/containerd/containerd.sock" "$dir/importer.sock"
+    image_of "$dir" '[]' "$name" "$STORE/etcd/$version"/etcd* >&2
+  done
+  rm -r "$dir"
+  echo "$name"
+}

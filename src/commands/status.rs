@@ -10,6 +10,7 @@ use crate::operations::checks::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
 use crate::operations::etcd::status::EtcdStatus as Etcd;
+use crate::operations::node::api_route;
 use crate::output::table::TextTable;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
@@ -27,14 +28,24 @@ pub(crate) struct ClusterStatusArgs {
 pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let overview = cluster_status::read_cluster(&site).await;
+        let (overview, routes) = tokio::join!(
+            cluster_status::read_cluster(&site),
+            api_route::summary(&site)
+        );
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&overview)
+                let mut document = serde_json::to_value(&overview)
                     .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                document["api_routes"] = routes.into();
                 context.print_json(&document)?;
             }
-            OutputFormat::Text => context.print(&text(&overview, Timestamp::now()))?,
+            OutputFormat::Text => {
+                let routes: String = routes
+                    .iter()
+                    .map(|line| format!("route         {line}\n"))
+                    .collect();
+                context.print(&(text(&overview, Timestamp::now()) + &routes))?;
+            }
         }
         let well = overview.problems.is_empty();
         Ok(if well { 0 } else { ExitKind::Failed.code() })

@@ -11,6 +11,8 @@ use crate::machines::kubernetes::{
     KubeCluster, NODES, ONE_PLANE, ObjectWriter, PLANES, ReplicaWatch,
 };
 use crate::machines::{KillMoment, TestLab, every_step, some_of};
+use std::fs;
+use std::path::PathBuf;
 use std::time::Instant;
 
 /// The lab's inventory with other groups, and with more variables for some hosts.
@@ -160,6 +162,12 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         "curl -s --cacert /etc/kubernetes/ssl/ca.crt https://10.99.0.17:10250/",
     );
     lab.kopsrun(&add).says(0, &["node7: ready"]);
+    let is_proven = |run: &PathBuf| {
+        fs::read_to_string(run.join("events.jsonl"))
+            .expect("a record")
+            .contains("a test pod ran, resolved a name")
+    };
+    assert!(lab.runs().iter().any(is_proven));
     whenever_it_is_killed(
         lab,
         &["add-node", "node8", "--yes"],
@@ -350,4 +358,101 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     ClusterCheck::new(cluster, &planes[1..], &nodes[1..])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");
+}
+
+#[test]
+#[ignore = "it waits for time limits: make test-long"]
+fn a_node_whose_pods_reach_nobody_is_not_let_in() {
+    let mut cluster = KubeCluster::with_one_plane("probe");
+    cluster.0.more(&["node8"]);
+    let lab = &cluster.0;
+    arrange(lab, &["node1"], &["node4", "node5", "node6", "node8"], &[]);
+    lab.sh("node8", "iptables -t mangle -P FORWARD DROP");
+    lab.kopsrun(&["add-node", "node8", "--yes", "--ready-timeout", "25s"])
+        .says(2, &["node8 is Ready, but a test pod doesn't reach"]);
+    lab.sh("node8", "iptables -t mangle -P FORWARD ACCEPT");
+    lab.kopsrun(&["add-node", "node8", "--yes"]).says(
+        0,
+        &[
+            "resolved a name and reached another node",
+            "local balancer → node1",
+        ],
+    );
+    is_whole(
+        &cluster,
+        &[&ONE_PLANE[..], &["node8"]].concat(),
+        "a second try",
+    );
+}
+
+#[test]
+#[ignore = "three times what other tests do once: make test-long"]
+fn all_control_plane_nodes_move_to_new_addresses() {
+    let new = ["node7", "node8", "node9"];
+    while_a_service_goes_on(
+        KubeCluster::new("allplanes").with_successors(),
+        &new,
+        |cluster| {
+            let (lab, mut planes) = (&cluster.0, PLANES);
+            arrange(lab, &planes, &NODES[3..], &[]);
+            the_only_holder_of_a_virtual_address_stays(lab);
+            for (index, (old, new)) in PLANES.into_iter().zip(new).enumerate() {
+                let ran = lab.succeed(&[
+                    "replace-node",
+                    old,
+                    "--with",
+                    new,
+                    "--yes",
+                    "--without-backup",
+                ]);
+                println!("{old} by {new}: {:.0?}", ran.took);
+                if index == 0 {
+                    assert!(lab.sh("node2", "ip addr").contains("10.99.0.200"));
+                    lab.sh(
+                        "node6",
+                        "mv /root/kubelet.conf /etc/kubernetes; systemctl restart kubelet",
+                    );
+                }
+                lab.sh(old, "rm -f /etc/kubernetes/admin.conf");
+                planes[index] = new;
+                arrange(lab, &planes, &NODES[3..], &[]);
+            }
+            ClusterCheck::new(cluster, &planes, &[&NODES[3..], &planes].concat())
+                .with_known_fault(STORED_LEARNER)
+                .assert_healthy("three moves");
+        },
+    );
+}
+
+/// node6 asks at an address of keepalived's. Afterwards node2 can take it over from node1.
+fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
+    let keepalived = |host, priority| {
+        let settings = format!(
+            "vrrp_instance api {{\ninterface eth0\nvirtual_router_id 1\npriority {priority}\nvirtual_ipaddress {{\n10.99.0.200/24\n}}\n}}"
+        );
+        lab.sh(
+            host,
+            "apt-get -q update && apt-get -qy --no-install-recommends install keepalived",
+        );
+        lab.sh(
+            host,
+            &format!(
+                "echo '{settings}' >/etc/keepalived/keepalived.conf; systemctl restart keepalived"
+            ),
+        );
+    };
+    keepalived("node1", 200);
+    let ask_there = r"cd /etc/kubernetes; cp kubelet.conf /root; sed -i 's|127.0.0.1:6443|10.99.0.200:6443\n    tls-server-name: kubernetes|' kubelet.conf; systemctl restart kubelet";
+    lab.sh("node6", ask_there);
+    lab.kopsrun(&[
+        "replace-node",
+        "node1",
+        "--with",
+        "node7",
+        "--yes",
+        "--without-backup",
+    ])
+    .says(2, &["no node takes the virtual address"]);
+    lab.sh("node1", "systemctl is-active keepalived");
+    keepalived("node2", 100);
 }

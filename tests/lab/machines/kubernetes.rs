@@ -18,7 +18,7 @@ pub const PLANES: [&str; 3] = ["node1", "node2", "node3"];
 pub const NODES: [&str; 6] = ["node1", "node2", "node3", "node4", "node5", "node6"];
 /// For scenarios about workers: it starts and rests for half the price.
 pub const ONE_PLANE: [&str; 4] = ["node1", "node4", "node5", "node6"];
-const SERVERS: [&str; 3] = ["10.99.0.11", "10.99.0.12", "10.99.0.13"];
+const SERVERS: [&str; 4] = ["10.99.0.11", "10.99.0.12", "10.99.0.13", "10.99.0.17"];
 
 /// Three replicas, of which two must be there.
 pub const WEB: &str = r#"
@@ -133,9 +133,15 @@ impl KubeCluster {
         Self::on(name, NEW, &ONE_PLANE)
     }
 
+    /// node7 is asked too: it will be a control-plane node.
+    pub fn with_successors(mut self) -> Self {
+        self.1.planes = SERVERS.len();
+        self
+    }
+
     /// The control-plane nodes that it began with.
     pub fn planes(&self) -> &'static [&'static str] {
-        &PLANES[..self.1.planes]
+        &PLANES[..self.1.planes.min(PLANES.len())]
     }
 
     fn on(name: &str, version: &str, hosts: &[&str]) -> Self {

@@ -73,6 +73,23 @@ impl KubeClient {
         Ok(list.await?.items)
     }
 
+    /// One of that name that is there already is taken for it.
+    pub async fn create_pod(&self, pod: &Pod) -> Result<(), KubeError> {
+        let (namespace, name) = place(pod);
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
+        let (what, params) = (
+            format!("create the pod {namespace}/{name}"),
+            kube::api::PostParams::default(),
+        );
+        super::made_once(self.call(&what, || api.create(&params, pod)).await)
+    }
+
+    /// The pods of all nodes that `selector` chooses.
+    pub async fn pods_with(&self, selector: &str) -> Result<Vec<Pod>, KubeError> {
+        self.list_pods(&ListParams::default().labels(selector))
+            .await
+    }
+
     /// Ask for the end of a pod, as its budgets allow. `grace`: seconds, instead of those that the pod asks for.
     ///
     /// The request names no version of the policy API, so that each API server (from 1.20 on) takes it for its own.
@@ -113,7 +130,7 @@ impl KubeClient {
     }
 
     /// Take away a pod that died with its machine. No kubelet confirms it and no budget guards what is lost already, so this is
-    /// only for machines that are off.
+    /// only for machines that are off, and for pods of our own.
     pub async fn forget(&self, pod: &Pod) -> Result<(), KubeError> {
         let (namespace, name) = place(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);

@@ -68,6 +68,15 @@ pub enum StepCheck {
     Blocked(StepFailure),
 }
 
+impl StepCheck {
+    pub(crate) fn done_if(is_done: bool, how: impl Into<String>) -> Self {
+        match is_done {
+            true => Self::Done(how.into()),
+            false => Self::Needed,
+        }
+    }
+}
+
 /// One step of an operation. `check`, `run` and `undo` may be called any number of times, by several processes.
 pub trait OperationStep: Send + Sync {
     /// Short and stable, for the record: `remove-member`.

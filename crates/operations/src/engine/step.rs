@@ -28,6 +28,7 @@ pub(crate) struct StepDefinition<C> {
     check: BoxedFunction<C, StepCheck>,
     run: BoxedFunction<C, ()>,
     undo: Option<BoxedFunction<C, String>>,
+    has_undo: fn(&C) -> bool,
 }
 
 impl<C: Send + Sync + 'static> StepDefinition<C> {
@@ -49,6 +50,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
             check: Box::new(check),
             run: Box::new(run),
             undo: None,
+            has_undo: |_| true,
         }
     }
 
@@ -65,6 +67,12 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
 
     pub(crate) fn undo(mut self, undo: impl for<'a> StepFunction<'a, C, String> + 'static) -> Self {
         self.undo = Some(Box::new(undo));
+        self
+    }
+
+    /// For one of many steps alike, of which those that are done stay so.
+    pub(crate) fn undo_only_if(mut self, is_half_way: fn(&C) -> bool) -> Self {
+        self.has_undo = is_half_way;
         self
     }
 
@@ -107,6 +115,11 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
     }
 
     fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
-        Some(self.0.undo.as_ref()?.call(&self.1))
+        let undo = self
+            .0
+            .undo
+            .as_ref()
+            .filter(|_| (self.0.has_undo)(&self.1))?;
+        Some(undo.call(&self.1))
     }
 }

@@ -28,7 +28,23 @@ pub struct EtcdStatus {
 
 /// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
 pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
-    let (etcd, closed) = open(site).await?;
+    let mut all = std::pin::pin!(open(site));
+    if let Ok(opened) = timeout(Duration::from_secs(1), &mut all).await {
+        return read_status(opened?).await;
+    }
+    // A host may be off. etcd's time limits then run beside that of SSH, not after it.
+    let early = async { read_status(open_within(site, Duration::from_secs(1)).await?).await };
+    let (early, all) = tokio::join!(early, all);
+    let (etcd, closed) = all?;
+    match early {
+        Ok(early) if early.closed.len() == closed.len() => Ok(EtcdStatus { closed, ..early }),
+        _ => read_status((etcd, closed)).await,
+    }
+}
+
+async fn read_status(
+    (etcd, closed): (EtcdCluster, Vec<(String, String)>),
+) -> Result<EtcdStatus, StepFailure> {
     let mut view = after_election(&etcd).await?;
     let name = |s: &ObservedMember| s.member.label().to_owned();
     view.members.sort_by_cached_key(name);

@@ -4,9 +4,10 @@
 use crate::certs::list_certs;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::node::api_route;
 use crate::node::{self, api};
-use futures::future::BoxFuture;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::EtcdCluster;
@@ -50,7 +51,7 @@ fn pointed(text: &str, members: &BTreeSet<String>) -> Option<String> {
         .split(',')
         .map(str::to_owned)
         .collect();
-    let local = |url: &String| url.contains("//127.0.0.1:") || url.contains("//localhost:");
+    let local = |url: &String| api_route::is_local(url);
     if members.is_empty() || now == *members || now.iter().all(local) {
         return None;
     }
@@ -64,6 +65,13 @@ fn is_behind(running: &str, members: &BTreeSet<String>) -> bool {
 }
 
 impl UpdateApiServers {
+    pub(crate) fn step(self) -> Box<dyn OperationStep> {
+        StepDefinition::new("etcd-servers", Self::check_servers, Self::point)
+            .title("Tell the API servers who the members of etcd are")
+            .sentence("their --etcd-servers, one API server at a time, each ready before the next")
+            .on(&Arc::new(self))
+    }
+
     fn planes(&self) -> Vec<String> {
         let mut all = node::planes(&self.site);
         if let Some(with) = self.with.as_ref().filter(|host| !all.contains(host)) {
@@ -158,28 +166,6 @@ impl UpdateApiServers {
             .hint("see what its kubelet or systemd says: journalctl -u kubelet -u kube-apiserver")
         };
         poll_until(look, (PAUSE, SERVES), &self.stop, late).await
-    }
-}
-
-impl OperationStep for UpdateApiServers {
-    fn id(&self) -> &'static str {
-        "etcd-servers"
-    }
-
-    fn title(&self) -> String {
-        "Tell the API servers who the members of etcd are".to_owned()
-    }
-
-    fn sentence(&self) -> String {
-        "their --etcd-servers, one API server at a time, each ready before the next".to_owned()
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(self.check_servers())
-    }
-
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(self.point())
     }
 }
 

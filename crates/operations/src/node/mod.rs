@@ -16,6 +16,7 @@ pub mod upgrade;
 pub mod api;
 pub mod maintenance_cordon;
 pub mod parse_labels;
+pub(crate) mod probe_pod;
 pub mod readiness;
 mod taints;
 

@@ -75,8 +75,8 @@ pub async fn run(
     });
     let steps: Vec<Box<dyn OperationStep>> = hosts
         .iter()
-        .map(|host| steps::RenewStep::node(host, &work))
-        .chain([steps::RenewStep::verify(&work)])
+        .map(|host| steps::node(host, &work))
+        .chain([steps::verify(&work)])
         .collect();
     let part = PlanPart::new(plan.notes, steps).keeps(INTENT, &work.intent);
     // With expired certificates there is no way into etcd, and no lock there.

@@ -2,13 +2,14 @@
 
 use crate::engine::StepFailure;
 use crate::node;
+use crate::node::api_route;
+use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{Node, machine_id};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use kopsrun_health::{clock, disk};
+use std::time::Duration;
 
-/// Clocks that are further apart break certificates and leases.
-const SKEW: u64 = 30;
 /// Free space for images and logs, in MiB.
 const ROOM: u64 = 1024;
 const CONNECT: Duration = Duration::from_secs(10);
@@ -18,7 +19,7 @@ const CONNECT: Duration = Duration::from_secs(10);
 pub(super) struct NewMachineInspection {
     pub(super) id: String,
     /// How many seconds its clock is away from ours.
-    pub(super) skew: u64,
+    pub(super) skew: i64,
     /// MiB below /var.
     pub(super) free: u64,
     pub(super) swap: bool,
@@ -27,8 +28,7 @@ pub(super) struct NewMachineInspection {
     pub(super) authority: String,
 }
 
-const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; echo "clock $(date +%s)"
-echo "free $(df -Pm /var | awk 'NR == 2 { print $4 }')"
+const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
 [ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
 [ ! -d /run/systemd/system ] || echo systemd
 sed -n 's/^ *certificate-authority-data: */authority /p' /etc/kubernetes/kubelet.conf 2>/dev/null
@@ -36,25 +36,25 @@ exit 0"#;
 
 impl NewMachineInspection {
     pub(super) async fn at(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let begin = Instant::now();
-        let text = remote.script(SCRIPT).await?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.map_or(0, |now| now.as_secs());
-        // The answer is as old as half of the time that it took, at most all of it.
-        Ok(Self::read(&text, now, begin.elapsed().as_secs()))
+        let before = Timestamp::now();
+        let text = remote
+            .script(&[clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))
+            .await?;
+        Ok(Self::read(&text, [before, Timestamp::now()]))
     }
 
-    fn read(text: &str, now: u64, took: u64) -> Self {
-        let mut look = Self::default();
+    fn read(text: &str, asked: [Timestamp; 2]) -> Self {
+        let mut look = Self {
+            skew: clock::offset(text, asked).as_secs().abs(),
+            free: disk::read(text)
+                .get("/var")
+                .map_or(u64::MAX, |disk| disk.free_mib),
+            ..Self::default()
+        };
         for line in text.lines() {
             let (word, value) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "id" => look.id = value.to_owned(),
-                "clock" => {
-                    let there = value.parse().unwrap_or(now);
-                    look.skew = now.abs_diff(there).saturating_sub(took);
-                }
-                "free" => look.free = value.parse().unwrap_or(u64::MAX),
                 "swap" => look.swap = true,
                 "systemd" => look.systemd = true,
                 "authority" => look.authority = value.to_owned(),
@@ -86,7 +86,7 @@ impl NewMachineInspection {
         if !self.systemd {
             problems.push("systemd doesn't run there, which starts kubelets".to_owned());
         }
-        if self.skew > SKEW {
+        if self.skew > clock::LIMIT.as_secs() {
             problems.push(format!(
                 "its clock is {} s away from the one here: turn on time synchronisation",
                 self.skew
@@ -115,7 +115,7 @@ pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(
         .map_err(|_| format!("'{server}' is no URL"))?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     // A balancer of the node's own, which isn't there yet.
-    if is_loopback(host) {
+    if api_route::is_local(server) {
         return Ok(());
     }
     let dialled = remote.connect_port(host, uri.port_u16().unwrap_or(443));
@@ -130,21 +130,15 @@ pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(
     }
 }
 
-pub(super) fn is_loopback(host: &str) -> bool {
-    host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|ip: std::net::IpAddr| ip.is_loopback())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_machine_that_would_not_work_is_told_before_it_is_touched() {
-        let text = "id ab12\nclock 1000\nfree 100\nswap\nsystemd\n";
-        let look = NewMachineInspection::read(text, 1100, 1);
+        let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nswap\nsystemd\n";
+        let look =
+            NewMachineInspection::read(text, [Timestamp::from_second(1100).expect("a time"); 2]);
         assert_eq!((look.skew, look.free), (99, 100));
         let twin: Node = serde_json::from_value(serde_json::json!({
             "metadata": { "name": "node4" },

@@ -19,6 +19,8 @@ use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationStep, StepFailure};
+use crate::node::api_route::balancers::UpdateBalancers;
+use crate::node::api_route::move_endpoint;
 use crate::node::api_route::{self, move_endpoint::EndpointChange};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
@@ -115,6 +117,25 @@ pub async fn run(
         )
         .await?;
         let mut part = joining.machine.then(joining.kubelet).then(joining.node);
+        part = match options
+            .nodes
+            .iter()
+            .find(|host| node::planes(site).contains(host))
+        {
+            Some(plane) => {
+                let balancers = UpdateBalancers {
+                    site: site.clone(),
+                    run: Arc::clone(run),
+                    without: None,
+                    with: Some(plane.clone()),
+                };
+                move_endpoint::part(site, &kube, (None, Some(plane)), stop)
+                    .await?
+                    .then(part)
+                    .ends_with(Some(balancers.step()))
+            }
+            None => api_route::notes(site).await.then(part),
+        };
         for host in &options.nodes {
             let of = (COMMAND, host.as_str());
             part = part.ends_with(hooks::step(
@@ -255,16 +276,7 @@ pub(crate) async fn build_steps(
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    let machine: Box<dyn OperationStep> = Box::new(steps::PrepareMachineStep(Arc::clone(&work)));
-    let kubelet: Option<Box<dyn OperationStep>> = match plane && work.peer.etcd_pod {
-        true => Some(Box::new(steps::StartKubeletStep(Arc::clone(&work)))),
-        false => None,
-    };
-    Ok(JoinParts {
-        machine: PlanPart::new(notes, vec![machine]),
-        kubelet: PlanPart::default().ends_with(kubelet),
-        node: PlanPart::new(Vec::new(), steps::join(&work)),
-    })
+    Ok(steps::parts(&work, notes))
 }
 
 /// A healthy node of the same kind, and what is to be said of how it compares with others.

@@ -3,9 +3,10 @@
 
 use crate::certs::list_certs;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
@@ -142,6 +143,24 @@ fn pointed(text: &str, known: &[BackendHost], wanted: &BTreeSet<String>) -> Opti
 }
 
 impl UpdateBalancers {
+    pub(crate) fn step(self) -> Box<dyn OperationStep> {
+        StepDefinition::new("balancers", Self::check_balancers, Self::point)
+            .title("Tell the nodes' balancers where the API servers are")
+            .sentence("nginx or haproxy on each node, where there is one, one node after the other")
+            .undo(Self::undo)
+            .on(&Arc::new(self))
+    }
+
+    async fn undo(&self) -> Result<String, StepFailure> {
+        let before = Self {
+            without: self.with.clone(),
+            with: self.without.clone(),
+            ..self.clone()
+        };
+        before.point().await?;
+        Ok("they know the API servers of before".to_owned())
+    }
+
     /// Control planes that there are or were, and the names of those that there are in the end.
     fn planes(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
         let mut hosts: BTreeSet<String> = node::planes(&self.site).into_iter().collect();
@@ -250,40 +269,6 @@ async fn answers(remote: &RemoteHost) -> Result<bool, StepFailure> {
         .await?
         .answers()
         .await)
-}
-
-impl OperationStep for UpdateBalancers {
-    fn id(&self) -> &'static str {
-        "balancers"
-    }
-
-    fn title(&self) -> String {
-        "Tell the nodes' balancers where the API servers are".to_owned()
-    }
-
-    fn sentence(&self) -> String {
-        "nginx or haproxy on each node, where there is one, one node after the other".to_owned()
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(self.check_balancers())
-    }
-
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(self.point())
-    }
-
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
-        let before = Self {
-            without: self.with.clone(),
-            with: self.without.clone(),
-            ..self.clone()
-        };
-        Some(Box::pin(async move {
-            before.point().await?;
-            Ok("they know the API servers of before".to_owned())
-        }))
-    }
 }
 
 #[cfg(test)]

@@ -2,16 +2,20 @@
 
 pub(crate) mod balancers;
 pub(crate) mod move_endpoint;
+mod virtual_address;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver::PlanPart;
 use crate::node;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, PORT};
 use kopsrun_cluster::pki::port_certificate;
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 /// Prints addresses only: the keys in kubeconfigs stay on their host.
 const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
@@ -47,6 +51,18 @@ pub fn host_and_port(url: &str) -> Option<(String, u16)> {
 
 fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+/// The URL is one of the machine itself.
+pub(crate) fn is_local(url: &str) -> bool {
+    host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
+}
+
+pub(crate) fn bracketed(host: &str) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]"),
+        false => host.to_owned(),
+    }
 }
 
 /// All that the inventory calls a host.
@@ -187,6 +203,43 @@ pub(crate) async fn read_all(
         .map(|(host, _)| host)
         .collect();
     (read.into_iter().flatten().collect(), closed)
+}
+
+/// How nodes reach the API server, and how their balancers differ from the control plane. Only for people to read, so hosts that
+/// are slow are left out.
+pub async fn summary(site: &ClusterSite) -> Vec<String> {
+    let planes = node::planes(site);
+    let hosts: BTreeSet<String> = node::workers(site)
+        .into_iter()
+        .chain(planes.clone())
+        .collect();
+    let read = hosts.iter().map(|host| {
+        tokio::time::timeout(Duration::from_secs(4), async move {
+            NodeRoute::read(site.host(host).await?).await
+        })
+    });
+    let routes: Vec<NodeRoute> = join_all(read)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect();
+    let mut lines = describe(site, &routes);
+    let problems: BTreeMap<String, &String> = routes
+        .iter()
+        .filter_map(|route| Some((route.balancer_problem(site, &planes)?, &route.remote.name)))
+        .collect();
+    lines.extend(
+        problems
+            .iter()
+            .map(|(problem, host)| format!("{host}: {problem}; for all nodes: kopsrun doctor")),
+    );
+    lines
+}
+
+/// For a plan that changes no route.
+pub(crate) async fn notes(site: &ClusterSite) -> PlanPart {
+    PlanPart::new(summary(site).await, Vec::new())
 }
 
 /// A line for each way that nodes take.

@@ -1,6 +1,8 @@
 //! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
 //! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
 
+use super::bracketed;
+use super::virtual_address;
 use super::{NodeRoute, cluster_endpoint, describe, host_and_port, is_ready, names_of, read_all};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
@@ -41,13 +43,6 @@ rm -f $due"#;
 pub(crate) struct EndpointChange {
     old: BTreeSet<String>,
     new: String,
-}
-
-fn bracketed(host: &str) -> String {
-    match host.contains(':') {
-        true => format!("[{host}]"),
-        false => host.to_owned(),
-    }
 }
 
 impl EndpointChange {
@@ -181,7 +176,10 @@ pub(crate) async fn part(
             .sentence(sentence)
             .on(&Arc::new(work))
     });
-    Ok(PlanPart::new(notes, Vec::new()).ends_with(step))
+    let hand_over = virtual_address::step(site, leaving, routes, stop).await?;
+    Ok(PlanPart::new(notes, Vec::new())
+        .ends_with(hand_over)
+        .ends_with(step))
 }
 
 /// Who would be left without an API server.

@@ -10,13 +10,14 @@ mod steps;
 
 pub use plan::{RemoveFacts, RemoveGoal, RemovePlan, plan};
 
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationStep, StepFailure};
 use crate::etcd::update_apiservers::UpdateApiServers;
+use crate::node::api_route;
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
 use crate::node::drain::{self, capacity};
@@ -213,12 +214,14 @@ pub(crate) async fn part(
         .steps
         .iter()
         .map(|action| steps::step(*action, &node).on(&work));
-    let servers = servers.map(|servers| Box::new(servers) as Box<dyn OperationStep>);
-    let balancers = balancers.map(|balancers| Box::new(balancers) as Box<dyn OperationStep>);
+    let servers = servers.map(UpdateApiServers::step);
+    let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook);
     if leaves {
         part = part
             .then(move_endpoint::part(site, kube, (Some(&work.options.node), None), stop).await?);
+    } else if !work.options.replaced && work.options.goal == RemoveGoal::Remove {
+        part = part.then(api_route::notes(site).await);
     }
     let part = part
         .ends_with(balancers)

@@ -33,6 +33,7 @@ use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationStep, StepFailure};
 use crate::etcd::update_apiservers::UpdateApiServers;
+use crate::node::api_route;
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
 use crate::node::{self, readiness};
@@ -227,7 +228,7 @@ async fn api_routes(
     stop: &CancellationToken,
 ) -> Result<PlanPart, StepFailure> {
     if !node::planes(site).contains(&options.node) {
-        return Ok(PlanPart::default());
+        return Ok(api_route::notes(site).await);
     }
     let (node, home) = (options.node.as_str(), options.target_host());
     let moving = (
@@ -252,12 +253,13 @@ fn balancers(
     // One that stays under its name is no newcomer, who would go again when this is undone.
     let comes = options.adds || options.with.is_some();
     is_plane.then(|| {
-        Box::new(UpdateBalancers {
+        UpdateBalancers {
             site: site.clone(),
             run: Arc::clone(run),
             without: leaves,
             with: comes.then(|| home.to_owned()),
-        }) as Box<dyn OperationStep>
+        }
+        .step()
     })
 }
 
@@ -297,7 +299,7 @@ async fn kubernetes_steps(
             with: options.with.clone(),
             stop: course.1.clone(),
         };
-        part = part.then(PlanPart::new(Vec::new(), vec![Box::new(servers)]));
+        part = part.ends_with(Some(servers.step()));
     }
     part = part.ends_with(balancers(site, options, course.0));
     let (run, of) = (course.0, (COMMAND, options.target_host()));

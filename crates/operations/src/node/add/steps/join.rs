@@ -1,0 +1,144 @@
+//! New nodes show that they work, and then take pods.
+
+use super::names;
+use crate::engine::OperationStep;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::add::join_context::{JoinContext, NewNode, PAUSE};
+use crate::node::add::kubeconfig::{self};
+use crate::node::probe_pod::PodProbe;
+use crate::node::provisioner::NodeProvisioner;
+use crate::node::{api, maintenance_cordon, readiness};
+use futures::future::join_all;
+use kopsrun_cluster::kube::is_on;
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// With places among the new nodes.
+type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
+
+pub(super) fn step(id: &str, nodes: JoiningNodes) -> Box<dyn OperationStep> {
+    let (work, who) = &nodes;
+    let how = match work.provisioner {
+        NodeProvisioner::Kubeadm => "kubeadm joins it with a token that ends at once",
+        NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
+            "the cluster signs its kubelet's certificate, its services start"
+        }
+        NodeProvisioner::Kubespray(_) => "kubespray makes it a node",
+    };
+    StepDefinition::new(id, check, run)
+        .title(format!("Let {} in", names(&work.new_nodes[who.clone()])))
+        .sentence(format!(
+            "{how}; labels and taints; wait until it is fit for work"
+        ))
+        .undo(undo)
+        .on(&Arc::new(nodes))
+}
+
+async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
+    let new_nodes = &work.new_nodes[who.clone()];
+    for new_node in new_nodes {
+        if work.unmet_condition(new_node).await?.is_some() {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    let verb = if new_nodes.len() == 1 { "is" } else { "are" };
+    Ok(StepCheck::Done(format!(
+        "{} {verb} ready",
+        names(new_nodes)
+    )))
+}
+
+async fn run((work, who): &JoiningNodes) -> Result<(), StepFailure> {
+    let each = work.new_nodes[who.clone()]
+        .iter()
+        .map(|new_node| work.join_one(new_node));
+    // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
+    join_all(each).await.into_iter().collect()
+}
+
+async fn undo((work, who): &JoiningNodes) -> Result<String, StepFailure> {
+    work.undo_join(&work.new_nodes[who.clone()]).await
+}
+
+impl JoinContext {
+    /// What is left to do until it takes pods; none: nothing.
+    async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
+        let name = &new_node.who.name;
+        let node = self.kube.node(name).await?;
+        let Some(node) = node.filter(|node| is_on(node, &new_node.id)) else {
+            return Ok(Some(format!("the machine isn't the node {name} yet")));
+        };
+        if !new_node.marks.are_on(&node) {
+            return Ok(Some(format!("{name} lacks labels or taints")));
+        }
+        if maintenance_cordon::is_held(&node) {
+            return Ok(Some(format!("{name} is out of service")));
+        }
+        readiness::unmet_condition(&self.kube, name, &readiness::ReadinessConditions::default())
+            .await
+    }
+
+    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        self.enlist(new_node).await?;
+        if self.plane {
+            api::serves(&self.site, &new_node.host, self.patience, &self.stop).await?;
+            let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
+            if let Some(own) = kubeconfig::value(&settings, "server") {
+                self.turn_to(new_node, &own).await?;
+            }
+        } else if self.provisioner == NodeProvisioner::Kubeadm {
+            // The balancer of the node's own runs only when its kubelet does.
+            let server = self.cluster(new_node)?.server;
+            self.turn_to(new_node, &server).await?;
+        }
+        let name = &new_node.who.name;
+        let node = self.kube.node(name).await?;
+        let is_new = node.is_some_and(|node| self.is_being_made(&node));
+        self.approve_serving_certificate(new_node).await;
+        let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
+        let step = format!("join-{}", new_node.host);
+        let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
+        loop {
+            readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop).await?;
+            let probe = PodProbe {
+                site: &self.site,
+                run: &self.run,
+                kube: &self.kube,
+                stop: &self.stop,
+            };
+            probe.prove(&new_node.host, self.patience).await?;
+            maintenance_cordon::release(&self.kube, name).await?;
+            // A pod that every node needs may have come late.
+            let Some(why) = self.unmet_condition(new_node).await? else {
+                return Ok(());
+            };
+            if is_new {
+                maintenance_cordon::cordon_for_run(
+                    &self.kube,
+                    name,
+                    &maintenance_cordon::mark(&self.run),
+                )
+                .await?;
+            }
+            if begin.elapsed() > self.patience {
+                return Err(StepFailure::new(why));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Its kubelet speaks to this API server.
+    async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
+        let script = format!(
+            "grep -qF {} {path} || {{ sed -i {} {path} && systemctl restart kubelet; }}",
+            quote(&format!("server: {server}")),
+            quote(&format!("s|server: .*|server: {server}|")),
+            path = quote(&self.peer.kubeconfig_path)
+        );
+        new_node.remote.script(&script).await?;
+        Ok(())
+    }
+}

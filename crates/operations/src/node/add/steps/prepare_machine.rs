@@ -1,0 +1,184 @@
+//! Programs and settings come to all new machines at once. The cluster notices nothing.
+
+use super::names;
+use crate::engine::OperationStep;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::node::add::credentials;
+use crate::node::add::join_context::{JoinContext, NewNode};
+use crate::node::add::node_files::{NodeFile, shares};
+use crate::node::add::template_node::NodeProgram;
+use crate::node::copy_binary;
+use crate::node::provisioner::NodeProvisioner;
+use kopsrun_backup::archive::digest;
+use kopsrun_cluster::quote;
+use kopsrun_journal::{EventSink, RunEvent};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
+    let peer = &work.peer.remote.name;
+    let sentence = match &work.provisioner {
+        NodeProvisioner::Own(path) => format!("run the part 'prepare' of {path}"),
+        NodeProvisioner::Kubespray(_) => "nothing: kubespray does that".to_owned(),
+        _ => format!("container runtime, programs and settings as on {peer}; nothing is started"),
+    };
+    StepDefinition::new(
+        "prepare-machine",
+        JoinContext::check_prepared,
+        JoinContext::prepare,
+    )
+    .title(format!(
+        "Prepare the machines of {}",
+        names(&work.new_nodes)
+    ))
+    .sentence(sentence)
+    .on(work)
+}
+
+impl JoinContext {
+    /// The files that the machine gets from the peer. kubeadm writes its own.
+    fn shares(&self, new_node: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
+        let hosts = self.site.inventory.hosts();
+        let others = hosts.iter().map(ToString::to_string);
+        let others: Vec<String> = others
+            .filter(|host| *host != new_node.host && *host != self.peer.remote.name)
+            .collect();
+        let all = shares(&self.peer.files, &self.adoption(new_node), &others);
+        let mut all =
+            all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
+        if self.provisioner == NodeProvisioner::Kubeadm {
+            all.retain(|share| !is_kubeadms(share.path()));
+        }
+        Ok(all)
+    }
+
+    async fn check_prepared(&self) -> Result<StepCheck, StepFailure> {
+        if self.is_kubesprays() {
+            return Ok(StepCheck::Done("kubespray does that".to_owned()));
+        }
+        for new_node in &self.new_nodes {
+            if self.is_node(new_node).await? {
+                continue;
+            }
+            let adoption = self.adoption(new_node);
+            let shares = self.shares(new_node)?;
+            if !credentials::missing(&shares, &new_node.remote, &adoption)
+                .await?
+                .is_empty()
+                || !self.lacks_programs(new_node).await?.is_empty()
+            {
+                return Ok(StepCheck::Needed);
+            }
+        }
+        let peer = &self.peer.remote.name;
+        Ok(StepCheck::Done(format!(
+            "programs and settings are as on {peer}"
+        )))
+    }
+
+    /// All machines at once.
+    async fn prepare(&self) -> Result<(), StepFailure> {
+        let each = self
+            .new_nodes
+            .iter()
+            .map(|new_node| self.prepare_one(new_node));
+        futures::future::try_join_all(each).await.map(drop)
+    }
+
+    async fn prepare_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.is_node(new_node).await? {
+            return Ok(());
+        }
+        let shares = self.shares(new_node)?;
+        let mut programs = Vec::new();
+        for program in self.lacks_programs(new_node).await? {
+            let local = self.bring(program).await?;
+            programs.push(json!({ "src": local, "dest": program.path }));
+        }
+        let owners = |index: usize| {
+            let rights = shares.iter().flat_map(|share| match share {
+                NodeFile::File { rights, .. } => vec![rights],
+                NodeFile::Sibling(s) => vec![&s.rights, &s.key_rights],
+            });
+            let owners: BTreeSet<&String> = rights.map(|rights| &rights[index]).collect();
+            let named = |owner: &&&String| **owner != "root" && owner.parse::<u32>().is_err();
+            json!(owners.iter().filter(named).collect::<Vec<_>>())
+        };
+        let links = self.peer.links.iter();
+        let links = links.map(|(path, to)| json!({ "path": path, "to": to }));
+        let vars = [
+            ("node_programs", json!(programs)),
+            ("node_links", json!(links.collect::<Vec<_>>())),
+            ("node_users", owners(1)),
+            ("node_groups", owners(2)),
+            (
+                "container_runtime",
+                json!(self.peer.runtime.as_deref().unwrap_or_default()),
+            ),
+        ];
+        self.run_part(new_node, "prepare", vars).await?;
+        let adoption = self.adoption(new_node);
+        credentials::place(&shares, &new_node.remote, &self.peer.remote, &adoption).await
+    }
+
+    /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
+    async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
+        let packages = (self.site.variable)(&new_node.host, "kubernetes_packages");
+        if packages.is_some_and(|packages| !matches!(packages.as_str(), "" | "[]")) {
+            return Ok(Vec::new());
+        }
+        let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();
+        let script = format!("sha256sum {} 2>/dev/null; exit 0", paths.join(" "));
+        let there = new_node.remote.script(&script).await?;
+        let there: BTreeSet<(&str, &str)> = there
+            .lines()
+            .filter_map(|line| line.split_once("  "))
+            .collect();
+        let lacks = self
+            .peer
+            .programs
+            .iter()
+            .filter(|p| !there.contains(&(p.sha256.as_str(), &*p.path)));
+        Ok(lacks.collect())
+    }
+
+    /// A program of the peer on this controller, with the content that was compared with other nodes'.
+    async fn bring(&self, program: &NodeProgram) -> Result<PathBuf, StepFailure> {
+        let path = &program.path;
+        let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
+        let _one = self.bringing.lock().await;
+        if !to.exists() {
+            let text = format!("bringing {path} from {}", self.peer.remote.name);
+            self.progress("prepare", text);
+            copy_binary::download_binary(&self.peer.remote, path, &to).await?;
+            let (sha256, _) = digest(&to)
+                .map_err(|error| StepFailure::new(format!("{}: {error}", to.display())))?;
+            if sha256 != program.sha256 {
+                std::fs::remove_file(&to).ok();
+                let peer = &self.peer.remote.name;
+                return Err(StepFailure::new(format!(
+                    "{peer} sent another {path} than it had said it has"
+                ))
+                .hint(format!("run it again if the program was just being replaced; otherwise find out who changes {peer}")));
+            }
+        }
+        Ok(to)
+    }
+
+    fn progress(&self, step: &str, text: String) {
+        self.run.emit(RunEvent::Progress {
+            step: Some(step.to_owned()),
+            text,
+            done: None,
+            total: None,
+        });
+    }
+}
+
+/// kubeadm writes what is there by itself.
+fn is_kubeadms(path: &str) -> bool {
+    path.starts_with("/var/lib/kubelet/")
+}

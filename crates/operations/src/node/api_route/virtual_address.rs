@@ -1,0 +1,97 @@
+//! keepalived or kube-vip on a node that leaves: another node has to carry the virtual address first, and this one must never take
+//! it again.
+
+use super::NodeRoute;
+use crate::engine::OperationStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use kopsrun_cluster::RemoteHost;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// kube-vip's manifest lies one folder higher while it is stopped.
+const FIND: &str = "ls /etc/keepalived/keepalived.conf /etc/kubernetes/manifests/kube-vip.y*ml /etc/kubernetes/kube-vip.y*ml.stopped 2>/dev/null; exit 0";
+const RUNS: &str = "ls /etc/kubernetes/manifests/kube-vip.y*ml 2>/dev/null; ! systemctl is-active -q keepalived || echo keepalived; exit 0";
+const STOP: &str = r#"set -e; cd /etc/kubernetes
+! systemctl is-active -q keepalived || { : >keepalived.stopped; systemctl disable -q --now keepalived; }
+for f in manifests/kube-vip.y*ml; do [ ! -e "$f" ] || mv -T "$f" "${f#*/}.stopped"; done"#;
+const START: &str = r#"set -e; cd /etc/kubernetes
+[ ! -e keepalived.stopped ] || { systemctl enable -q --now keepalived; rm keepalived.stopped; }
+for f in kube-vip.y*ml.stopped; do [ ! -e "$f" ] || mv -T "$f" "manifests/${f%.stopped}"; done"#;
+/// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
+const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+struct AddressHandOver {
+    leaving: RemoteHost,
+    /// Nodes that ask at an address which is no node's own.
+    clients: Vec<NodeRoute>,
+    stop: CancellationToken,
+}
+
+/// None: it carries no such address, or is dead.
+pub(super) async fn step(
+    site: &ClusterSite,
+    leaving: &str,
+    mut clients: Vec<NodeRoute>,
+    stop: &CancellationToken,
+) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
+    clients.retain(|route| route.is_external(site));
+    if clients.is_empty() {
+        return Ok(None);
+    }
+    let Ok(remote) = site.host(leaving).await else {
+        return Ok(None);
+    };
+    if remote.script(FIND).await?.is_empty() {
+        return Ok(None);
+    }
+    let work = AddressHandOver {
+        leaving: remote,
+        clients,
+        stop: stop.clone(),
+    };
+    let step = StepDefinition::new("virtual-address", check, run)
+        .title(format!("Move the virtual address off {leaving}"))
+        .sentence("stop keepalived or kube-vip there, and see that another node takes over")
+        .undo(undo);
+    Ok(Some(step.on(&Arc::new(work))))
+}
+
+async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
+    let own = work.leaving.script("ip -o addr").await?;
+    for route in &work.clients {
+        if let Some(address) = route
+            .targets
+            .iter()
+            .find(|address| own.contains(&format!(" {address}/")))
+        {
+            return Ok(Err(format!("it still has {address}")));
+        }
+        if !route.answers().await {
+            return Ok(Err(format!("no API server answers {}", route.remote.name)));
+        }
+    }
+    Ok(Ok(()))
+}
+
+async fn check(work: &AddressHandOver) -> Result<StepCheck, StepFailure> {
+    let is_done = work.leaving.script(RUNS).await?.is_empty() && is_moved(work).await?.is_ok();
+    Ok(StepCheck::done_if(is_done, "another node has it"))
+}
+
+async fn run(work: &AddressHandOver) -> Result<(), StepFailure> {
+    work.leaving.script(STOP).await?;
+    let late = |why| {
+        StepFailure::new(format!("no node takes the virtual address over from {}: {why}", work.leaving.name)).hint("set up keepalived or kube-vip on a control-plane node that stays").hint("where it runs in another way than as keepalived.service or a static pod kube-vip, stop it by hand")
+    };
+    poll_until(|| is_moved(work), FAILOVER, &work.stop, late).await
+}
+
+async fn undo(work: &AddressHandOver) -> Result<String, StepFailure> {
+    work.leaving.script(START).await?;
+    Ok(format!("{} may carry it again", work.leaving.name))
+}

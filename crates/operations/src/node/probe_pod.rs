@@ -1,0 +1,200 @@
+//! The proof that a node works: a pod starts there, resolves a name, and reaches a pod of another node.
+//!
+//! The pod runs the sandbox image, which every node has, so no registry is needed. That image has no tools: the host's are run in
+//! the pod's network.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::poll::poll_until;
+use crate::node;
+use crate::node::maintenance_cordon;
+use jiff::Timestamp;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, is_ready, node_of, pod_is_ready};
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use kopsrun_journal::MessageLevel;
+use kopsrun_journal::RecordedRun;
+use kopsrun_journal::RunEvent;
+use serde_json::json;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Variable of the inventory: another image, or `none`.
+const IMAGE: &str = "kopsrun_probe_image";
+const USUAL_IMAGE: &str = "registry.k8s.io/pause:3.10";
+/// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
+const DOUBT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(700);
+
+/// Prints what fails. /etc is covered in a mount namespace that ends with the question.
+const ASK: &str = r#"p=$(grep -lszxF "KOPSRUN_PROBE=$mark" /proc/[0-9]*/environ | head -n 1); p=${p%/environ}
+[ "$p" ] || { echo "doesn't start"; exit 0; }
+[ -z "$other" ] || nsenter --net=$p/ns/net timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
+[ "$dns" = false ] || nsenter --net=$p/ns/net unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/root/etc/resolv.conf >/etc/resolv.conf &&
+  timeout 4 getent -s dns hosts kubernetes.default.svc' $p >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
+exit 0"#;
+
+pub(crate) struct PodProbe<'a> {
+    pub(crate) site: &'a ClusterSite,
+    pub(crate) run: &'a RecordedRun,
+    pub(crate) kube: &'a KubeClient,
+    pub(crate) stop: &'a CancellationToken,
+}
+
+impl PodProbe<'_> {
+    /// Where it can't be told, a warning says so.
+    ///
+    /// # Errors
+    /// After `limit` the probe still fails on this host, and works on another.
+    pub(crate) async fn prove(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
+        let nodes = self.kube.nodes().await?;
+        let node = node::require_node(self.site, &nodes, host)?;
+        let image =
+            (self.site.variable)(host, IMAGE).unwrap_or_else(|| sandbox_image(node).to_owned());
+        if image == "none" {
+            return Ok(());
+        }
+        let (level, text) = match self.probe(host, node, &image, DOUBT.min(limit)).await {
+            Ok(shown) => (MessageLevel::Info, shown),
+            Err(_) if self.works_elsewhere(node, &nodes, &image).await => (
+                MessageLevel::Info,
+                self.probe(host, node, &image, limit).await?,
+            ),
+            Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped()),
+            Err(why) => (
+                MessageLevel::Warning,
+                format!("not proven, because the test works on no other node either: {why}"),
+            ),
+        };
+        self.run.emit(RunEvent::Note {
+            level,
+            text,
+            host: Some(host.to_owned()),
+        });
+        Ok(())
+    }
+
+    /// Nodes that are cordoned may have just got the same fault.
+    async fn works_elsewhere(&self, node: &Node, nodes: &[Node], image: &str) -> bool {
+        let others = nodes.iter().filter(|other| {
+            node::name(other) != node::name(node)
+                && is_ready(other)
+                && !maintenance_cordon::is_held(other)
+        });
+        let others: Vec<_> = others
+            .filter_map(|other| Some((node::host(self.site, nodes, node::name(other))?, other)))
+            .take(2)
+            .collect();
+        for (host, other) in others {
+            if self.probe(&host, other, image, DOUBT).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn probe(
+        &self,
+        host: &str,
+        node: &Node,
+        image: &str,
+        limit: Duration,
+    ) -> Result<String, StepFailure> {
+        let (remote, mark) = (
+            self.site.host(host).await?,
+            Timestamp::now().as_nanosecond().to_string(),
+        );
+        let pod =
+            manifest(node, image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
+        // A run that was killed may have left one.
+        self.kube.forget(&pod).await?;
+        self.kube.create_pod(&pod).await?;
+        let look = || async {
+            Ok(self
+                .ask(&remote, node::name(node), &mark)
+                .await
+                .map_err(|why| why.message))
+        };
+        let late = |why| {
+            StepFailure::new(format!("{host} is Ready, but {why}")).hint("check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system")
+        };
+        let shown = poll_until(look, (PAUSE, limit), self.stop, late).await;
+        self.kube.forget(&pod).await?;
+        shown
+    }
+
+    /// DNS pods are the ones that network policies let everybody reach.
+    async fn ask(
+        &self,
+        remote: &RemoteHost,
+        node: &str,
+        mark: &str,
+    ) -> Result<String, StepFailure> {
+        let mut dns = self
+            .kube
+            .pods_with("k8s-app in (kube-dns, coredns)")
+            .await?;
+        dns.retain(|pod| {
+            pod_is_ready(pod)
+                && pod.metadata.deletion_timestamp.is_none()
+                && pod.metadata.namespace.as_deref() == Some("kube-system")
+        });
+        let other = dns
+            .iter()
+            .filter(|pod| node_of(pod) != Some(node))
+            .find_map(|pod| pod.status.as_ref()?.pod_ip.as_deref());
+        let script = format!(
+            "mark={mark}; dns={}; other={}; {ASK}",
+            !dns.is_empty(),
+            quote(other.unwrap_or_default())
+        );
+        let failed = remote.script(&script).await?;
+        if !failed.is_empty() {
+            return Err(StepFailure::new(format!("a test pod {failed}")));
+        }
+        let shown = match (dns.is_empty(), other) {
+            (true, _) => "; its network wasn't tried, because no DNS pod is ready",
+            (false, None) => " and resolved a name",
+            (false, Some(_)) => ", resolved a name and reached another node",
+        };
+        Ok(format!("a test pod ran{shown}"))
+    }
+}
+
+fn sandbox_image(node: &Node) -> &str {
+    let images = node
+        .status
+        .iter()
+        .flat_map(|status| status.images.iter().flatten());
+    let mut names = images.flat_map(|image| image.names.iter().flatten());
+    names
+        .find(|name| name.contains("/pause:"))
+        .map_or(USUAL_IMAGE, String::as_str)
+}
+
+/// It passes the Pod Security level `restricted`. The node owns it, so one that is left behind holds up no drain.
+fn manifest(node: &Node, image: &str, mark: &str) -> serde_json::Result<Pod> {
+    let name = node::name(node);
+    serde_json::from_value(json!({
+        "metadata": {
+            "name": format!("kopsrun-probe-{name}"),
+            "namespace": "kube-system",
+            "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid, "controller": true }],
+        },
+        "spec": {
+            "nodeName": name,
+            "tolerations": [{ "operator": "Exists" }],
+            "automountServiceAccountToken": false,
+            "activeDeadlineSeconds": 3600,
+            "terminationGracePeriodSeconds": 1,
+            "securityContext": { "runAsNonRoot": true, "runAsUser": 65535, "seccompProfile": { "type": "RuntimeDefault" } },
+            "containers": [{
+                "name": "probe",
+                "image": image,
+                "env": [{ "name": "KOPSRUN_PROBE", "value": mark }],
+                "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
+            }],
+        },
+    }))
+}
