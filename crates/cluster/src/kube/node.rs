@@ -4,6 +4,7 @@ use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, VolumeAttachment};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -224,18 +225,9 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     if node.spec.as_ref()?.unschedulable != Some(true) {
         return None;
     }
-    // The API server notes for each field who set it, and when.
-    let managers = node.metadata.managed_fields.iter().flatten();
-    let wrote = managers
-        .filter(|entry| {
-            let fields = entry.fields_v1.as_ref().map(|f| &f.0);
-            fields.is_some_and(|f| f.pointer("/f:spec/f:unschedulable").is_some())
-        })
-        .max_by_key(|entry| entry.time.as_ref().map(|t| t.0));
+    let wrote = cordon_entry(node);
     let manager = wrote.and_then(|entry| entry.manager.clone());
-    let since = wrote
-        .and_then(|entry| entry.time.as_ref())
-        .map(|time| time.0.strftime("%F %T UTC").to_string());
+    let since = cordoned_at(node).map(|time| time.strftime("%F %T UTC").to_string());
     let note = node
         .metadata
         .annotations
@@ -248,4 +240,30 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
         _ => "somebody".to_owned(),
     };
     Some(NodeCordon { by, since, ours })
+}
+
+/// By the API server's clock, in whole seconds.
+pub fn cordoned_at(node: &Node) -> Option<jiff::Timestamp> {
+    Some(
+        cordon_entry(node)
+            .filter(|_| {
+                node.spec
+                    .as_ref()
+                    .is_some_and(|spec| spec.unschedulable == Some(true))
+            })?
+            .time
+            .as_ref()?
+            .0,
+    )
+}
+
+fn cordon_entry(node: &Node) -> Option<&ManagedFieldsEntry> {
+    // The API server notes for each field who set it, and when.
+    let managers = node.metadata.managed_fields.iter().flatten();
+    managers
+        .filter(|entry| {
+            let fields = entry.fields_v1.as_ref().map(|f| &f.0);
+            fields.is_some_and(|f| f.pointer("/f:spec/f:unschedulable").is_some())
+        })
+        .max_by_key(|entry| entry.time.as_ref().map(|t| t.0))
 }

@@ -51,6 +51,21 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
     }
 }
 
+/// Its controller may put the next one on the same node, cordoned or not. Operators of network plugins are such pods.
+pub(super) fn ignores_cordon(pod: &Pod) -> bool {
+    let mut tolerations = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.tolerations.iter().flatten());
+    controller(pod).is_some()
+        && tolerations.any(|one| {
+            matches!(
+                one.key.as_deref(),
+                None | Some("" | "node.kubernetes.io/unschedulable")
+            ) && matches!(one.effect.as_deref(), None | Some("" | "NoSchedule"))
+        })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -64,8 +64,24 @@ impl DrainSettings {
             unmanaged: self.unmanaged,
         };
         let mut survey = PodSurvey::default();
-        for pod in kube.pods_on(node, &self.selector).await? {
+        let pods = kube.pods_on(node, &self.selector).await?;
+        let may_return = |pod: &Pod| {
+            classify_pod(pod, consent) == PodAction::Evict && classify_pods::ignores_cordon(pod)
+        };
+        let cordoned_at = match pods.iter().any(may_return) {
+            true => kube
+                .node(node)
+                .await?
+                .as_ref()
+                .and_then(kopsrun_cluster::kube::cordoned_at),
+            false => None,
+        };
+        for pod in pods {
+            let is_new = cordoned_at.is_some()
+                && pod.metadata.creation_timestamp.as_ref().map(|time| time.0) >= cordoned_at;
             match classify_pod(&pod, consent) {
+                // Each eviction would bring another one. kubectl too evicts only those that were there.
+                PodAction::Evict if is_new && may_return(&pod) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
                 PodAction::Refuse(loss) => survey.refuse.push((loss, pod)),
@@ -276,8 +292,9 @@ async fn late(
         failure = failure.hint(format!("{}: {told}", label(pod)));
     }
     if forbidden {
-        failure =
-            failure.hint("more pods elsewhere (kubectl scale) or a smaller budget lets it through").hint("if its pods never get ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget");
+        failure = failure
+            .hint("more pods elsewhere (kubectl scale) or a smaller budget lets it through")
+            .hint("if its pods never get ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget");
     }
     if hangs {
         failure = failure.hint(format!(
