@@ -13,8 +13,8 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun backup import /var/backups/etcd-2026-11-21/snapshot.db -i inventory.yml
 
-The file is copied and checked. The set counts as taken when the file was last written, so keep that time when you copy
-it (scp -p). It holds no certificates, isn't encrypted, and isn't copied into stores.";
+The file is copied and checked. The age of the set is read from Kubernetes' leases in it, else from the file.
+It holds no certificates, isn't encrypted, and isn't copied into stores.";
 
 /// Make a backup set of a file that `etcdctl snapshot save` wrote
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use kopsrun_safe_types::foreign::FileName;
 use std::fs::File;
 use std::path::Path;
 
-/// Copies `file` into a new set under `root`, which counts as taken when the file was written.
+/// Copies `file` into a new set under `root`, which is as old as its data; without Kubernetes, as the file.
 ///
 /// A snapshot doesn't hold its cluster id. It gets that of a member on one of `disks` which it lists.
 ///
@@ -26,22 +26,21 @@ pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupS
     let taken = Timestamp::try_from(written)
         .unwrap_or_default()
         .min(Timestamp::now());
+    // Copying gives a file a new time, and an old snapshot would pass for a fresh backup.
+    let taken = kube_object::renewed(&value(file, kube_object::LEADER_LEASE))
+        .map_or(taken, |renewed| renewed.min(taken));
+    let damaged = |why: super::BoltError| BackupError::Damaged {
+        path: file.to_owned(),
+        reason: why.to_string(),
+    };
     let made = IncompleteSet::new(root, "etcd", taken)?;
     let path = made.part.join(FILE);
     let mut copy = private_file(&path)?;
     std::io::copy(&mut from, &mut copy)
         .and_then(|_| copy.sync_all())
         .map_err(BackupError::io(&path))?;
-    let damaged = |why: super::BoltError| BackupError::Damaged {
-        path: file.to_owned(),
-        reason: why.to_string(),
-    };
     let checked = check(&path).map_err(damaged)?;
-    let kube_system_uid =
-        match objects::find(&path, &[kube_object::KUBE_SYSTEM.into()]).map_err(damaged)? {
-            ObjectLookup::Found(entry) => kube_object::uid(&entry.value),
-            ObjectLookup::Near(_) => None,
-        };
+    let kube_system_uid = kube_object::uid(&value(&path, kube_object::KUBE_SYSTEM));
     let listed = &checked.cluster.members;
     let disk = disks
         .iter()
@@ -94,4 +93,12 @@ pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupS
         dir: made.dir.clone(),
         manifest,
     })
+}
+
+/// Empty where there is none.
+fn value(snapshot: &Path, key: &str) -> Vec<u8> {
+    match objects::find(snapshot, &[key.into()]) {
+        Ok(ObjectLookup::Found(entry)) => entry.value,
+        _ => Vec::new(),
+    }
 }

@@ -76,6 +76,29 @@ pub fn uid(value: &[u8]) -> Option<String> {
     Some(object(value)?.uid).filter(|uid| !uid.is_empty())
 }
 
+/// Renewed every few seconds for as long as a cluster lives.
+pub const LEADER_LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
+
+/// `spec.renewTime` of a stored Lease.
+pub fn renewed(value: &[u8]) -> Option<jiff::Timestamp> {
+    #[derive(prost::Message)]
+    struct SecondField {
+        #[prost(bytes, tag = 2)]
+        content: Vec<u8>,
+    }
+    #[derive(prost::Message)]
+    struct StoredLeaseSpec {
+        #[prost(message, tag = 4)]
+        renew_time: Option<i64>,
+    }
+    // The envelope's `raw`, then the Lease's `spec`.
+    let lease = SecondField::decode(value.strip_prefix(b"k8s\0")?)
+        .ok()?
+        .content;
+    let spec = SecondField::decode(&*lease).ok()?.content;
+    jiff::Timestamp::from_second(StoredLeaseSpec::decode(&*spec).ok()?.renew_time?).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
