@@ -98,12 +98,9 @@ fetch_etcd_debian() {
 build_etcd() { # release, directory
   local work=$2.build
   echo "lab: building etcd $1 (once, two minutes)" >&2
-  command -v go >/dev/null || [ -x "$STORE/go/bin/go" ] || conda_install "$STORE/go" go-nocgo=1.26
-  rm -rf "$work"
-  mkdir -p "$work"
+  go_module "$work"
   (
-    export PATH=$PATH:$STORE/go/bin CGO_ENABLED=0 GOGC=400
-    cd "$work" && go mod init lab && go get -tool go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$1" &&
+    cd "$work" && go get -tool go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$1" &&
       go build -trimpath -ldflags '-s -w' -o bin/ tool && mv bin/server bin/etcd
   ) </dev/null >"$STORE/etcd.log" 2>&1 9>&- || die "etcd $1 can't be built; the end of $STORE/etcd.log: $(tail -5 "$STORE/etcd.log")"
   keep_etcd "$work/bin" "$2"

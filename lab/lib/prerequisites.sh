@@ -40,6 +40,15 @@ conda_install() {
   rm -rf "$cache"
 }
 
+# go_module DIRECTORY: an empty module there, and Go to build in it.
+go_module() {
+  export PATH=$PATH:$STORE/go/bin CGO_ENABLED=0 GOGC=400
+  command -v go >/dev/null || conda_install "$STORE/go" go-nocgo=1.26
+  rm -rf "$1"
+  mkdir -p "$1"
+  go -C "$1" mod init lab 2>/dev/null
+}
+
 # As its makers say: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html
 install_micromamba() {
   local from=https://micro.mamba.pm/api/micromamba/linux-64/latest dir
