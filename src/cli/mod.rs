@@ -21,6 +21,7 @@ pub(crate) mod operation_args;
 pub(crate) mod output_settings;
 pub(crate) mod profile;
 pub(crate) mod resource_limits;
+pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;
 pub(crate) mod run_programs;
 pub(crate) mod run_record;

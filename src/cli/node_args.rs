@@ -2,6 +2,7 @@
 
 use super::context::CommandContext;
 use crate::operations::engine::hooks::HookFiles;
+use crate::operations::node::drain::DrainSettings;
 use crate::operations::node::readiness;
 use clap::Args;
 use std::path::{Path, PathBuf};
@@ -22,6 +23,47 @@ pub(crate) struct SafetyArgs {
     /// Tasks to run on each node when it is done, before it takes pods again
     #[arg(long = "after-node", value_name = "FILE")]
     after: Option<PathBuf>,
+}
+
+/// How pods are moved; the names are kubectl's.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Pods")]
+pub(crate) struct DrainFlags {
+    /// Data in emptyDir volumes may be lost
+    #[arg(long = "delete-emptydir-data")]
+    emptydir: bool,
+    /// Pods that no controller makes anew may be lost
+    #[arg(long)]
+    force: bool,
+    /// Seconds that each pod has to end, instead of its own
+    #[arg(long = "grace-period", value_name = "SECONDS")]
+    grace: Option<u32>,
+    /// Seconds until it is given up and the node takes pods again
+    #[arg(long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
+    drain_timeout: u64,
+    /// Only pods with these labels
+    #[arg(
+        long = "pod-selector",
+        value_name = "SELECTOR",
+        default_value = "",
+        hide_default_value = true
+    )]
+    selector: String,
+    /// Go on although others are at work on the nodes: kured, system-upgrade-controller, Cluster API, whoever cordoned one
+    #[arg(long = "despite-others", alias = "despite-cordoned")]
+    pub despite_others: bool,
+}
+
+impl DrainFlags {
+    pub(crate) fn settings(&self) -> DrainSettings {
+        DrainSettings {
+            emptydir: self.emptydir,
+            unmanaged: self.force,
+            grace: self.grace,
+            timeout: self.drain_timeout,
+            selector: self.selector.clone(),
+        }
+    }
 }
 
 /// How long it is waited for nodes that start.

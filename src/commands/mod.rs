@@ -23,6 +23,7 @@ mod lab;
 mod lint;
 mod man;
 mod node;
+mod patch;
 mod play;
 mod recover;
 mod remove_node;
@@ -56,6 +57,7 @@ pub(crate) enum CliCommand {
     AddNode(add_node::AddNode),
     RemoveNode(remove_node::RemoveNode),
     Upgrade(upgrade::UpgradeArgs),
+    Patch(patch::PatchArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
     Etcd(etcd::EtcdArgs),
@@ -99,6 +101,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Node(args) => node::run(args, context),
         CliCommand::RemoveNode(args) => remove_node::run(args, context),
         CliCommand::Upgrade(args) => upgrade::run(args, context),
+        CliCommand::Patch(args) => patch::run(args, context),
         CliCommand::Tunnel(args) => tunnel::run(args, context),
         CliCommand::Dashboard(args) => dashboard::run(args, context),
         CliCommand::Kubeconfig(args) => kubeconfig::run(args, context),

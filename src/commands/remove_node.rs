@@ -1,8 +1,8 @@
 //! `kopsrun remove-node`: takes a node out of the cluster.
 
-use super::node::DrainFlags;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
+use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
 use crate::operations::node::remove::{self, RemoveGoal, RemoveOptions};

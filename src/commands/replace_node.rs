@@ -1,8 +1,8 @@
 //! `kopsrun replace-node`: another machine, or the same one set up anew, takes the place of a node.
 
-use super::node::DrainFlags;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
+use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::operations::node::replace::{self, ReplaceOptions};

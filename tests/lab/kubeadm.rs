@@ -226,3 +226,36 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab) {
     let images = lab.sh("node2", image);
     assert_eq!(images.matches(NEW).count(), 3, "{images}");
 }
+
+#[test]
+#[ignore = "the other layout of what etcd_upgrade does: make test-long"]
+fn the_etcd_of_kubeadm_is_upgraded() {
+    let lab = cluster("kubeadm-etcd", &HOSTS);
+    let [a, b, c] = ["3.5.37", "36", "37"].map(|version| {
+        format!(
+            "--image={}",
+            lab.run(&[&["etcd-image", version], &HOSTS[..3]].concat())
+                .trim_end()
+        )
+    });
+    lab.kopsrun(&["etcd", "upgrade", "--to", "3.7", &a, &b, &c])
+        .says(5, &["kubeadm before 1.34"]);
+    let upgrade = ["etcd", "upgrade", "--to", "3.6", "--yes", &a, &b];
+    assert!(lab.kill_at(&upgrade, ("step_started", "node2-3.6.17", 3000)));
+    println!("{}", lab.succeed(&upgrade));
+    crate::etcd_upgrade::all_run(&lab, "3.6");
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).assert_healthy("an upgrade of etcd");
+    let known = lab.run(&[
+        "kubectl",
+        "get",
+        "-n",
+        "kube-system",
+        "cm/kubeadm-config",
+        "-o",
+        "yaml",
+    ]);
+    assert!(
+        known.contains("imageTag: 3.6.17-0") && !known.contains("3.5.16"),
+        "{known}"
+    );
+}

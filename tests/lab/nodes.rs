@@ -100,7 +100,7 @@ fn is_whole(cluster: &KubeCluster, nodes: &[&str], after: &str) {
 
 /// A cluster with more machines, which aren't nodes yet. At no moment there are fewer than two replicas of an application, and nothing is
 /// lost of what somebody writes.
-fn while_a_service_goes_on(
+pub fn while_a_service_goes_on(
     mut cluster: KubeCluster,
     more: &[&str],
     operations: impl FnOnce(&KubeCluster),

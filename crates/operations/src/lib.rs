@@ -10,6 +10,8 @@ pub mod node;
 pub mod recovery;
 pub mod tunnel;
 
+use crate::etcd::upgrade as etcd_upgrade;
+use crate::node::patch;
 use certs::renew;
 use engine::StepFailure;
 use engine::cluster_site::ClusterSite;
@@ -58,7 +60,7 @@ pub async fn resume(
     let command = meta.command.as_str();
     // What was confirmed once needn't be confirmed again.
     macro_rules! again {
-        ($verb:ident, $options:ident) => {{
+        ($verb:ident, $options:ident $(.$part:ident)?) => {{
             let mut options: $verb::$options = match serde_json::from_value(meta.options.clone()) {
                 Ok(options) => options,
                 Err(error) => {
@@ -68,7 +70,7 @@ pub async fn resume(
                     ))));
                 }
             };
-            options.yes |= yes;
+            options$(.$part)?.yes |= yes;
             self::run($verb::run, site, &options, run, stop)
                 .await
                 .map(Ok)
@@ -82,7 +84,9 @@ pub async fn resume(
         recover::COMMAND => again!(recover, RecoverOptions),
         start_all::COMMAND => again!(start_all, ColdstartOptions),
         renew::COMMAND => again!(renew, RenewOptions),
-        upgrade::COMMAND => again!(upgrade, UpgradeOptions),
+        upgrade::COMMAND => again!(upgrade, UpgradeOptions.rolling),
+        patch::COMMAND => again!(patch, PatchOptions.rolling),
+        etcd_upgrade::COMMAND => again!(etcd_upgrade, EtcdUpgradeOptions),
         _ => Ok(Err(StepFailure::new(format!(
             "a run of '{command}' can't be resumed: run the command again, it skips what is done"
         )))),

@@ -21,7 +21,7 @@ const MOVED: SignedDuration = SignedDuration::from_hours(3);
 /// How often a moment is tried whose processes or controllers died.
 const TRIES: u32 = 3;
 /// Words with which a schedule may begin: what comes to an end by itself and needs nobody at a terminal.
-const VERBS: [&str; 12] = [
+const VERBS: [&str; 13] = [
     "add-node",
     "backup",
     "certs",
@@ -29,6 +29,7 @@ const VERBS: [&str; 12] = [
     "exec",
     "facts",
     "node",
+    "patch",
     "play",
     "remove-node",
     "replace-node",

@@ -4,6 +4,7 @@ pub(super) mod members;
 mod recover;
 mod snapshot;
 mod status;
+mod upgrade;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -37,6 +38,7 @@ enum EtcdCommand {
     /// End a NOSPACE alarm: compact all history, defragment every member, disarm
     #[command(after_help = "Examples:\n  kopsrun etcd reclaim -i inventory.yml")]
     Reclaim(members::MemberChangeArgs),
+    Upgrade(upgrade::EtcdUpgradeArgs),
     Recover(recover::RecoverArgs),
     Coldstart(recover::ColdstartArgs),
 }
@@ -56,6 +58,7 @@ pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFa
         EtcdCommand::Compact(args) => members::compact(args, context),
         EtcdCommand::Defrag(args) => members::defrag(args, context),
         EtcdCommand::Reclaim(args) => members::reclaim(args, context),
+        EtcdCommand::Upgrade(args) => upgrade::run(args, context),
         EtcdCommand::Recover(args) => recover::recover(args, context),
         EtcdCommand::Coldstart(args) => recover::coldstart(args, context),
     }

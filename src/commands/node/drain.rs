@@ -2,8 +2,8 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
+use crate::cli::node_args::DrainFlags;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::node::drain::DrainSettings;
 use crate::operations::node::remove::{self, RemoveGoal, RemoveOptions};
 use clap::Args;
 
@@ -15,47 +15,6 @@ Examples:
 
 Pods of DaemonSets and static pods stay. The others are evicted, which keeps to their PodDisruptionBudgets; what a budget
 forbids is asked for again. When the time is up, the node takes pods again, and you are told which budget of whom it was.";
-
-/// How pods are moved; the names are kubectl's.
-#[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Pods")]
-pub(crate) struct DrainFlags {
-    /// Data in emptyDir volumes may be lost
-    #[arg(long = "delete-emptydir-data")]
-    emptydir: bool,
-    /// Pods that no controller makes anew may be lost
-    #[arg(long)]
-    force: bool,
-    /// Seconds that each pod has to end, instead of its own
-    #[arg(long = "grace-period", value_name = "SECONDS")]
-    grace: Option<u32>,
-    /// Seconds until it is given up and the node takes pods again
-    #[arg(long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
-    drain_timeout: u64,
-    /// Only pods with these labels
-    #[arg(
-        long = "pod-selector",
-        value_name = "SELECTOR",
-        default_value = "",
-        hide_default_value = true
-    )]
-    selector: String,
-    /// Go on although others are at work on the nodes: kured, system-upgrade-controller, Cluster API, whoever cordoned one
-    #[arg(long = "despite-others", alias = "despite-cordoned")]
-    pub despite_others: bool,
-}
-
-impl DrainFlags {
-    pub(crate) fn settings(&self) -> DrainSettings {
-        DrainSettings {
-            emptydir: self.emptydir,
-            unmanaged: self.force,
-            grace: self.grace,
-            timeout: self.drain_timeout,
-            selector: self.selector.clone(),
-        }
-    }
-}
 
 /// Move the pods of a node elsewhere, as their budgets allow; it takes no new ones
 #[derive(Debug, Args)]

@@ -3,8 +3,6 @@
 mod drain;
 mod edit;
 
-pub(super) use drain::DrainFlags;
-
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};

@@ -112,6 +112,17 @@ impl EtcdCluster {
         }
     }
 
+    /// Gives a member the peer URLs that it has. Nothing changes, but all members write its whole entry into their databases.
+    pub async fn store_again(&self, member: &EtcdMember) -> Result<(), EtcdError> {
+        self.call_any_member("update the member", CALL, |mut client| async move {
+            client
+                .member_update(member.id, member.peer_urls.clone())
+                .await
+        })
+        .await
+        .map(drop)
+    }
+
     /// Hand leadership to `target`. Sent to the leader, as etcd demands; done when all agree on the new one.
     pub async fn move_leader(&self, target: u64) -> Result<(), EtcdError> {
         let until = Instant::now() + PATIENCE;

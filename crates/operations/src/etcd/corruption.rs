@@ -43,7 +43,11 @@ pub(crate) async fn outliers(
         .into_values()
         .partition(|ids| ids.len() >= view.voters().quorum());
     if majority.is_empty() {
-        return Err(StepFailure::new("etcd has a CORRUPT alarm, and no majority of its members has the same data").hint("stop etcd on all members, then restore a backup from before the alarm: kopsrun restore etcd SET").hint("or, with all stopped, keep the data of one: kopsrun etcd recover --from NODE"));
+        return Err(
+            StepFailure::new("etcd has a CORRUPT alarm, and no majority of its members has the same data")
+                .hint("stop etcd on all members, then restore a backup from before the alarm: kopsrun restore etcd SET")
+                .hint("or, with all stopped, keep the data of one: kopsrun etcd recover --from NODE"),
+        );
     }
     outliers.extend(others.concat());
     Ok(outliers)

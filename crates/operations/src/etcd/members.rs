@@ -260,6 +260,20 @@ pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, Ste
     check_rules(view, &MemberChange::Remove(format!("{id:x}")))
 }
 
+/// Before a member stops for a while: a leader that hands over costs no election.
+pub(crate) async fn hand_over(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    id: u64,
+) -> Result<(), StepFailure> {
+    if view.leader == Some(id)
+        && let Ok(heir) = heir(view, id)
+    {
+        etcd.move_leader(heir.id).await?;
+    }
+    Ok(())
+}
+
 /// The leadership goes first.
 pub(crate) async fn remove_by_id(
     etcd: &EtcdCluster,
@@ -585,8 +599,11 @@ impl CheckedChange {
                     100.0 * size / quota
                 ))
                 .hint(match self.member_change {
-MemberChange::Reclaim => "the data themselves are too large: raise quota-backend-bytes on every member, then run this again",
-_ => "make room and take it back: kopsrun etcd reclaim" }));
+                    MemberChange::Reclaim => {
+                        "the data themselves are too large: raise quota-backend-bytes on every member, then run this again"
+                    }
+                    _ => "make room and take it back: kopsrun etcd reclaim",
+                }));
             }
         }
         Ok(())
@@ -594,7 +611,7 @@ _ => "make room and take it back: kopsrun etcd reclaim" }));
 }
 
 /// The healthy voter that has applied most.
-pub(crate) fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
+fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
     view.members
         .iter()
         .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)

@@ -10,3 +10,4 @@ pub mod start_all;
 pub mod status;
 pub(crate) mod stored_data;
 pub(crate) mod update_apiservers;
+pub mod upgrade;

@@ -87,11 +87,11 @@ fn note(level: MessageLevel, text: String, host: Option<String>) -> RunEvent {
 
 fn source(view: &ClusterView) -> Result<SnapshotMember, StepFailure> {
     SnapshotMember::choose_member(view).ok_or_else(|| {
-        let failure =
-            StepFailure::new("no member answers, so there is nothing to take a snapshot from");
-        view.members.iter().fold(failure, |f, s| f.hint(down(s))).hint(
-            "a data directory that is left on a disk can be copied; see member/snap/db below it",
-        )
+        let failure = StepFailure::new("no member answers, so there is nothing to take a snapshot from");
+        view.members
+            .iter()
+            .fold(failure, |f, s| f.hint(down(s)))
+            .hint("a data directory that is left on a disk can be copied; see member/snap/db below it")
     })
 }
 

@@ -80,7 +80,7 @@ pub(crate) fn quota(etcd: &EtcdCluster) -> i64 {
 }
 
 /// While a majority runs without a leader, it gets two election timeouts: raft begins to vote after one to two.
-async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> {
+pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> {
     // etcd itself allows no more than 50 s.
     let milliseconds = setting(etcd, "ELECTION_TIMEOUT", 1000)
         .max()

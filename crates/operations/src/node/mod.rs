@@ -16,8 +16,10 @@ pub mod upgrade;
 pub mod api;
 pub mod maintenance_cordon;
 pub mod parse_labels;
+pub mod patch;
 pub(crate) mod probe_pod;
 pub mod readiness;
+pub mod rolling;
 mod taints;
 
 pub use taints::retaint;

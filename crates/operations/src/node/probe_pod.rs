@@ -22,7 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Variable of the inventory: another image, or `none`.
 const IMAGE: &str = "kopsrun_probe_image";
-const USUAL_IMAGE: &str = "registry.k8s.io/pause:3.10";
+/// Each host is asked for its own: none chooses what another runs.
+const SANDBOX_IMAGE: &str = r#"{ containerd config dump || crio config; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
+sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
 const DOUBT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(700);
@@ -43,24 +45,28 @@ pub(crate) struct PodProbe<'a> {
 }
 
 impl PodProbe<'_> {
-    /// Where it can't be told, a warning says so.
+    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works`] said before the cluster was changed.
     ///
     /// # Errors
-    /// After `limit` the probe still fails on this host, and works on another.
-    pub(crate) async fn prove(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
-        let nodes = self.kube.nodes().await?;
-        let node = node::require_node(self.site, &nodes, host)?;
-        let image =
-            (self.site.variable)(host, IMAGE).unwrap_or_else(|| sandbox_image(node).to_owned());
-        if image == "none" {
+    /// After `limit` the probe still fails on this host, though it can work in this cluster.
+    pub(crate) async fn prove(
+        &self,
+        host: &str,
+        limit: Duration,
+        worked_before: Option<bool>,
+    ) -> Result<(), StepFailure> {
+        if self.is_off(host) {
             return Ok(());
         }
-        let (level, text) = match self.probe(host, node, &image, DOUBT.min(limit)).await {
+        let nodes = self.kube.nodes().await?;
+        let node = node::require_node(self.site, &nodes, host)?;
+        let (level, text) = match self.probe(host, node, DOUBT.min(limit)).await {
             Ok(shown) => (MessageLevel::Info, shown),
-            Err(_) if self.works_elsewhere(node, &nodes, &image).await => (
-                MessageLevel::Info,
-                self.probe(host, node, &image, limit).await?,
-            ),
+            Err(_)
+                if worked_before == Some(true) || worked_before.is_none() && self.works().await =>
+            {
+                (MessageLevel::Info, self.probe(host, node, limit).await?)
+            }
             Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped()),
             Err(why) => (
                 MessageLevel::Warning,
@@ -75,38 +81,39 @@ impl PodProbe<'_> {
         Ok(())
     }
 
-    /// Nodes that are cordoned may have just got the same fault.
-    async fn works_elsewhere(&self, node: &Node, nodes: &[Node], image: &str) -> bool {
-        let others = nodes.iter().filter(|other| {
-            node::name(other) != node::name(node)
-                && is_ready(other)
-                && !maintenance_cordon::is_held(other)
-        });
-        let others: Vec<_> = others
-            .filter_map(|other| Some((node::host(self.site, nodes, node::name(other))?, other)))
+    fn is_off(&self, host: &str) -> bool {
+        (self.site.variable)(host, IMAGE).as_deref() == Some("none")
+    }
+
+    /// On one of two nodes that are in service.
+    pub(crate) async fn works(&self) -> bool {
+        let nodes = self.kube.nodes().await.unwrap_or_default();
+        let serving = nodes
+            .iter()
+            .filter(|node| is_ready(node) && !maintenance_cordon::is_held(node));
+        let serving: Vec<_> = serving
+            .filter_map(|node| Some((node::host(self.site, &nodes, node::name(node))?, node)))
             .take(2)
             .collect();
-        for (host, other) in others {
-            if self.probe(&host, other, image, DOUBT).await.is_ok() {
+        for (host, node) in serving {
+            if !self.is_off(&host) && self.probe(&host, node, DOUBT).await.is_ok() {
                 return true;
             }
         }
         false
     }
 
-    async fn probe(
-        &self,
-        host: &str,
-        node: &Node,
-        image: &str,
-        limit: Duration,
-    ) -> Result<String, StepFailure> {
+    async fn probe(&self, host: &str, node: &Node, limit: Duration) -> Result<String, StepFailure> {
         let (remote, mark) = (
             self.site.host(host).await?,
             Timestamp::now().as_nanosecond().to_string(),
         );
+        let image = match (self.site.variable)(host, IMAGE) {
+            Some(image) => image,
+            None => remote.script(SANDBOX_IMAGE).await?,
+        };
         let pod =
-            manifest(node, image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
+            manifest(node, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
         // A run that was killed may have left one.
         self.kube.forget(&pod).await?;
         self.kube.create_pod(&pod).await?;
@@ -117,7 +124,8 @@ impl PodProbe<'_> {
                 .map_err(|why| why.message))
         };
         let late = |why| {
-            StepFailure::new(format!("{host} is Ready, but {why}")).hint("check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system")
+            StepFailure::new(format!("{host} is Ready, but {why}"))
+                .hint("check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system")
         };
         let shown = poll_until(look, (PAUSE, limit), self.stop, late).await;
         self.kube.forget(&pod).await?;
@@ -136,10 +144,16 @@ impl PodProbe<'_> {
             .pods_with("k8s-app in (kube-dns, coredns)")
             .await?;
         dns.retain(|pod| {
-            pod_is_ready(pod)
-                && pod.metadata.deletion_timestamp.is_none()
+            pod.metadata.deletion_timestamp.is_none()
                 && pod.metadata.namespace.as_deref() == Some("kube-system")
         });
+        let is_elsewhere = dns
+            .iter()
+            .any(|pod| node_of(pod).is_some_and(|at| at != node));
+        dns.retain(pod_is_ready);
+        if is_elsewhere && dns.is_empty() {
+            return Err(StepFailure::new("no DNS pod of the cluster is ready"));
+        }
         let other = dns
             .iter()
             .filter(|pod| node_of(pod) != Some(node))
@@ -160,17 +174,6 @@ impl PodProbe<'_> {
         };
         Ok(format!("a test pod ran{shown}"))
     }
-}
-
-fn sandbox_image(node: &Node) -> &str {
-    let images = node
-        .status
-        .iter()
-        .flat_map(|status| status.images.iter().flatten());
-    let mut names = images.flat_map(|image| image.names.iter().flatten());
-    names
-        .find(|name| name.contains("/pause:"))
-        .map_or(USUAL_IMAGE, String::as_str)
 }
 
 /// It passes the Pod Security level `restricted`. The node owns it, so one that is left behind holds up no drain.

@@ -48,9 +48,12 @@ pub(super) fn check_cluster(
     match &overview.kubernetes {
         Some(kubernetes) => findings.extend(nodes_of(site, kubernetes)),
         None if !node::planes(site).is_empty() || site.kubeconfig.is_some() => findings.push(
-            of_all("kubernetes", FindingState::Bad, unseen(overview, "Kubernetes")).advise(
-                "does an API server run? journalctl -u kube-apiserver, or crictl logs for a static pod",
-            ),
+            of_all(
+                "kubernetes",
+                FindingState::Bad,
+                unseen(overview, "Kubernetes"),
+            )
+            .advise("does an API server run? journalctl -u kube-apiserver, or crictl logs for a static pod"),
         ),
         None => findings.push(
             of_all(

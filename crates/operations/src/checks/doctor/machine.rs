@@ -140,9 +140,10 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     // Others than root may write next to nothing.
     for place in machine.read_only.iter().filter(|_| machine.root) {
         let told = format!("{place} can't be written");
-        findings.push(DoctorFinding::new(host, "disk", FindingState::Bad, told).advise(
-            "a disk that fails is mounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'",
-        ));
+        findings.push(
+            DoctorFinding::new(host, "disk", FindingState::Bad, told)
+                .advise("a disk that fails is mounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
+        );
     }
     // Most directories lie on one disk: it is told once.
     let mut known: Vec<u64> = Vec::new();

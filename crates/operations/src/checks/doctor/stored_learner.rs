@@ -40,6 +40,6 @@ pub(super) async fn check(
     );
     Some(
         DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, told)
-            .advise("etcd 3.5.32 and newer repair it: kopsrun etcd upgrade --help"),
+            .advise("it is repaired on the way there: kopsrun etcd upgrade --to 3.6 --plan"),
     )
 }

@@ -70,8 +70,10 @@ pub(super) async fn rescue(
     }
     let scratch = UnpackDirectory::new(&site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
-        StepFailure::new(format!("etcd doesn't start from the data of {name}: {error}"))
-            .hint("take those of another host: --from HOST; or restore a backup: kopsrun restore etcd SET")
+        StepFailure::new(format!(
+            "etcd doesn't start from the data of {name}: {error}"
+        ))
+        .hint("take those of another host: --from HOST; or restore a backup: kopsrun restore etcd SET")
     };
     let mut etcd = match place {
         TemporaryEtcdHost::Here(programs) => {

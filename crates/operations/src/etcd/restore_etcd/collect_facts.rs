@@ -407,7 +407,9 @@ fn foreign(
     for cluster in known.cloned().into_iter().chain(disks) {
         why.get_or_insert(cluster_identity::check_same_cluster(set, &cluster).err()?);
     }
-    why.or(Some("nothing says which cluster this is: no host has data or certificates, and it was never seen from here".to_owned()))
+    why.or(Some(
+        "nothing says which cluster this is: no host has data or certificates, and it was never seen from here".to_owned(),
+    ))
 }
 
 /// Peer URLs of all hosts of the group, of those that can't be entered as the set has them.

@@ -77,7 +77,10 @@ pub async fn run(
             begun.set
         ))
         .hint("is a newer backup there, or the data of a member? kopsrun backup list, kopsrun etcd recover --plan")
-        .hint(format!("else see what would be lost: kopsrun restore etcd {} --plan", begun.set))
+        .hint(format!(
+            "else see what would be lost: kopsrun restore etcd {} --plan",
+            begun.set
+        ))
         .into());
     }
     let work = Arc::new(restore_context::RestoreContext {

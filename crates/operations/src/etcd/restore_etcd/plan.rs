@@ -78,12 +78,11 @@ fn go_on(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
         "the restored cluster serves already, with the id {:x}: no data are touched any more",
         intent.cluster_id()
     )];
-    notes.extend(left.iter().map(|host| {
-        format!(
-            "the member that was restored on {host} is gone since, and {host} is left as it is; if nothing serves there: \
-             kopsrun replace-node {host}"
-        )
-    }));
+    notes.extend(
+        left.iter()
+            .map(|host| format!("the member that was restored on {host} is gone since, and {host} is left as it is; if nothing serves there: \
+             kopsrun replace-node {host}")),
+    );
     RestorePlan {
         intent: intent.clone(),
         notes,
@@ -130,7 +129,9 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
                 facts.set, facts.set_keys, facts.set_revision
             ))
             .hint("when it is in use, a restore would throw away what was written to it; see kopsrun etcd status")
-            .hint(format!("when its disk was lost, and it began empty: {STOP}")));
+            .hint(format!(
+                "when its disk was lost, and it began empty: {STOP}"
+            )));
         }
         return Err(match now.unwell.as_slice() {
             [] => {
@@ -151,9 +152,8 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
 fn whose(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
         return Err(
-            StepFailure::new(format!("{} is of another cluster: {why}", facts.set)).hint(
-                "if you know that it has to be this one: --other-cluster (certificates of the set then replace none that are there)",
-            ),
+            StepFailure::new(format!("{} is of another cluster: {why}", facts.set))
+                .hint("if you know that it has to be this one: --other-cluster (certificates of the set then replace none that are there)"),
         );
     }
     if !facts.verified && !overrides.unverified {
@@ -193,7 +193,9 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         return Err(StepFailure::new(format!(
             "the member {member} of the backed-up cluster is on no host of the inventory, and may still run"
         ))
-        .hint(format!("add its host to the group; or, when it is off for certain: --fenced {member}")));
+        .hint(format!(
+            "add its host to the group; or, when it is off for certain: --fenced {member}"
+        )));
     }
     match facts.machines.is_empty() {
         true => Err(StepFailure::new("no host is left to restore on")),
@@ -288,9 +290,7 @@ fn notes(
         ),
     }];
     notes.push(match intent.bump {
-        Some(bump) => format!(
-            "the revision is raised by {bump} and marked as compacted, so that whoever watches starts anew"
-        ),
+        Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that whoever watches starts anew"),
         None => format!(
             "etcd's tools there can't raise the revision (3.5.13 and later can), so it is raised to {} by writing, \
              before the control plane starts; whoever connects to etcd before that may see the past",

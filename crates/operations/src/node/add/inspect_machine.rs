@@ -99,10 +99,7 @@ impl NewMachineInspection {
             ));
         }
         if self.swap && !peer_swaps {
-            problems.push(
-                "swap is on, with which a kubelet doesn't start: swapoff -a, and take it out of /etc/fstab"
-                    .to_owned(),
-            );
+            problems.push("swap is on, with which a kubelet doesn't start: swapoff -a, and take it out of /etc/fstab".to_owned());
         }
         problems
     }

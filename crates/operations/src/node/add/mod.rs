@@ -36,6 +36,7 @@ use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use labels_taints::NodeMarks;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use template_node::TemplateNode;
@@ -303,6 +304,7 @@ async fn peer(
             .take_while(|one| is_plane(one) == is_plane(&read[0]));
         compare_nodes::choose(&nodes, alike.count())
     };
+    let architecture = copied_architecture(site, hosts).await?;
     let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
     for host in alike.iter().chain(&others) {
         let Some(node) = node::find(site, all, host) else {
@@ -320,6 +322,13 @@ async fn peer(
         };
         let reading = async {
             let remote = site.host(host).await?;
+            if let Some(wanted) = &architecture
+                && remote.script("uname -m").await? != *wanted
+            {
+                return Err(StepFailure::new(format!(
+                    "its programs don't run on {wanted}"
+                )));
+            }
             TemplateNode::read(remote, who, plane).await
         };
         match reading.await {
@@ -346,6 +355,34 @@ async fn peer(
         "no healthy {kind} can be read, as which the new one would be made"
     ));
     Err(closed.into_iter().fold(failure, StepFailure::hint))
+}
+
+/// Of the new machines that get the programs of a node. Those that can't be entered are refused later.
+async fn copied_architecture(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Result<Option<String>, StepFailure> {
+    let gets_copies = |host: &&String| {
+        (site.variable)(host, "provisioner").as_deref() != Some("kubespray")
+            && !has_packages(site, host)
+    };
+    let asked = hosts
+        .iter()
+        .filter(gets_copies)
+        .map(|host| async move { site.host(host).await.ok()?.script("uname -m").await.ok() });
+    let mut all: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
+    match all.len() {
+        0 | 1 => Ok(all.pop_first()),
+        _ => Err(
+            StepFailure::new("the new machines have different processor architectures")
+                .hint("add those of one architecture at a time"),
+        ),
+    }
+}
+
+fn has_packages(site: &ClusterSite, host: &str) -> bool {
+    (site.variable)(host, "kubernetes_packages")
+        .is_some_and(|packages| !matches!(packages.as_str(), "" | "[]"))
 }
 
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.

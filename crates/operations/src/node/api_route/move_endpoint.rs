@@ -134,7 +134,9 @@ pub(crate) async fn part(
     let successor = coming.and_then(|host| node::address(site, host));
     if routes.iter().any(|route| route.is_external(site)) {
         let gone = leaving.and_then(|host| node::address(site, host));
-        notes.extend(gone.map(|address| format!("kopsrun can't change that balancer: take {address} out of it (a hook can: --before-node)")));
+        notes.extend(
+            gone.map(|address| format!("kopsrun can't change that balancer: take {address} out of it (a hook can: --before-node)")),
+        );
         notes.extend(successor.iter().map(|address| {
             format!(
                 "kopsrun can't change that balancer: add {address} to it (a hook can: --after-node)"
@@ -242,7 +244,14 @@ async fn cut_off(
         .filter(|node| kube::is_ready(node))
         .map(node::name)
         .find(|name| !read.contains(name));
-    Ok(unread.map(|name| StepFailure::new(format!("{leaving} is the cluster's endpoint, and the kubeconfig of {name} can't be changed from here")).hint(format!("put {name} into the group kube_node, and make SSH work there"))))
+    Ok(unread.map(|name| {
+        StepFailure::new(format!(
+            "{leaving} is the cluster's endpoint, and the kubeconfig of {name} can't be changed from here"
+        ))
+        .hint(format!(
+            "put {name} into the group kube_node, and make SSH work there"
+        ))
+    }))
 }
 
 impl EndpointMove {
@@ -282,7 +291,11 @@ impl EndpointMove {
             && self.change.old.contains(host)
             && !is_ready(remote, new, *port).await
         {
-            return Err(StepFailure::new(format!("{} doesn't reach the API server at {new}, port {port}; its kubeconfigs are unchanged", remote.name)).hint("open that port for it in the firewall"));
+            return Err(StepFailure::new(format!(
+                "{} doesn't reach the API server at {new}, port {port}; its kubeconfigs are unchanged",
+                remote.name
+            ))
+            .hint("open that port for it in the firewall"));
         }
         let old: Vec<String> = self
             .change

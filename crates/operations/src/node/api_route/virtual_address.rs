@@ -86,7 +86,12 @@ async fn check(work: &AddressHandOver) -> Result<StepCheck, StepFailure> {
 async fn run(work: &AddressHandOver) -> Result<(), StepFailure> {
     work.leaving.script(STOP).await?;
     let late = |why| {
-        StepFailure::new(format!("no node takes the virtual address over from {}: {why}", work.leaving.name)).hint("set up keepalived or kube-vip on a control-plane node that stays").hint("where it runs in another way than as keepalived.service or a static pod kube-vip, stop it by hand")
+        StepFailure::new(format!(
+            "no node takes the virtual address over from {}: {why}",
+            work.leaving.name
+        ))
+        .hint("set up keepalived or kube-vip on a control-plane node that stays")
+        .hint("where it runs in another way than as keepalived.service or a static pod kube-vip, stop it by hand")
     };
     poll_until(|| is_moved(work), FAILOVER, &work.stop, late).await
 }

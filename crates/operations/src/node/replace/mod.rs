@@ -444,7 +444,7 @@ fn next_steps(options: &ReplaceOptions, facts: &ReplaceFacts) -> Vec<String> {
             .ok()
     });
     if versions.any(|patch| (1..20).contains(&patch)) {
-        next.push("before etcd 3.6, upgrade all members to 3.5.32: this version stores a promoted member as a learner (etcd#19557)".to_owned());
+        next.push("this etcd stores a promoted member as a learner (etcd#19557); reach 3.6 only through 3.5.32: kopsrun etcd upgrade".to_owned());
     }
     next
 }

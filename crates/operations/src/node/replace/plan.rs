@@ -129,8 +129,10 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
         ));
     }
     if !facts.term_stable {
-        return Err(StepFailure::new("leadership changed while the cluster was looked at")
-            .hint("wait until it stays with one member and try again; slow disks and lossy networks cause this"));
+        return Err(
+            StepFailure::new("leadership changed while the cluster was looked at")
+                .hint("wait until it stays with one member and try again; slow disks and lossy networks cause this"),
+        );
     }
     versions(facts)?;
     lag(facts)
@@ -167,10 +169,8 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
             "bring back {missing} of them with its data: power the machine on, or start etcd there (`systemctl start etcd`; \
              a static pod: `systemctl start kubelet`); as soon as {quorum} run, run this command again"
         ))
-        .hint(
-            "their disks are lost? replacing members can't help: kopsrun etcd recover takes the data of one that is left, \
-             kopsrun restore etcd SET those of a backup",
-        )
+        .hint("their disks are lost? replacing members can't help: kopsrun etcd recover takes the data of one that is left, \
+             kopsrun restore etcd SET those of a backup")
 }
 
 fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
@@ -292,7 +292,10 @@ fn others_gate(
                 "{label} ({:x}) is a learner that this run knows nothing of: something else is changing the members",
                 seen.member.id
             ))
-            .hint(format!("wait for it to be promoted; if nobody owns it: kopsrun etcd remove {:x}", seen.member.id)));
+            .hint(format!(
+                "wait for it to be promoted; if nobody owns it: kopsrun etcd remove {:x}",
+                seen.member.id
+            )));
         }
         if !seen.healthy() {
             let node = &facts.node.host;
@@ -305,7 +308,7 @@ fn others_gate(
                 facts.hosts.host(&seen.member)
             ))
             .hint("several members have lost their data? kopsrun recover")
-.hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
+            .hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
         }
     }
     Ok(())
@@ -390,13 +393,19 @@ fn machine_gates(
         DataDirState::None if running && new.is_none() => Err(StepFailure::new(format!(
             "an etcd process runs on {host}, but its data directory is empty: it is not clear what it is"
         ))
-        .hint(format!("look at it and stop it, then run this again: kopsrun exec {host} -b -m command -a 'ps -C etcd -f'"))),
+        .hint(format!(
+            "look at it and stop it, then run this again: kopsrun exec {host} -b -m command -a 'ps -C etcd -f'"
+        ))),
         DataDirState::None => Ok(()),
         DataDirState::Of(identity) if new.is_some_and(|m| m.id == identity.member) => Ok(()),
         // The start of our learner was interrupted before it had written its log.
         DataDirState::Unreadable if new.is_some_and(|m| m.learner) => Ok(()),
         DataDirState::Of(identity) if old.is_some_and(|m| m.id == identity.member) => {
-            let state = if running { "runs, but doesn't answer" } else { "is stopped" };
+            let state = if running {
+                "runs, but doesn't answer"
+            } else {
+                "is stopped"
+            };
             Err(StepFailure::new(format!(
                 "{host} still has the data of its member, whose etcd {state}: it may not need replacing"
             ))
@@ -407,7 +416,11 @@ fn machine_gates(
             .hint("if the data are damaged, move them aside and replace the member: --discard-data"))
         }
         // Left by a member that was removed: nobody can ever use it again. It is moved aside, not deleted.
-        DataDirState::Of(identity) if !listed(identity.member) && identity.cluster == facts.view.cluster_id => Ok(()),
+        DataDirState::Of(identity)
+            if !listed(identity.member) && identity.cluster == facts.view.cluster_id =>
+        {
+            Ok(())
+        }
         DataDirState::Of(_) | DataDirState::Unreadable => Err(StepFailure::new(format!(
             "the data directory of etcd on {host} holds something that isn't of this member"
         ))

@@ -1,15 +1,18 @@
 //! Whether the cluster bears it that a node goes out of service now: looked at before each, because the last one may have gone
 //! badly, and others change things too.
 
-use super::upgrade_context::{UpgradeContext, UpgradeTarget};
+use super::{RollingContext, RollingTarget};
+use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::etcd::members;
 use crate::etcd::status;
 use crate::node::disruption_budget::BudgetNode;
 use crate::node::drain::takes_pods;
+use crate::node::replace;
 use crate::node::replace::GROUP;
 use crate::node::{self, api};
+use jiff::Timestamp;
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use std::time::Duration;
 
@@ -17,9 +20,27 @@ use std::time::Duration;
 const SETTLE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
-impl UpgradeContext {
-    pub(super) async fn can_take_down(&self, wave: &[&UpgradeTarget]) -> Result<(), StepFailure> {
+impl RollingContext {
+    pub(super) async fn can_take_down(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
+        // Window and gate let what was begun come to its end: a node that is out may be the very reason for an alert.
+        let mut is_begun = true;
+        for target in wave {
+            is_begun &= self.is_held(&target.name).await?;
+        }
+        if let Some(window) = &self.options.window
+            && !is_begun
+            && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
+        {
+            return Err(StepFailure::new("the maintenance window is closed")
+                .hint("the same command goes on in the next one"));
+        }
         let look = async || {
+            if let Some((url, query)) = &self.options.gate
+                && !is_begun
+                && let Err(why) = kopsrun_health::prometheus::gate(url, query).await
+            {
+                return Ok(Err(why));
+            }
             Ok(match self.burden(wave).await {
                 Ok(None) => Ok(()),
                 Ok(Some(why)) => Err(why),
@@ -31,16 +52,29 @@ impl UpgradeContext {
     }
 
     /// What would be too much; none: nothing.
-    async fn burden(&self, wave: &[&UpgradeTarget]) -> Result<Option<String>, StepFailure> {
-        if let Some(plane) = wave.iter().find(|target| target.plane) {
-            return self.burden_of_plane(plane).await;
+    async fn burden(&self, wave: &[RollingTarget]) -> Result<Option<String>, StepFailure> {
+        // kured may have begun since the plan was made.
+        let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
+        concurrent_maintenance::refuse(&others, self.options.despite_others)?;
+        if let Some(server) = wave
+            .iter()
+            .find(|target| target.plane || replace::is_member(&self.site, &target.host))
+        {
+            let why = self.burden_of_plane(server).await?;
+            if why.is_some() || server.plane || !server.is_node {
+                return Ok(why);
+            }
         }
         let names: Vec<&str> = wave.iter().map(|target| target.name.as_str()).collect();
         let all = self.kube.nodes().await?;
-        let workers = all.iter().filter(|node| {
-            let mut planes = self.planes.iter();
-            !planes.any(|(name, _)| name == node::name(node))
-        });
+        let planes: Vec<&str> = node::planes(&self.site)
+            .iter()
+            .filter_map(|host| node::find(&self.site, &all, host))
+            .map(node::name)
+            .collect();
+        let workers = all
+            .iter()
+            .filter(|node| !planes.contains(&node::name(node)));
         let members: Vec<BudgetNode> = workers
             .map(|node| BudgetNode {
                 name: node::name(node).to_owned(),
@@ -61,10 +95,11 @@ impl UpgradeContext {
     }
 
     /// Another API server has to serve, and etcd has to bear the loss of a member.
-    async fn burden_of_plane(&self, target: &UpgradeTarget) -> Result<Option<String>, StepFailure> {
-        let others = || self.planes.iter().filter(|(name, _)| *name != target.name);
+    async fn burden_of_plane(&self, target: &RollingTarget) -> Result<Option<String>, StepFailure> {
+        let planes = node::planes(&self.site);
+        let others = || planes.iter().filter(|host| **host != target.host);
         let mut serves = others().next().is_none();
-        for (_, host) in others() {
+        for host in others() {
             serves = serves || api::answers(&self.site, host).await;
         }
         if !serves {

@@ -1,22 +1,22 @@
 //! What there is: versions, places, who leads, and what runs on the nodes that are meant. Changes nothing.
 
 use super::UpgradeOptions;
+use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts};
 use super::removed_apis;
-use super::upgrade_context::UpgradeTarget;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::drain::{self, PodSurvey, capacity};
+use crate::node::drain::{self};
 use crate::node::provisioner::NodeProvisioner;
+use crate::node::readiness;
+use crate::node::rolling::AT_ONCE;
+use crate::node::rolling::RollingTarget;
 use crate::node::{self, api, maintenance_cordon};
 use crate::{checks::concurrent_maintenance, etcd::status};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
 use std::collections::BTreeSet;
-
-/// How many nodes are looked at at once.
-const AT_ONCE: usize = 16;
 
 pub(super) async fn facts(
     site: &ClusterSite,
@@ -102,7 +102,7 @@ fn observe_node(
     Ok(ObservedNode {
         zone: node::zone(node),
         serves: drain::takes_pods(node),
-        chosen: options.hosts.contains(&host),
+        chosen: options.rolling.hosts.contains(&host),
         done: kubelet == to
             && server.is_none_or(|server| server == to)
             && is_ready(node)
@@ -141,6 +141,7 @@ pub(super) async fn targets(
     site: &ClusterSite,
     kube: &KubeClient,
     facts: &UpgradeFacts,
+    to: EtcdVersion,
 ) -> Result<Vec<UpgradeTarget>, StepFailure> {
     let meant = facts.nodes.iter().filter(|node| node.chosen && !node.done);
     let looks = meant.map(|node| async move {
@@ -151,43 +152,20 @@ pub(super) async fn targets(
             )
         })?;
         Ok(UpgradeTarget {
-            name: node.name.clone(),
-            host: node.host.clone(),
-            plane: node.plane,
+            node: RollingTarget {
+                name: node.name.clone(),
+                host: node.host.clone(),
+                is_node: true,
+                plane: node.plane,
+                ready: readiness::ReadinessConditions {
+                    version: format!("v{to}"),
+                    drivers: kube.drivers(&node.name).await?,
+                    heartbeat: None,
+                },
+            },
             before: node.kubelet,
-            drivers: kube.drivers(&node.name).await?,
             provisioner: NodeProvisioner::for_upgrade(site, &node.host)?,
         })
     });
     stream::iter(looks).buffered(AT_ONCE).try_collect().await
-}
-
-/// Refuses what nobody has agreed to lose, and says what will hold the drains up.
-pub(super) async fn pods(
-    kube: &KubeClient,
-    targets: &[UpgradeTarget],
-    settings: &drain::DrainSettings,
-) -> Result<Vec<String>, StepFailure> {
-    let surveys = targets.iter().map(|t| settings.survey(kube, &t.name));
-    let surveys: Vec<PodSurvey> = stream::iter(surveys)
-        .buffered(AT_ONCE)
-        .try_collect()
-        .await?;
-    let (all, nodes, budgets) = tokio::try_join!(kube.pods(), kube.nodes(), kube.budgets())?;
-    let (mut whole, mut homeless) = (PodSurvey::default(), Vec::new());
-    for (target, survey) in targets.iter().zip(surveys) {
-        let left = capacity::unschedulable_pods(&survey.evict, &target.name, &nodes, &all);
-        homeless.extend(left.into_iter().map(drain::label));
-        whole.evict.extend(survey.evict);
-        whole.refuse.extend(survey.refuse);
-    }
-    whole.agreed()?;
-    let mut notes: Vec<String> = whole.blocked(&budgets).collect();
-    if !homeless.is_empty() {
-        notes.push(format!(
-            "by what they request these fit on no other node, and wait for their own: {}",
-            homeless.join(", ")
-        ));
-    }
-    Ok(notes)
 }

@@ -2,7 +2,8 @@
 
 use super::{UpgradeOptions, version_skew};
 use crate::engine::StepFailure;
-use crate::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
+use crate::node::disruption_budget::BudgetNode;
+use crate::node::rolling;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 
 /// A node as it was seen.
@@ -67,38 +68,19 @@ pub fn plan(
         notes.extend(version_skew::etcd(to, etcd)?);
     }
     let mut waves: Vec<Vec<String>> = planes.iter().map(|n| vec![n.name.clone()]).collect();
-    let workers = workers(facts, options)?;
+    let workers = facts.nodes.iter().filter(|node| !node.plane);
+    let is_tried = workers.clone().any(|node| node.chosen && node.done);
+    let workers = rolling::worker_waves(
+        workers.map(member).collect(),
+        options.rolling.budget,
+        is_tried,
+    )?;
     match options.back {
         // Kubelets are never newer than their API server.
         true => waves.splice(0..0, workers).for_each(drop),
         false => waves.extend(workers),
     }
     Ok(UpgradePlan { notes, waves })
-}
-
-/// One alone, to see how it goes, and then as many as the budget lets.
-fn workers(
-    facts: &UpgradeFacts,
-    options: &UpgradeOptions,
-) -> Result<Vec<Vec<String>>, StepFailure> {
-    let workers = || facts.nodes.iter().filter(|node| !node.plane);
-    let mut members: Vec<BudgetNode> = workers().map(member).collect();
-    let mut first = Vec::new();
-    if !workers().any(|node| node.chosen && node.done) {
-        let one = DisruptionLimit {
-            total: BudgetShare::Nodes(1),
-            ..options.budget
-        };
-        // None when others are out of service: whether the budget bears them is judged below.
-        first = one.wave(&members);
-        first.truncate(1);
-        for member in members.iter_mut().filter(|m| first.contains(&m.name)) {
-            (member.serves, member.waits) = (true, false);
-        }
-    }
-    let rest = options.budget.waves(members)?;
-    let first = Some(first).filter(|first| !first.is_empty());
-    Ok(first.into_iter().chain(rest).collect())
 }
 
 fn member(node: &ObservedNode) -> BudgetNode {
@@ -131,8 +113,9 @@ fn notes(facts: &UpgradeFacts, to: EtcdVersion, options: &UpgradeOptions) -> Vec
     let workers = facts.nodes.iter().filter(|node| !node.plane).count();
     notes.push(format!(
         "of {workers} workers at most {} are out of service at once{}",
-        options.budget.total.of(workers),
+        options.rolling.budget.total.of(workers),
         options
+            .rolling
             .budget
             .zone
             .map_or_else(String::new, |most| format!(", and {most} in a zone"))
@@ -173,13 +156,9 @@ mod tests {
     }
 
     fn two_at_once() -> UpgradeOptions {
-        UpgradeOptions {
-            budget: DisruptionLimit {
-                total: BudgetShare::Nodes(2),
-                zone: None,
-            },
-            ..UpgradeOptions::default()
-        }
+        let mut options = UpgradeOptions::default();
+        options.rolling.budget.total = "2".parse().expect("a budget");
+        options
     }
 
     fn waves(facts: &UpgradeFacts, to: u32, options: &UpgradeOptions) -> Vec<String> {

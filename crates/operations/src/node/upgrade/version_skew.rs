@@ -2,6 +2,7 @@
 
 use super::plan::ObservedNode;
 use crate::engine::StepFailure;
+use crate::etcd::upgrade::releases::LEAVES;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 
 /// Kubernetes' policy, for all that is said about minor versions here.
@@ -20,10 +21,6 @@ const ETCD: [(u32, [u32; 3], u32); 5] = [
     (34, [3, 5, 11], 6),
     (36, [3, 5, 24], 6),
 ];
-/// etcd goes one minor version at a time, and leaves each only from this patch version on: before it, members that were removed
-/// come back in 3.6 (https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/).
-const LEAVES: [(u32, u32); 3] = [(4, 0), (5, 32), (6, 0)];
-
 fn since<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
     let row = table.iter().rev().find(|(from, _)| *from <= minor);
     row.unwrap_or(&table[0]).1
@@ -87,7 +84,10 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
                 "the API server of {} runs v{now}: it goes, and lives beside others, one minor version at a time",
                 node.name
             ))
-            .hint(format!("first to v{0}.{next}, with the number of its newest patch release: --to v{0}.{next}.N", to.major)));
+            .hint(format!(
+                "first to v{0}.{next}, with the number of its newest patch release: --to v{0}.{next}.N",
+                to.major
+            )));
         }
     }
     // They go first, so all kubelets meet them as they are now.
@@ -144,7 +144,7 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
             "Kubernetes v{to} needs etcd {least} or newer, and this one is {now}"
         ))
         .hint(format!(
-            "upgrade etcd first, one member at a time: {}",
+            "upgrade etcd first (kopsrun etcd upgrade): {}",
             way(now, least)
         )));
     }

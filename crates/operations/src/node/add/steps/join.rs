@@ -109,7 +109,7 @@ impl JoinContext {
                 kube: &self.kube,
                 stop: &self.stop,
             };
-            probe.prove(&new_node.host, self.patience).await?;
+            probe.prove(&new_node.host, self.patience, None).await?;
             maintenance_cordon::release(&self.kube, name).await?;
             // A pod that every node needs may have come late.
             let Some(why) = self.unmet_condition(new_node).await? else {

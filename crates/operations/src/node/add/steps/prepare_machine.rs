@@ -126,8 +126,7 @@ impl JoinContext {
 
     /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
     async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
-        let packages = (self.site.variable)(&new_node.host, "kubernetes_packages");
-        if packages.is_some_and(|packages| !matches!(packages.as_str(), "" | "[]")) {
+        if crate::node::add::has_packages(&self.site, &new_node.host) {
             return Ok(Vec::new());
         }
         let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();
@@ -162,7 +161,9 @@ impl JoinContext {
                 return Err(StepFailure::new(format!(
                     "{peer} sent another {path} than it had said it has"
                 ))
-                .hint(format!("run it again if the program was just being replaced; otherwise find out who changes {peer}")));
+                .hint(format!(
+                    "run it again if the program was just being replaced; otherwise find out who changes {peer}"
+                )));
             }
         }
         Ok(to)

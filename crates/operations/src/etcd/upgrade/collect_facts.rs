@@ -1,0 +1,249 @@
+//! Members, releases, and what stands in the way. Changes nothing.
+
+use super::{EtcdRelease, EtcdUpgrade, EtcdUpgradeOptions, UpgradedMember, releases, settings};
+use crate::certs::list_certs;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::status;
+use crate::etcd::stored_data;
+use crate::node;
+use crate::node::api;
+use kopsrun_backup::find_certificates::FileRights;
+use kopsrun_cluster::EtcdCluster;
+use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+/// Prints why the program `$p` can't be replaced.
+const FOREIGN: &str = r#"head -c 4 "$p" | grep -q ELF && "$p" --version | grep -q '^etcd Version' || echo "$p isn't etcd itself"
+if dpkg -S "$p" || rpm -qf "$p"; then owned=yes; fi >/dev/null 2>&1; [ -z "$owned" ] || echo "$p belongs to a package, whose next update would bring the old version back""#;
+
+pub(super) async fn members(
+    site: &ClusterSite,
+    etcd: &EtcdCluster,
+) -> Result<Vec<UpgradedMember>, StepFailure> {
+    let view = status::after_election(etcd).await?;
+    let voters = view.voters();
+    if view.stale
+        || !view.alarms.is_empty()
+        || voters.learners > 0
+        || voters.healthy + 1 < voters.total
+    {
+        return Err(
+            StepFailure::new("etcd has an alarm, a learner, or members that are down")
+                .hint("see what to do: kopsrun doctor"),
+        );
+    }
+    let mut members = Vec::new();
+    for remote in status::remotes(site).await {
+        if let Some((host, identity)) = stored_data::member_with_data(&remote).await?
+            && let Some(seen) = view.by_id(identity.member)
+        {
+            members.push(UpgradedMember {
+                id: identity.member,
+                host,
+                running: running_version(seen),
+                serves_api: api::answers(site, &remote.name).await,
+            });
+        }
+    }
+    if let Some(seen) = view
+        .members
+        .iter()
+        .find(|seen| !members.iter().any(|member| member.id == seen.member.id))
+    {
+        return Err(StepFailure::new(format!(
+            "the member {} is on no host of the group etcd that can be entered",
+            seen.member.label()
+        ))
+        .hint("see why: kopsrun doctor"));
+    }
+    members.sort_by_key(|member| (member.running.is_some(), view.leader == Some(member.id)));
+    Ok(members)
+}
+
+/// None unless it is healthy.
+pub(super) fn running_version(seen: &ObservedMember) -> Option<EtcdVersion> {
+    EtcdVersion::parse(&seen.status.as_ref()?.version).filter(|_| seen.healthy())
+}
+
+/// Those that every member can get.
+pub(super) async fn releases(
+    options: &EtcdUpgradeOptions,
+    members: &[UpgradedMember],
+) -> Result<BTreeMap<EtcdVersion, EtcdRelease>, StepFailure> {
+    let mut all = BTreeMap::<_, EtcdRelease>::new();
+    for dir in &options.programs {
+        let found = EtcdBinaries::find(dir)
+            .await
+            .filter(|_| dir.join("etcdutl").is_file() && dir.join("etcdctl").is_file());
+        let found = found.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{} has no etcd, etcdctl and etcdutl that run on this machine",
+                dir.display()
+            ))
+        })?;
+        all.entry(found.version).or_default().programs = Some(dir.clone());
+    }
+    for image in &options.images {
+        let version = image
+            .rsplit_once(':')
+            .and_then(|(_, tag)| EtcdVersion::parse(tag))
+            .filter(|_| !image.contains(char::is_whitespace));
+        let version = version.ok_or_else(|| {
+            StepFailure::new(format!(
+                "'{image}' doesn't end in a version, as registry.k8s.io/etcd:3.6.5-0 does"
+            ))
+        })?;
+        all.entry(version).or_default().image = Some(image.clone());
+    }
+    all.retain(|_, release| {
+        members.iter().all(|member| match member.host.service.pod {
+            true => release.image.is_some(),
+            false => release.programs.is_some(),
+        })
+    });
+    Ok(all)
+}
+
+/// A member may be down only because a run was killed while it restarted.
+pub(super) fn route(
+    work: &EtcdUpgrade,
+    oldest: EtcdVersion,
+    to: &str,
+) -> Result<Vec<EtcdVersion>, StepFailure> {
+    let mut route = releases::route(oldest, to, &Vec::from_iter(work.releases.keys().copied()))?;
+    for member in &work.members {
+        let (name, installed) = (&member.host.remote.name, member.host.version);
+        if let Some(newer) = member
+            .running
+            .filter(|own| own > route.last().unwrap_or(&oldest))
+        {
+            return Err(
+                StepFailure::new(format!("{name} runs etcd {newer} already"))
+                    .hint("name that version, or take it back: kopsrun etcd upgrade --back"),
+            );
+        }
+        if member.running.is_some() || installed.is_some() && installed.as_ref() == route.first() {
+            continue;
+        }
+        if installed != Some(oldest) || !work.releases.contains_key(&oldest) {
+            return Err(StepFailure::new(format!("the member on {name} is down"))
+                .hint("bring it back first: kopsrun recover"));
+        }
+        route.insert(0, oldest);
+    }
+    Ok(route)
+}
+
+/// Notes for the plan. The error names all that is in the way, on all members.
+pub(super) async fn check_hosts(
+    work: &EtcdUpgrade,
+    route: &[EtcdVersion],
+) -> Result<Vec<String>, StepFailure> {
+    let Some(goal) = route.last() else {
+        return Ok(Vec::new());
+    };
+    let (mut changes, mut problems) = (BTreeSet::new(), Vec::new());
+    for UpgradedMember { host, .. } in &work.members {
+        let (name, file) = (&host.remote.name, &host.settings.file);
+        let (text, _) = read_settings(host).await?;
+        let mut untranslated = String::new();
+        match settings::translate(&text, goal.minor) {
+            Ok((text, made)) => {
+                untranslated = text;
+                changes.extend(made);
+            }
+            Err(why) => problems.push(format!(
+                "{name}: {why}: move its clients to v3, then remove it from {file}"
+            )),
+        }
+        if !host.service.pod {
+            untranslated += &host.remote.script("systemctl cat etcd.service").await?;
+            let foreign = host
+                .remote
+                .script(&format!("p={}; {FOREIGN}", quote(&host.program)))
+                .await?;
+            problems.extend(foreign.lines().map(|why| {
+                format!("{name}: {why}: let etcd.service start a copy of etcd in /usr/local/bin")
+            }));
+        }
+        problems.extend(
+            settings::find_removed(&untranslated, goal.minor)
+                .map(|flag| format!("{name}: {flag} is gone, and is set where kopsrun can't translate it: make it a line of its own in {file}")),
+        );
+    }
+    problems.extend(check_kubeadm(work, *goal).await?);
+    if !problems.is_empty() {
+        return Err(StepFailure {
+            message: format!("etcd {goal} can't be installed yet"),
+            hints: problems,
+        });
+    }
+    let mut notes = Vec::from_iter(changes);
+    notes.extend((work.members.len() < 3).then(|| {
+        "with fewer than three members, etcd doesn't serve while one restarts".to_owned()
+    }));
+    notes.push(
+        "until the last member has a release, there is a way back: kopsrun etcd upgrade --back"
+            .to_owned(),
+    );
+    Ok(notes)
+}
+
+/// The next manifest that kubeadm writes has to start too.
+async fn check_kubeadm(
+    work: &EtcdUpgrade,
+    goal: EtcdVersion,
+) -> Result<Option<String>, StepFailure> {
+    if !work.members.iter().any(|member| member.host.service.pod) {
+        return Ok(None);
+    }
+    let Some(kube) = node::open_if_there(&work.site).await? else {
+        return Ok(None);
+    };
+    let map = kube.config_map("kube-system", "kubeadm-config").await?;
+    let text = map
+        .and_then(|map| map.data?.remove("ClusterConfiguration"))
+        .unwrap_or_default();
+    let kubernetes = text
+        .lines()
+        .find_map(|line| EtcdVersion::parse(line.strip_prefix("kubernetesVersion:")?));
+    if goal.minor >= 7 && kubernetes.is_some_and(|version| version.minor < 34) {
+        return Ok(Some(
+            "kubeadm before 1.34 writes flags that etcd 3.7 refuses: upgrade Kubernetes first"
+                .to_owned(),
+        ));
+    }
+    let section = text
+        .lines()
+        .skip_while(|line| *line != "etcd:")
+        .skip(1)
+        .take_while(|line| line.starts_with(' '));
+    let removed = section
+        .flat_map(|line| line.split([' ', ':']))
+        .find(|word| settings::is_removed(word, goal.minor));
+    Ok(removed.map(|flag| {
+        format!("{flag} is gone: change etcd's extraArgs in the ConfigMap kubeadm-config")
+    }))
+}
+
+/// The environment file or the manifest as it is now, with mode, owner and group.
+pub(super) async fn read_settings(host: &RestoreHost) -> Result<(String, FileRights), StepFailure> {
+    let path = &host.settings.file;
+    let file = list_certs::files(&host.remote, &[path])
+        .await?
+        .remove(path)
+        .ok_or_else(|| {
+            StepFailure::new(format!("{}: {path} is no regular file", host.remote.name))
+        })?;
+    Ok((
+        String::from_utf8_lossy(file.bytes.expose()).into_owned(),
+        file.rights(),
+    ))
+}

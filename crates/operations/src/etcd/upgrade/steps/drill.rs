@@ -1,0 +1,154 @@
+//! Before the first member gets a release: nothing that the members store is in its way, and it serves a backup taken now.
+
+use super::ReleaseStep;
+use crate::backup::{self, drill};
+use crate::engine::OperationStep;
+use crate::engine::StepFailure;
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::etcd::recover;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::upgrade::UpgradedMember;
+use kopsrun_backup::UnpackDirectory;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::etcd::temporary_etcd::FIND_PROGRAMS;
+use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
+use kopsrun_journal::MessageLevel;
+use kopsrun_journal::RunEvent;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Members agree on the cluster's version a few seconds after the last one has it.
+const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+    let version = of.version;
+    StepDefinition::new(&format!("drill-{version}"), ReleaseStep::has_run, run)
+        .title(format!("Try etcd {version} on a new backup"))
+        .sentence(format!(
+            "check v2 data, repair the stored member list; take a backup and drill it with {version}"
+        ))
+        .on(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let (work, site) = (&of.work, &of.work.site);
+    let view = work.etcd.cluster_view().await?;
+    let oldest = view
+        .members
+        .iter()
+        .filter_map(super::running_version)
+        .min()
+        .unwrap_or_default();
+    if oldest.minor < of.version.minor && of.version.minor >= 6 {
+        // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only on those that have 3.5.32 by then.
+        for seen in view.members.iter().filter(|_| of.version.minor == 6) {
+            work.etcd.store_again(&seen.member).await?;
+        }
+        for member in &work.members {
+            poll_until(
+                || check_stored(of, member),
+                AGREEMENT,
+                &work.stop,
+                StepFailure::new,
+            )
+            .await?;
+            if of.version.minor == 6 {
+                check_v2_data(of, &member.host).await?;
+            }
+        }
+    }
+    let create = backup::CreateBackupOptions {
+        hosts: work
+            .members
+            .iter()
+            .map(|member| member.host.remote.name.clone())
+            .collect(),
+        more: Vec::new(),
+        seal: recover::seal(site),
+    };
+    let set = backup::create(site, &create, work.run.as_ref()).await?;
+    let programs = drill::DrillPrograms {
+        configured: work.releases[&of.version].programs.clone(),
+        path: Vec::new(),
+        release: Some(of.version),
+    };
+    let proof = drill::drill(site, &set, &programs, work.run.as_ref()).await?;
+    of.outcome
+        .get_or_init(|| format!("etcd {} serves {}", proof.etcd_version, set.manifest.set));
+    Ok(())
+}
+
+/// From 3.6 on, etcd believes the member list in its database. The inner error passes with time.
+async fn check_stored(
+    of: &ReleaseStep,
+    member: &UpgradedMember,
+) -> Result<Result<(), String>, StepFailure> {
+    let (etcd, host) = (&of.work.etcd, &member.host.remote.name);
+    let failed = |why: &dyn std::fmt::Display| {
+        StepFailure::new(format!("the database of {host} can't be read: {why}"))
+    };
+    let live = etcd.members().await?;
+    let own = live
+        .iter()
+        .find(|one| one.id == member.id)
+        .ok_or_else(|| failed(&"it is no member any more"))?;
+    let scratch = UnpackDirectory::new(&of.work.site.backups)?;
+    let path = scratch.path().join("db");
+    let mut file = tokio::fs::File::create(&path)
+        .await
+        .map_err(|why| failed(&why))?;
+    etcd.snapshot(own, &mut file, &|_, _| ())
+        .await
+        .map_err(|why| failed(&why))?;
+    file.sync_all().await.map_err(|why| failed(&why))?;
+    let checked = tokio::task::spawn_blocking(move || kopsrun_backup::snapshot::check(&path)).await;
+    let stored = checked
+        .map_err(|why| failed(&why))?
+        .map_err(|why| failed(&why))?
+        .cluster;
+    let listed: BTreeSet<_> = stored
+        .members
+        .iter()
+        .map(|one| (one.id, one.learner))
+        .collect();
+    if listed != live.iter().map(|one| (one.id, one.learner)).collect() {
+        return Ok(Err(format!(
+            "{host} has stored another member list than the one that is served; restart its etcd"
+        )));
+    }
+    let is_agreed =
+        EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.takes(agreed));
+    Ok(is_agreed.then_some(()).ok_or_else(|| {
+        format!(
+            "the cluster's version is still {} on {host}",
+            stored.version
+        )
+    }))
+}
+
+async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+    let wal = host
+        .settings
+        .get("WAL_DIR")
+        .map_or_else(String::new, |dir| format!("--wal-dir {}", quote(dir)));
+    let script = format!(
+        "{FIND_PROGRAMS} $found/etcdutl check v2store --help 2>&1 | grep -q data-dir || exit 0; $found/etcdutl check v2store --data-dir {} {wal} >&2 && echo clean",
+        quote(&host.data_dir)
+    );
+    let said = host.remote.script(&script).await.map_err(|why| {
+        StepFailure::from(why).hint(
+            "etcd 3.6 doesn't start with v2 data: https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/",
+        )
+    })?;
+    if said.is_empty() {
+        of.work.run.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: "it has no etcdutl that can look for v2 data".to_owned(),
+            host: Some(host.remote.name.clone()),
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,43 @@
+//! A member gets back the programs and settings that a release has replaced.
+
+use super::{KEPT, ReleaseStep};
+use crate::engine::OperationStep;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+    let (host, version) = (&of.member().host.remote.name, of.version);
+    StepDefinition::new(&format!("back-{host}"), ReleaseStep::has_run, run)
+        .title(format!("Take etcd {version} back on {host}"))
+        .sentence(format!(
+            "{host}: restart with the programs and settings from before {version}"
+        ))
+        .on(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    of.prepare_restart().await?;
+    restore(of).await?;
+    of.outcome
+        .get_or_init(|| "it runs its old version again".to_owned());
+    Ok(())
+}
+
+/// Once all members have shown a minor version, the cluster has it, and the older program refuses the data without touching them.
+pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let (host, before) = (&of.member().host, format!("before-{}", of.version));
+    // A kubelet passes over files whose names begin with a dot.
+    let script = format!(
+        r#"set -e; f={}; new=${{f%/*}}/.etcd.new; cp -p {KEPT}/{before}/settings "$new"; sync "$new"; mv -fT "$new" "$f""#,
+        quote(&host.settings.file)
+    );
+    host.remote.script(&script).await?;
+    of.install(&before).await?;
+    of.wait_for(|now| now < of.version).await?;
+    host.remote
+        .script(&format!("rm -r {KEPT}/{before}"))
+        .await?;
+    Ok(())
+}

@@ -1,0 +1,210 @@
+//! One file a step.
+
+mod drill;
+mod go_back;
+mod kubeadm_config;
+mod stage;
+mod upgrade_member;
+mod verify;
+
+use super::collect_facts::running_version;
+use super::{EtcdUpgrade, UpgradedMember};
+use crate::engine::OperationStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::poll::poll_until;
+use crate::etcd::members;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
+const KEPT: &str = "/var/lib/kopsrun/etcd";
+const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", "etcd"];
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// What a step works with.
+struct ReleaseStep {
+    work: Arc<EtcdUpgrade>,
+    version: EtcdVersion,
+    /// A place among the members, for steps that are about one.
+    member: usize,
+    /// What this run has done, where the cluster doesn't show it.
+    outcome: std::sync::OnceLock<String>,
+}
+
+impl ReleaseStep {
+    fn new(work: &Arc<EtcdUpgrade>, version: EtcdVersion, member: usize) -> Arc<Self> {
+        Arc::new(Self {
+            work: Arc::clone(work),
+            version,
+            member,
+            outcome: Default::default(),
+        })
+    }
+
+    fn member(&self) -> &UpgradedMember {
+        &self.work.members[self.member]
+    }
+
+    async fn has_run(&self) -> Result<StepCheck, StepFailure> {
+        Ok(self
+            .outcome
+            .get()
+            .cloned()
+            .map_or(StepCheck::Needed, StepCheck::Done))
+    }
+
+    /// The version of its member now; none unless that is healthy.
+    async fn running(&self) -> Option<EtcdVersion> {
+        running_version(
+            self.work
+                .etcd
+                .cluster_view()
+                .await
+                .ok()?
+                .by_id(self.member().id)?,
+        )
+    }
+
+    /// Returns when the cluster can do without its member.
+    async fn prepare_restart(&self) -> Result<(), StepFailure> {
+        let (etcd, id) = (&self.work.etcd, self.member().id);
+        let look = || async {
+            let view = etcd.cluster_view().await?;
+            let down = view
+                .members
+                .iter()
+                .find(|seen| seen.member.id != id && !seen.healthy())
+                .map(|seen| format!("the member {} is down", seen.member.label()));
+            Ok(down.or(view.alarms.first().cloned()).map_or(Ok(view), Err))
+        };
+        let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
+        let view = poll_until(
+            look,
+            (PAUSE, Duration::from_secs(60)),
+            &self.work.stop,
+            late,
+        )
+        .await?;
+        members::hand_over(etcd, &view, id).await
+    }
+
+    /// Puts the programs of a directory below `KEPT` in place, and restarts. A pod restarts with its manifest.
+    async fn install(&self, from: &str) -> Result<(), StepFailure> {
+        let host = &self.member().host;
+        let script = format!(
+            r#"set -e; cd {KEPT}/{from}; place() {{ cp "$1" "$2.new"; chmod 755 "$2.new"; sync "$2.new"; mv -fT "$2.new" "$2"; }}
+for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
+systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.service"#,
+            quote(&host.beside),
+            quote(&host.program)
+        );
+        if !host.service.pod {
+            host.remote.script(&script).await?;
+        }
+        Ok(())
+    }
+
+    /// Also when the operator stops the run: nobody can tell yet how it goes.
+    async fn wait_for(&self, is_wanted: impl Fn(EtcdVersion) -> bool) -> Result<(), StepFailure> {
+        let (host, limit) = (&self.member().host, self.work.limit);
+        let look = || async {
+            Ok(self
+                .running()
+                .await
+                .filter(|now| is_wanted(*now))
+                .map(drop)
+                .ok_or_else(String::new))
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "the member on {} isn't healthy with the other version after {} s",
+                host.remote.name,
+                limit.as_secs()
+            ))
+        };
+        let Err(why) = poll_until(look, (PAUSE, limit), &CancellationToken::new(), late).await
+        else {
+            return Ok(());
+        };
+        let log = host
+            .remote
+            .script(host.service.log())
+            .await
+            .unwrap_or_default();
+        Err(log
+            .lines()
+            .fold(why.hint(host.service.advice()), |why, line| {
+                why.hint(format!("its log: {line:.300}"))
+            }))
+    }
+}
+
+pub(super) fn forward(
+    work: &Arc<EtcdUpgrade>,
+    route: &[EtcdVersion],
+    goal: EtcdVersion,
+) -> Vec<Box<dyn OperationStep>> {
+    let with = |version, member| ReleaseStep::new(work, version, member);
+    let mut steps: Vec<_> = route
+        .iter()
+        .map(|version| stage::step(&with(*version, 0)))
+        .collect();
+    for &version in route {
+        // A member that is down in the middle of its upgrade can't wait for that.
+        if work
+            .members
+            .iter()
+            .all(|member| member.running.is_some() || member.host.version < Some(version))
+        {
+            steps.push(drill::step(&with(version, 0)));
+        }
+        let behind = work
+            .members
+            .iter()
+            .enumerate()
+            .filter(|(_, member)| member.running < Some(version));
+        steps.extend(behind.map(|(index, _)| upgrade_member::step(&with(version, index))));
+    }
+    steps.extend(
+        work.releases
+            .get(&goal)
+            .filter(|release| release.image.is_some())
+            .map(|_| kubeadm_config::step(&with(goal, 0))),
+    );
+    steps.push(verify::step(&with(goal, 0)));
+    steps
+}
+
+pub(super) fn back(
+    work: &Arc<EtcdUpgrade>,
+    oldest: EtcdVersion,
+) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
+    let newer = work
+        .members
+        .iter()
+        .enumerate()
+        .filter_map(|(index, member)| {
+            Some((
+                index,
+                member
+                    .running
+                    .max(member.host.version)
+                    .filter(|own| *own > oldest)?,
+            ))
+        });
+    let mut steps: Vec<_> = newer
+        .map(|(index, version)| go_back::step(&ReleaseStep::new(work, version, index)))
+        .collect();
+    if steps.is_empty() {
+        return Err(StepFailure::new(format!(
+            "all members have etcd {oldest}: no upgrade is half-way"
+        ))
+        .hint("after a whole upgrade, see https://etcd.io/docs/latest/downgrades/"));
+    }
+    steps.push(verify::step(&ReleaseStep::new(work, oldest, 0)));
+    Ok(steps)
+}

@@ -1,0 +1,48 @@
+//! A release is on all hosts before the first member stops.
+
+use super::{KEPT, PROGRAMS, ReleaseStep};
+use crate::engine::OperationStep;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use futures::future::try_join_all;
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::foreign::JoinName;
+use std::sync::Arc;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+    let version = of.version;
+    StepDefinition::new(&format!("stage-{version}"), ReleaseStep::has_run, run)
+        .title(format!("Bring etcd {version} to the hosts"))
+        .sentence(format!(
+            "bring {version} to all hosts; nothing is changed yet"
+        ))
+        .on(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    try_join_all(of.work.members.iter().map(|member| bring(of, &member.host))).await?;
+    of.outcome.get_or_init(|| "it is there".to_owned());
+    Ok(())
+}
+
+async fn bring(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+    let (release, remote) = (&of.work.releases[&of.version], &host.remote);
+    if let Some(image) = release.image.as_ref().filter(|_| host.service.pod) {
+        let pull = r#"if command -v crictl; then crictl inspecti "$i" || crictl pull "$i"; else ctr -n k8s.io images ls -q | grep -xF "$i" || ctr -n k8s.io images pull "$i"; fi >/dev/null"#;
+        remote
+            .script(&format!("i={}; {pull}", quote(image)))
+            .await?;
+    } else if let Some(programs) = &release.programs {
+        let dir = format!("{KEPT}/{}", of.version);
+        remote.script(&format!("mkdir -p {dir}")).await?;
+        for name in PROGRAMS {
+            remote
+                .send(&format!("{dir}/{name}"), &programs.entry(name), "0755")
+                .await?;
+        }
+        // Fails on another processor architecture.
+        remote.script(&format!("{dir}/etcd --version")).await?;
+    }
+    Ok(())
+}

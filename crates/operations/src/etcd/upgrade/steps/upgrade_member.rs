@@ -1,0 +1,99 @@
+//! One member gets a release. If it isn't healthy with it, it gets back what it had.
+
+use super::{KEPT, ReleaseStep};
+use super::{go_back, verify};
+use crate::engine::OperationStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::etcd::upgrade::{collect_facts, settings};
+use crate::node::api;
+use kopsrun_cluster::quote;
+use std::sync::Arc;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+    let (host, version) = (&of.member().host.remote.name, of.version);
+    StepDefinition::new(&format!("{host}-{version}"), check, run)
+        .title(format!("Upgrade etcd on {host} to {version}"))
+        .sentence(format!(
+            "{host}: restart with {version}, wait until it is healthy, compare hashes"
+        ))
+        .undo(undo)
+        .undo_only_if(|of| of.outcome.get().is_some())
+        .on(of)
+}
+
+async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+    match of.running().await >= Some(of.version)
+        && (!of.member().serves_api
+            || api::answers(&of.work.site, &of.member().host.remote.name).await)
+    {
+        true => Ok(verify::equal_hashes(of)
+            .await
+            .map_or_else(StepCheck::Blocked, StepCheck::Done)),
+        false => Ok(StepCheck::Needed),
+    }
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    of.prepare_restart().await?;
+    // A run that goes on mustn't pass what stopped the one before it.
+    if of.running().await.is_some() {
+        verify::equal_hashes(of).await?;
+    }
+    let (host, version) = (&of.member().host, of.version);
+    // What a killed run has kept is older than what is there now.
+    let keep = format!(
+        r#"set -e; umask 077; d={KEPT}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; cp -p {} $d.new/settings
+p={}; [ -z "$p" ] || {{ cp "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || cp "$t" $d.new/; done; }}; sync $d.new/*; mv -T $d.new $d"#,
+        quote(&host.settings.file),
+        quote(&host.program)
+    );
+    host.remote.script(&keep).await?;
+    restart_with_release(of).await.inspect_err(|why| {
+        of.outcome.get_or_init(|| why.message.clone());
+    })?;
+    if of.member().serves_api {
+        api::serves(
+            &of.work.site,
+            &host.remote.name,
+            of.work.limit,
+            &of.work.stop,
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let (host, version) = (&of.member().host, of.version);
+    let (text, [mode, owner, group]) = collect_facts::read_settings(host).await?;
+    let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
+    if let (Some(old), Some(new)) = (settings::image_of(&text), &of.work.releases[&version].image) {
+        text = text.replace(old, new);
+    }
+    host.remote
+        .write(
+            &host.settings.file,
+            text.as_bytes(),
+            [&mode, &owner, &group],
+            false,
+        )
+        .await?;
+    of.install(&version.to_string()).await?;
+    of.wait_for(|now| now >= version).await
+}
+
+async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
+    if of.running().await >= Some(of.version) {
+        return Ok("it is healthy by now, and stays".to_owned());
+    }
+    if go_back::restore(of).await.is_err() {
+        // It may have been the last one, and only slow: then the cluster has the new version.
+        restart_with_release(of).await?;
+        return Ok(
+            "its old version doesn't start any more; it is healthy with the new one".to_owned(),
+        );
+    }
+    Ok("it runs its old version again".to_owned())
+}

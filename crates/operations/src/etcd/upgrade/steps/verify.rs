@@ -1,0 +1,60 @@
+//! The proof: all members serve the same data. What was kept for the way back goes.
+
+use super::{KEPT, PAUSE, ReleaseStep};
+use crate::engine::OperationStep;
+use crate::engine::StepFailure;
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::etcd::upgrade::collect_facts;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+    StepDefinition::new("verify", ReleaseStep::has_run, run)
+        .title("Verify the cluster")
+        .sentence(
+            "all members healthy with one version and equal hashes; remove the copies of programs",
+        )
+        .on(of)
+}
+
+async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let look = || async {
+        let view = of.work.etcd.cluster_view().await?;
+        let other = view
+            .members
+            .iter()
+            .find(|seen| collect_facts::running_version(seen) != Some(of.version));
+        Ok(other.map_or(Ok(()), |seen| {
+            Err(format!(
+                "the member {} isn't healthy with etcd {}",
+                seen.member.label(),
+                of.version
+            ))
+        }))
+    };
+    poll_until(
+        look,
+        (PAUSE, Duration::from_secs(60)),
+        &of.work.stop,
+        StepFailure::new,
+    )
+    .await?;
+    let proof = equal_hashes(of).await?;
+    for member in &of.work.members {
+        member.host.remote.script(&format!("rm -rf {KEPT}")).await?;
+    }
+    of.outcome.get_or_init(|| proof);
+    Ok(())
+}
+
+pub(super) async fn equal_hashes(of: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd = &of.work.etcd;
+    match etcd.compare_hashes(&etcd.members().await?).await? {
+        (revision, true) => Ok(format!("equal hashes at revision {revision}")),
+        (revision, false) => Err(StepFailure::new(format!(
+            "the members hold different data at revision {revision}"
+        ))
+        .hint("see which one differs: kopsrun etcd hashkv")),
+    }
+}

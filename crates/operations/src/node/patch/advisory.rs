@@ -1,0 +1,203 @@
+//! What a scanner has found, against what is installed on a host.
+
+use super::packages::{HostPackages, is_plain};
+use crate::engine::StepFailure;
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::foreign::JoinName;
+use serde::Deserialize;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::path::Path;
+
+/// So many packages in one script: an argument may have 128 KiB.
+const AT_ONCE: usize = 400;
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ScannerFinding {
+    id: String,
+    /// With the version that has the fix, which is empty where there is none. A list of CVEs says neither.
+    package: Option<(String, String)>,
+}
+
+/// From best to worst: of several packages, the worst counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FixState {
+    NotInstalled,
+    Fixed,
+    /// The changelog of an installed package names it.
+    InChangelog,
+    Unknown,
+    NoFix,
+    /// There is a fix, and the host doesn't have it.
+    Open,
+}
+
+impl FixState {
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Self::NotInstalled => "not installed",
+            Self::Fixed => "fixed",
+            Self::InChangelog => "named in a changelog",
+            Self::Unknown => "unknown",
+            Self::NoFix => "without a fix",
+            Self::Open => "OPEN",
+        }
+    }
+}
+
+pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, StepFailure> {
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
+    text.and_then(|text| parse(&text)).map_err(|why| {
+        StepFailure::new(format!("{}: {why}", file.display()))
+            .hint("--advisory takes what `trivy rootfs --format json /` writes, OVAL results, or one CVE id a line")
+    })
+}
+
+fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
+    if text.trim_start().starts_with('<') {
+        return parse_oval(text);
+    }
+    if !text.trim_start().starts_with('{') {
+        let lines = text
+            .lines()
+            .map(str::trim)
+            .zip(1..)
+            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'));
+        return lines
+            .map(
+                |(id, number)| match id.starts_with("CVE-") && is_plain(id) {
+                    true => Ok(ScannerFinding {
+                        id: id.to_owned(),
+                        package: None,
+                    }),
+                    false => Err(format!("line {number} is no CVE id")),
+                },
+            )
+            .collect();
+    }
+    let report: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let mut findings = Vec::new();
+    for result in report["Results"].as_array().ok_or("it has no Results")? {
+        for found in result["Vulnerabilities"].as_array().into_iter().flatten() {
+            let [id, name, fixed] = ["VulnerabilityID", "PkgName", "FixedVersion"]
+                .map(|key| found[key].as_str().unwrap_or_default().to_owned());
+            // Libraries inside of programs are nothing that apt or dnf knows.
+            let is_package = result["Class"] == "os-pkgs"
+                && !name.is_empty()
+                && is_plain(&name)
+                && is_plain(&fixed);
+            findings.push(ScannerFinding {
+                id,
+                package: is_package.then_some((name, fixed)),
+            });
+        }
+    }
+    Ok(findings)
+}
+
+/// The CVEs of the definitions that are true in what `oscap oval eval --results` writes.
+fn parse_oval(text: &str) -> Result<Vec<ScannerFinding>, String> {
+    use quick_xml::events::Event;
+    let mut reader = quick_xml::Reader::from_str(text);
+    let (mut definition, mut references, mut results) =
+        (String::new(), Vec::new(), BTreeMap::new());
+    loop {
+        let tag = match reader.read_event().map_err(|error| error.to_string())? {
+            Event::Start(tag) | Event::Empty(tag) => tag,
+            Event::Eof => break,
+            _ => continue,
+        };
+        let value = |name: &str| {
+            Some(String::from_utf8_lossy(&tag.try_get_attribute(name).ok()??.value).into_owned())
+        };
+        match tag.local_name().as_ref() {
+            b"definition" => {
+                definition = value("id").unwrap_or_default();
+                results.extend(value("definition_id").zip(value("result")));
+            }
+            b"reference" => references.extend(
+                value("ref_id")
+                    .filter(|id| id.starts_with("CVE-"))
+                    .map(|id| (definition.clone(), id)),
+            ),
+            _ => {}
+        }
+    }
+    if results.is_empty() {
+        return Err("it has no OVAL results".to_owned());
+    }
+    references.retain(|(definition, _)| {
+        results
+            .get(definition)
+            .is_some_and(|result| result == "true")
+    });
+    Ok(references
+        .into_iter()
+        .map(|(_, id)| ScannerFinding { id, package: None })
+        .collect())
+}
+
+/// By id.
+pub(super) async fn check(
+    host: &HostPackages,
+    findings: &[ScannerFinding],
+) -> Result<BTreeMap<String, FixState>, StepFailure> {
+    let packages: BTreeSet<_> = findings
+        .iter()
+        .filter_map(|finding| finding.package.as_ref())
+        .collect();
+    let changelogs = match packages.is_empty() && !findings.is_empty() {
+        true => host.call("changelogs").await?,
+        false => String::new(),
+    };
+    let changelogs: BTreeSet<&str> = changelogs.lines().collect();
+    let mut answers = BTreeMap::new();
+    for some in Vec::from_iter(packages).chunks(AT_ONCE) {
+        let words: String = some
+            .iter()
+            .map(|(name, fixed)| format!(" {} {}", quote(name), quote(fixed)))
+            .collect();
+        let said = host.call(&format!("compare{words}")).await?;
+        answers.extend(some.iter().copied().zip(said.lines().map(str::to_owned)));
+    }
+    let mut states = BTreeMap::new();
+    for finding in findings {
+        let state = match finding
+            .package
+            .as_ref()
+            .and_then(|package| answers.get(package))
+            .map(String::as_str)
+        {
+            Some("absent") => FixState::NotInstalled,
+            Some("fixed") => FixState::Fixed,
+            Some("unfixed") => FixState::NoFix,
+            Some("open") => FixState::Open,
+            _ if changelogs.contains(finding.id.as_str()) => FixState::InChangelog,
+            _ => FixState::Unknown,
+        };
+        let worst = states.entry(finding.id.clone()).or_insert(state);
+        *worst = state.max(*worst);
+    }
+    Ok(states)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_scanner_writes_is_data() {
+        let report = r#"{"Results": [{"Class": "os-pkgs", "Vulnerabilities": [{"VulnerabilityID": "CVE-1", "PkgName": "a", "FixedVersion": "1') os.exit("}]}]}"#;
+        let oval = r#"<oval_results><definition id="a"><reference ref_id="CVE-1"/></definition><definition id="b"><reference ref_id="CVE-2"/></definition>
+            <definition definition_id="a" result="true"/><definition definition_id="b" result="false"/></oval_results>"#;
+        assert_eq!(parse(oval), parse("CVE-1"));
+        assert_eq!(parse(report), parse("# a list\nCVE-1\n"));
+        assert_eq!(
+            parse("CVE-1\n\n<oval_results>"),
+            Err("line 3 is no CVE id".to_owned())
+        );
+    }
+}

@@ -1,0 +1,343 @@
+//! Updates of the operating system, node by node: hosts of the control plane and of etcd one at a time, the leader last; one
+//! worker; then the others as budgets allow.
+
+mod advisory;
+mod packages;
+mod report;
+mod system_change;
+
+use crate::checks::concurrent_maintenance;
+use crate::checks::recent_backup;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver;
+use crate::engine::driver::PlanPart;
+use crate::engine::locks;
+use crate::engine::report::OperationReport;
+use crate::engine::report::OperationStop;
+use crate::etcd::members;
+use crate::etcd::status;
+use crate::node;
+use crate::node::disruption_budget::BudgetNode;
+use crate::node::drain;
+use crate::node::maintenance_cordon;
+use crate::node::readiness;
+use crate::node::replace;
+use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget};
+use futures::future::join_all;
+use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::kube::Node;
+use kopsrun_journal::EventSink;
+use kopsrun_journal::RecordedRun;
+use kopsrun_journal::RunEnd;
+use kopsrun_journal::RunEvent;
+use kopsrun_safe_types::foreign::JoinName;
+use packages::HostPackages;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use system_change::SystemChange;
+use tokio_util::sync::CancellationToken;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "patch";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RebootPolicy {
+    #[default]
+    IfNeeded,
+    Always,
+    Never,
+}
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PatchOptions {
+    pub security: bool,
+    /// Only these, also where they are held; none: all that aren't held.
+    pub packages: Vec<String>,
+    pub reboot: RebootPolicy,
+    /// A scanner's report, by its absolute path.
+    pub advisory: Option<PathBuf>,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+/// Patch, or go on with a run that was interrupted.
+pub async fn run(
+    site: &ClusterSite,
+    options: &PatchOptions,
+    run: &Arc<RecordedRun>,
+    stop: &CancellationToken,
+) -> Result<OperationReport, OperationStop> {
+    if let Some(odd) = options
+        .packages
+        .iter()
+        .find(|name| name.is_empty() || !packages::is_plain(name))
+    {
+        return Err(StepFailure::new(format!("'{odd}' is no name of a package")).into());
+    }
+    let findings = options
+        .advisory
+        .as_deref()
+        .map(advisory::read)
+        .transpose()?
+        .unwrap_or_default();
+    let plan_only = options.rolling.plan_only;
+    let _lock = locks::lock_controller(site, run, plan_only)?;
+    let kube = node::open(site).await?;
+    let locked = async {
+        let nodes = kube.nodes().await.map_err(StepFailure::from)?;
+        let change = Arc::new(read_hosts(site, options, run, &nodes).await?);
+        let work = Arc::new(RollingContext {
+            command: COMMAND,
+            site: site.clone(),
+            run: Arc::clone(run),
+            kube: kube.clone(),
+            options: options.rolling.clone(),
+            change: Arc::clone(&change) as _,
+            probe_worked: Default::default(),
+            stop: stop.clone(),
+        });
+        let targets = targets(&work, &change, &nodes).await?;
+        let count = rolling::count_nodes(targets.len());
+        let mut ended = match targets.is_empty() {
+            true => crate::engine::report::from_end(
+                RunEnd::Done,
+                0,
+                Some("there is nothing to install; nothing was changed".to_owned()),
+                Vec::new(),
+            ),
+            false => {
+                work.roll_out(
+                    format!("Patch {count}"),
+                    plan(&work, &change, &nodes, targets).await?,
+                    format!("{count} patched, fit for work"),
+                )
+                .await?
+            }
+        };
+        ended.next.extend(left_out(&change));
+        if !plan_only {
+            ended
+                .next
+                .push(match change.finish_report(run, &findings).await {
+                    Ok(()) => format!("the report: {}", run.dir().entry(report::FILE).display()),
+                    Err(why) => why.message,
+                });
+        }
+        Ok(ended)
+    };
+    driver::with_cluster_lock(site, run, plan_only, locked).await
+}
+
+fn is_server(site: &ClusterSite, host: &String) -> bool {
+    replace::is_member(site, host) || node::planes(site).contains(host)
+}
+
+/// Those that belong to the cluster. Their package lists are refreshed, also for a plan.
+async fn read_hosts(
+    site: &ClusterSite,
+    options: &PatchOptions,
+    run: &RecordedRun,
+    nodes: &[Node],
+) -> Result<SystemChange, StepFailure> {
+    run.emit(RunEvent::Progress {
+        step: None,
+        text: "asking the hosts for their updates".to_owned(),
+        done: None,
+        total: None,
+    });
+    let hosts = options
+        .rolling
+        .hosts
+        .iter()
+        .filter(|host| is_server(site, host) || node::find(site, nodes, host).is_some());
+    let read = hosts.map(async |host| {
+        let leave_out = |why: StepFailure| {
+            why.hint(format!("repair it, or leave it out: --limit 'all:!{host}'"))
+        };
+        let packages = HostPackages::open(site, host, options)
+            .await
+            .map_err(leave_out)?;
+        let state = packages
+            .state("refresh; updates; kept")
+            .await
+            .map_err(leave_out)?;
+        Ok::<_, StepFailure>((host.clone(), (packages, state)))
+    });
+    let hosts: BTreeMap<_, _> = join_all(read).await.into_iter().collect::<Result<_, _>>()?;
+    if hosts.is_empty() {
+        return Err(StepFailure::new(
+            "none of these hosts belongs to the cluster",
+        ));
+    }
+    if let Some(name) = options
+        .packages
+        .iter()
+        .find(|name| !hosts.values().any(|(_, state)| state.has.contains(name)))
+    {
+        return Err(StepFailure::new(format!(
+            "the package {name} is installed on none of these hosts"
+        )));
+    }
+    let mut report = report::unfinished(site, run).unwrap_or_default();
+    for (host, (_, state)) in &hosts {
+        report
+            .entry(host.clone())
+            .or_insert_with(|| report::PatchedHost {
+                boot_id_before: state.boot_id.clone(),
+                ..Default::default()
+            });
+    }
+    Ok(SystemChange {
+        options: options.clone(),
+        hosts,
+        report: report.into(),
+    })
+}
+
+/// The hosts on which something is left to do.
+async fn targets(
+    work: &RollingContext,
+    change: &SystemChange,
+    nodes: &[Node],
+) -> Result<Vec<RollingTarget>, StepFailure> {
+    let mut targets = Vec::new();
+    for (host, (_, state)) in &change.hosts {
+        let node = node::find(&work.site, nodes, host);
+        if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
+            continue;
+        }
+        let mut ready = readiness::ReadinessConditions::default();
+        if let Some(node) = node {
+            node::is_told(&work.site, node, host)?;
+            ready.drivers = work.kube.drivers(node::name(node)).await?;
+        }
+        targets.push(RollingTarget {
+            name: node.map_or(host.as_str(), node::name).to_owned(),
+            host: host.clone(),
+            is_node: node.is_some(),
+            plane: node::planes(&work.site).contains(host),
+            ready,
+        });
+    }
+    Ok(targets)
+}
+
+async fn plan(
+    work: &Arc<RollingContext>,
+    change: &SystemChange,
+    nodes: &[Node],
+    targets: Vec<RollingTarget>,
+) -> Result<PlanPart, StepFailure> {
+    let (site, options) = (&work.site, &work.options);
+    let mut notes = concurrent_maintenance::find_maintenance(&work.kube, nodes).await?;
+    concurrent_maintenance::refuse(&notes, options.despite_others)?;
+    let updates: BTreeSet<&str> = change
+        .hosts
+        .values()
+        .flat_map(|(_, state)| &state.updates)
+        .map(|update| update.name.as_str())
+        .collect();
+    notes.push(format!(
+        "{} packages: {}",
+        updates.len(),
+        Vec::from_iter(updates).join(" ")
+    ));
+    notes.extend(left_out(change));
+    let drained: Vec<_> = targets.iter().filter(|target| target.is_node).collect();
+    notes.extend(rolling::survey_pods(&work.kube, &drained, &options.drain).await?);
+
+    let (mut servers, workers): (Vec<_>, Vec<_>) = targets
+        .into_iter()
+        .partition(|target| is_server(site, &target.host));
+    if !servers.is_empty() {
+        if let Some(limit) = options.backup_age {
+            notes.push(format!(
+                "the backup {} is fresh and proven",
+                recent_backup::require_recent_backup(site, limit).await?
+            ));
+        }
+        let view = status::etcd(site).await?.view;
+        if view.voters().total == 1 || node::planes(site).len() == 1 {
+            notes.push("there is one control-plane node or etcd member: the API doesn't answer while it reboots".to_owned());
+        }
+        // What is out of service comes first.
+        servers.sort_by_cached_key(|target| {
+            let own = members::of_host(site, &view, &target.host);
+            let serves = own.is_none_or(ObservedMember::healthy)
+                && change.report()[&target.host].out_of_service_since.is_none();
+            (
+                serves,
+                own.is_some_and(|own| view.leader == Some(own.member.id)),
+            )
+        });
+    }
+    let planes = node::planes(site);
+    let done_before: Vec<&str> = planes
+        .iter()
+        .chain(servers.iter().map(|target| &target.host))
+        .filter_map(|host| node::find(site, nodes, host))
+        .map(node::name)
+        .collect();
+    let budget = nodes
+        .iter()
+        .filter(|node| !done_before.contains(&node::name(node)))
+        .map(|node| BudgetNode {
+            name: node::name(node).to_owned(),
+            zone: node::zone(node),
+            serves: drain::takes_pods(node),
+            waits: workers.iter().any(|target| target.name == node::name(node)),
+        });
+    let worker_waves = rolling::worker_waves(budget.collect(), options.budget, false)?;
+    let worker_waves = worker_waves.iter().map(|wave| {
+        workers
+            .iter()
+            .filter(|target| wave.contains(&target.name))
+            .cloned()
+            .collect()
+    });
+
+    let what = match change.options.reboot {
+        RebootPolicy::IfNeeded => "install, reboot if needed",
+        RebootPolicy::Always => "install, reboot",
+        RebootPolicy::Never => "install, restart services",
+    };
+    let mut steps = vec![work.stage_step("the updates")];
+    for wave in servers
+        .into_iter()
+        .map(|target| vec![target])
+        .chain(worker_waves)
+    {
+        let title = format!(
+            "Patch {}",
+            wave.iter()
+                .map(|target| target.name.as_str())
+                .collect::<Vec<_>>()
+                .join(", ")
+        );
+        steps.push(work.wave_step(wave, title, what)?);
+    }
+    Ok(PlanPart::new(notes, steps))
+}
+
+fn left_out(change: &SystemChange) -> Option<String> {
+    let kept: BTreeSet<&str> = change
+        .hosts
+        .values()
+        .flat_map(|(_, state)| &state.kept)
+        .map(String::as_str)
+        .collect();
+    (!kept.is_empty()).then(|| {
+        format!(
+            "held back: {} (--packages names exceptions; Kubernetes is for kopsrun upgrade)",
+            Vec::from_iter(kept).join(" ")
+        )
+    })
+}

@@ -1,0 +1,149 @@
+//! The package manager of one host, through `packages.sh`.
+
+use super::PatchOptions;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::quote;
+use serde::Deserialize;
+use serde::Serialize;
+
+const FUNCTIONS: &str = include_str!("packages.sh");
+/// They have commands of their own, which keep to the rules for versions.
+const OF_THE_CLUSTER: [&str; 6] = [
+    "kubelet",
+    "kubeadm",
+    "kubectl",
+    "etcd",
+    "etcd-server",
+    "etcd-client",
+];
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackageUpdate {
+    pub name: String,
+    pub from: String,
+    pub to: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct SystemState {
+    pub(super) updates: Vec<PackageUpdate>,
+    /// Packages whose update is left out.
+    pub(super) kept: Vec<String>,
+    /// Those of the named packages that it has.
+    pub(super) has: Vec<String>,
+    pub(super) boot_id: String,
+    pub(super) wants_reboot: bool,
+}
+
+/// A name or a version that means nothing to a shell, and is no option.
+pub(super) fn is_plain(text: &str) -> bool {
+    !text.starts_with('-')
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".+-_:~^".contains(c))
+}
+
+pub(super) fn words_after(output: &str, word: &str) -> Vec<String> {
+    output
+        .lines()
+        .filter_map(|line| line.strip_prefix(word))
+        .map(str::to_owned)
+        .collect()
+}
+
+pub(super) struct HostPackages {
+    pub(super) remote: RemoteHost,
+    functions: String,
+    named: Vec<String>,
+}
+
+impl HostPackages {
+    pub(super) async fn open(
+        site: &ClusterSite,
+        host: &str,
+        options: &PatchOptions,
+    ) -> Result<Self, StepFailure> {
+        let manager = quote(&(site.variable)(host, "ansible_pkg_mgr").unwrap_or_default());
+        let functions = format!(
+            "manager={manager}; named={}; security={}\n{FUNCTIONS}",
+            quote(&options.packages.join(" ")),
+            options.security
+        );
+        Ok(Self {
+            remote: site.host(host).await?,
+            functions,
+            named: options.packages.clone(),
+        })
+    }
+
+    pub(super) async fn call(&self, line: &str) -> Result<String, StepFailure> {
+        Ok(self
+            .remote
+            .script(&format!("{}\n{line}", self.functions))
+            .await?)
+    }
+
+    /// Waits for an installation that a killed run has left behind.
+    pub(super) async fn state(&self, functions: &str) -> Result<SystemState, StepFailure> {
+        let output = self
+            .call(&format!(
+                "[ ! -d $state ] || flock -w 3600 $state true; {functions}; boot"
+            ))
+            .await?;
+        let mut state = SystemState::default();
+        for line in output.lines() {
+            match line.split(' ').collect::<Vec<_>>()[..] {
+                ["update", name, from, to] if self.is_left_out(name, from, to) => {
+                    state.kept.push(name.to_owned());
+                }
+                ["update", name, from, to] => state.updates.push(PackageUpdate {
+                    name: name.to_owned(),
+                    from: from.to_owned(),
+                    to: to.to_owned(),
+                }),
+                ["kept", name] => state.kept.push(name.to_owned()),
+                ["has", name] => state.has.push(name.to_owned()),
+                ["boot", id] => id.clone_into(&mut state.boot_id),
+                ["reboot"] => state.wants_reboot = true,
+                _ => {}
+            }
+        }
+        Ok(state)
+    }
+
+    fn is_left_out(&self, package: &str, from: &str, to: &str) -> bool {
+        let name = package.split(['.', ':']).next().unwrap_or_default();
+        // containerd 2 doesn't take all settings of 1.
+        let is_new_runtime = name == "containerd" && from.split('.').next() != to.split('.').next();
+        (is_new_runtime || OF_THE_CLUSTER.contains(&name))
+            && !self.named.iter().any(|named| package.starts_with(named))
+    }
+
+    pub(super) async fn download(&self, updates: &[PackageUpdate]) -> Result<(), StepFailure> {
+        if !updates.is_empty() {
+            self.call(&format!("download {}", names(updates))).await?;
+        }
+        Ok(())
+    }
+
+    /// In a session of its own: it comes to its end also when kopsrun or the connection doesn't.
+    pub(super) async fn install(&self, updates: &[PackageUpdate]) -> Result<(), StepFailure> {
+        let script = quote(&format!("{}\ninstall {}", self.functions, names(updates)));
+        let detached = format!(
+            "mkdir -p $state; setsid -w flock -o $state sh -c {script} </dev/null >>$state/log 2>&1 || {{ tail -n 5 $state/log >&2; exit 1; }}"
+        );
+        self.call(&detached)
+            .await
+            .map(drop)
+            .map_err(|why| why.hint("the whole output is on the node: /var/lib/kopsrun/patch/log"))
+    }
+}
+
+fn names(updates: &[PackageUpdate]) -> String {
+    updates
+        .iter()
+        .map(|update| quote(&update.name) + " ")
+        .collect()
+}

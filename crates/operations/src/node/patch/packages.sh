@@ -1,0 +1,121 @@
+# What `kopsrun patch` runs on a host: one of these functions is called at the end.
+# $manager is apt or dnf, or empty; $named are the packages that the operator has named; $security is true or false.
+set -e
+export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+state=/var/lib/kopsrun/patch
+case $manager in apt | dnf) ;; *)
+  if [ -e /etc/debian_version ]; then manager=apt; elif command -v dnf >/dev/null; then manager=dnf; else echo "it has neither apt nor dnf" >&2; exit 1; fi
+esac
+apt="apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+dnf="dnf -qy --setopt=skip_if_unavailable=False"
+
+refresh() {
+  # A source that doesn't answer must not look as if it had no updates.
+  case $manager in apt) $apt -o APT::Update::Error-Mode=any update ;; dnf) $dnf makecache --refresh ;; esac >/dev/null
+}
+
+version() { # package
+  case $manager in
+    apt) dpkg-query -Wf '${db:Status-Status} ${Version}\n' "$1" 2>/dev/null | sed -n 's/^installed //p' ;;
+    dnf) rpm -q --qf '= %{EVR}\n' "$1" | sed -n 's/^= //p' ;;
+  esac | sort -V | tail -n 1
+}
+
+# "update NAME OLD NEW" for each.
+updates() {
+  there=$(for name in $named; do [ -z "$(version "$name")" ] || echo "$name"; done)
+  [ -z "$named" ] || [ "$there" ] || return 0
+  for name in $there; do echo "has $name"; done
+  if [ $manager = apt ]; then
+    if [ "$named" ]; then list=$($apt -s --allow-change-held-packages --only-upgrade install $there); else list=$($apt -s --with-new-pkgs upgrade); fi
+    echo "$list" | sed -n 's/^Inst \([^ ]*\) \[\([^]]*\)\] (\([^ ]*\) .*/\1 \2 \3/p' | while read -r name old new; do
+      ! $security || has_security_update "$name" "$old" || continue
+      echo "update $name $old $new"
+    done
+  else
+    list=$($dnf check-update $(! $security || echo --security) ${named:+--setopt=disable_excludes=all} $there) || [ $? = 100 ]
+    echo "$list" | columns | while read -r name new _; do echo "update $name $(version "$name" | grep . || echo none) $new"; done
+  fi
+}
+
+# Of `dnf check-update`, which breaks long lines.
+columns() { sed '/^Obsoleting/,$d; /^Security: /d' | xargs -rn 3; }
+
+# The newest version may come from another source than the fix that it includes.
+has_security_update() { # package, installed version
+  for fixed in $(apt-cache madison "$1" | awk -F '|' '$3 ~ /security/ { print $2 }'); do
+    ! dpkg --compare-versions "$fixed" gt "$2" || return 0
+  done
+  return 1
+}
+
+boot() {
+  echo "boot $(cat /proc/sys/kernel/random/boot_id)"
+  # Debian asks for a reboot only where unattended-upgrades is installed. This socket is as old as the boot.
+  if [ -e /run/reboot-required ] || [ "$(find /boot -maxdepth 1 -name 'vmlinuz-*' -cnewer /run/systemd/notify 2>/dev/null)" ] ||
+    { [ $manager = dnf ] && dnf -C needs-restarting -r 2>/dev/null | grep -q 'Reboot is required'; }; then echo reboot; fi
+}
+
+# "kept NAME" for updates that are held, or need a package removed.
+kept() {
+  [ "$named" ] || case $manager in
+    apt) $apt -s --with-new-pkgs upgrade | sed -n '/kept back:/,/^[^ ]/{/^ /p}' ;;
+    dnf) { $dnf check-update | columns; $dnf check-update --setopt=disable_excludes=all --disableplugin=versionlock | columns; } | cut -d' ' -f1 | sort | uniq -u ;;
+  esac | xargs -rn 1 echo kept
+}
+
+upgrade() { # options and packages
+  case $manager in
+    apt) $apt --no-remove --only-upgrade ${named:+--allow-change-held-packages} install "$@" ;;
+    dnf) $dnf ${named:+--setopt=disable_excludes=all} upgrade "$@" ;;
+  esac
+}
+
+is_interrupted() { [ $manager = apt ] && [ "$(dpkg --audit; ls /var/lib/dpkg/updates)" ]; }
+
+download() { # packages
+  # apt refuses until dpkg has finished, and that waits for the drain.
+  ! is_interrupted || return 0
+  case $manager in apt) upgrade --download-only "$@" ;; dnf) upgrade --downloadonly "$@" ;; esac >/dev/null
+}
+
+# apt forgets the hold of a package that it upgrades.
+install() { # packages
+  if [ $manager = apt ]; then
+    apt-mark showhold >>$state/held
+    trap 'xargs -r apt-mark hold <$state/held >/dev/null && rm $state/held' EXIT
+    ! is_interrupted || dpkg --force-confdef --force-confold --configure -a
+  fi
+  [ $# = 0 ] || upgrade "$@"
+}
+
+# Services that use a program or library which was replaced. Those that carry the network, disks or sessions get it at the next boot.
+restart() {
+  grep -lsE ' r-xp .* /(usr|lib|lib64|bin|sbin|opt)/.* \(deleted\)$' /proc/[0-9]*/maps | sed 's/maps$/cgroup/' | xargs -r cat 2>/dev/null |
+    sed -nE 's,^(0:|[0-9]+:name=systemd):.*/system\.slice/([^/]*\.slice/)*([^/]*\.service)$,\3,p' | sort -u | while read -r unit; do
+    case $(systemctl show -p RefuseManualStop -p RefuseManualStart -- "$unit" | grep -c yes):$unit in
+      [12]:* | *:dbus* | *logind* | *getty* | *[nN]etwork* | *:ifup* | *:firewalld* | *:ovs* | *:iscsi* | *:cloud-* | *:apt-daily* | *:unattended* | *:kopsrun* | *:ssh*@*)
+        echo "stale $unit" ;;
+      *) systemctl try-restart -- "$unit" </dev/null; echo "restarted $unit" ;;
+    esac
+  done
+}
+
+# "fixed" or "open" for each pair. What isn't installed isn't affected.
+compare() { # package, version with the fix, ...
+  while [ $# -gt 0 ]; do
+    own=$(version "$1")
+    # Of rpm's kernels the one that runs counts.
+    case $manager:$1:$own in dnf:kernel:?* | dnf:kernel-core:?* | dnf:kernel-modules*:?*) own=$(uname -r); own=${own%.*} ;; esac
+    if [ -z "$own" ]; then echo absent
+    elif [ -z "$2" ]; then echo unfixed
+    elif [ $manager = apt ] && dpkg --compare-versions "$own" ge "$2"; then echo fixed
+    elif [ $manager = dnf ] && [ "$(rpm --eval "%{lua:print(rpm.vercmp('$own', '$2'))}")" -ge 0 ]; then echo fixed
+    else echo open; fi
+    shift 2
+  done
+}
+
+changelogs() {
+  case $manager in apt) zcat /usr/share/doc/*/changelog.Debian.gz 2>/dev/null ;; dnf) rpm -qa --changelog ;; esac | grep -aoE 'CVE-[0-9]+-[0-9]+' | sort -u
+}

@@ -1,0 +1,103 @@
+//! What was done to each host: written down as it happens, taken over by the run that goes on, and kept for auditors.
+
+use super::advisory::FixState;
+use super::packages::PackageUpdate;
+use crate::engine::cluster_site::ClusterSite;
+use jiff::SignedDuration;
+use jiff::Timestamp;
+use kopsrun_journal::RecordedRun;
+use kopsrun_journal::RunEnd;
+use kopsrun_journal::RunState;
+use kopsrun_safe_types::foreign::JoinName;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+/// In the directory of the run: an object with a `PatchedHost` for each host.
+pub(super) const FILE: &str = "patch.json";
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PatchedHost {
+    /// Noted before they are installed; at the end, only those that were.
+    pub(super) updates: Vec<PackageUpdate>,
+    pub(super) pending: Vec<PackageUpdate>,
+    pub(super) restarted: BTreeSet<String>,
+    /// Services that keep the old library until the next boot.
+    pub(super) stale: Vec<String>,
+    pub(super) boot_id_before: String,
+    pub(super) rebooted: bool,
+    pub(super) wants_reboot: bool,
+    pub(super) out_of_service_seconds: i64,
+    pub(super) out_of_service_since: Option<Timestamp>,
+    pub(super) advisories: BTreeMap<String, FixState>,
+    /// Why it couldn't be read at the end.
+    pub(super) unread: Option<String>,
+}
+
+/// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
+pub(super) fn unfinished(
+    site: &ClusterSite,
+    run: &RecordedRun,
+) -> Option<BTreeMap<String, PatchedHost>> {
+    let runs = kopsrun_journal::list_since(
+        &site.runs,
+        Timestamp::now() - SignedDuration::from_hours(30 * 24),
+    )
+    .ok()?;
+    let mut tries = runs
+        .iter()
+        .rev()
+        .filter(|other| other.meta.is_try(&[super::COMMAND], run.meta()));
+    let (last, text) = tries.find_map(|other| {
+        Some((
+            other,
+            std::fs::read(site.runs.entry(&other.meta.id).join(FILE)).ok()?,
+        ))
+    })?;
+    let mut hosts: BTreeMap<String, PatchedHost> = serde_json::from_slice(&text).ok()?;
+    let is_same = ["security", "packages", "reboot"]
+        .iter()
+        .all(|key| last.meta.options[key] == run.meta().options[key]);
+    hosts.retain(|_, host| {
+        host.out_of_service_since.is_some()
+            || is_same && last.state != RunState::Ended(RunEnd::Done)
+    });
+    Some(hosts)
+}
+
+impl PatchedHost {
+    pub(super) fn line(&self) -> String {
+        if let Some(why) = &self.unread {
+            return format!("can't be read: {why}");
+        }
+        let mut parts = vec![format!("{} updated", self.updates.len())];
+        parts.extend((!self.pending.is_empty()).then(|| format!("{} PENDING", self.pending.len())));
+        parts.extend(self.rebooted.then(|| "rebooted".to_owned()));
+        parts.extend(self.wants_reboot.then(|| "NEEDS A REBOOT".to_owned()));
+        parts.extend((!self.restarted.is_empty()).then(|| {
+            format!(
+                "restarted {}",
+                Vec::from_iter(self.restarted.clone()).join(" ")
+            )
+        }));
+        parts.extend(
+            (!self.stale.is_empty())
+                .then(|| format!("old libraries until a reboot: {}", self.stale.join(" "))),
+        );
+        parts.push(match self.out_of_service_since {
+            Some(since) => format!("OUT OF SERVICE since {since:.0}"),
+            None => format!("{} s out of service", self.out_of_service_seconds),
+        });
+        let states: BTreeSet<_> = self.advisories.values().collect();
+        parts.extend(states.into_iter().map(|state| {
+            format!(
+                "{} CVE {}",
+                self.advisories.values().filter(|one| *one == state).count(),
+                state.words()
+            )
+        }));
+        parts.join(", ")
+    }
+}

@@ -1,0 +1,199 @@
+//! A change of all nodes, a few at a time, while what runs on them goes on: the driver of `upgrade` and `patch`.
+
+mod preflight;
+mod survey_pods;
+mod wave;
+
+pub(crate) use survey_pods::{AT_ONCE, survey_pods};
+
+use crate::engine::OperationStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver;
+use crate::engine::driver::PlanPart;
+use crate::engine::driver::RunManner;
+use crate::engine::hooks::HookFiles;
+use crate::engine::report::OperationReport;
+use crate::engine::report::OperationStop;
+use crate::engine::step::StepDefinition;
+use crate::node::api_route;
+use crate::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
+use crate::node::drain;
+use crate::node::readiness;
+use futures::future::BoxFuture;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_health::window::WeeklyHours;
+use kopsrun_journal::RecordedRun;
+use serde::Deserialize;
+use serde::Serialize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// What the person asked for, whatever the change is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RollingOptions {
+    /// Hosts of the inventory that are meant.
+    pub hosts: Vec<String>,
+
+    pub drain: drain::DrainSettings,
+    pub budget: DisruptionLimit,
+    pub hooks: HookFiles,
+    /// How old a proven backup may be; none: there needn't be one.
+    pub backup_age: Option<Duration>,
+    /// How long a node is watched at work before the next one.
+    pub soak: Duration,
+    /// Between nodes.
+    pub pause: Duration,
+    /// How long a node may take until it is fit for work.
+    pub ready_timeout: readiness::ReadyTimeout,
+    /// Hours in which a node may be begun.
+    pub window: Option<WeeklyHours>,
+    /// URL of a Prometheus, and a query: no node is begun while it has a result.
+    pub gate: Option<(String, String)>,
+    pub confirm_each: bool,
+    pub despite_others: bool,
+    pub plan_only: bool,
+    pub yes: bool,
+}
+
+/// A machine that is worked on.
+#[derive(Clone)]
+pub(crate) struct RollingTarget {
+    /// In Kubernetes, and in the inventory.
+    pub(crate) name: String,
+    pub(crate) host: String,
+    /// False for a host that only runs etcd.
+    pub(crate) is_node: bool,
+    pub(crate) plane: bool,
+    /// What has to be true of it afterwards.
+    pub(crate) ready: readiness::ReadinessConditions,
+}
+
+pub(crate) type ChangeResult<'a, T> = BoxFuture<'a, Result<T, StepFailure>>;
+
+/// What is done to the machines. Each call may be repeated.
+pub(crate) trait NodeChange: Send + Sync {
+    /// Brings what is needed to all machines. Changes nothing that runs.
+    fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()>;
+
+    fn is_applied<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool>;
+
+    /// On a node that is drained.
+    fn apply<'a>(
+        &'a self,
+        work: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()>;
+
+    /// The machine goes out of service, or is back.
+    fn note_service(
+        &self,
+        _work: &RollingContext,
+        _host: &str,
+        _serves: bool,
+    ) -> Result<(), StepFailure> {
+        Ok(())
+    }
+
+    /// A hint for hosts on which it failed.
+    fn way_back(&self, _hosts: &[&str]) -> Option<String> {
+        None
+    }
+}
+
+pub(crate) struct RollingContext {
+    pub(crate) command: &'static str,
+    pub(crate) site: ClusterSite,
+    pub(crate) run: Arc<RecordedRun>,
+    pub(crate) kube: KubeClient,
+    pub(crate) options: RollingOptions,
+    pub(crate) change: Arc<dyn NodeChange>,
+    /// Whether a test pod worked before the first node was begun; empty until then.
+    pub(crate) probe_worked: std::sync::OnceLock<bool>,
+    pub(crate) stop: CancellationToken,
+}
+
+/// With whether this run has done it.
+type StagedChange = (Arc<RollingContext>, AtomicBool);
+
+impl RollingContext {
+    /// Everything is on all machines before the first node goes out of service.
+    pub(crate) fn stage_step(self: &Arc<Self>, what: &str) -> Box<dyn OperationStep> {
+        async fn check((_, staged): &StagedChange) -> Result<StepCheck, StepFailure> {
+            Ok(StepCheck::done_if(
+                staged.load(Ordering::Relaxed),
+                "it is there, and was compared",
+            ))
+        }
+        async fn run((work, staged): &StagedChange) -> Result<(), StepFailure> {
+            work.change.stage(work).await?;
+            staged.store(true, Ordering::Relaxed);
+            Ok(())
+        }
+        StepDefinition::new("stage", check, run)
+            .title(format!("Bring {what} to the machines"))
+            .sentence(format!(
+                "bring {what} to all of them; nothing is changed yet"
+            ))
+            .on(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
+    }
+
+    /// Shows the plan, asks, and runs it. `done` is said at the end.
+    pub(crate) async fn roll_out(
+        &self,
+        title: String,
+        part: PlanPart,
+        done: String,
+    ) -> Result<OperationReport, OperationStop> {
+        let manner = RunManner {
+            plan_only: self.options.plan_only,
+            yes: self.options.yes,
+        };
+        let part = part.then(api_route::notes(&self.site).await);
+        let ended =
+            driver::plan_confirm_run(&self.site, &self.run, title, part, manner, &self.stop)
+                .await?;
+        let undone = "nodes that were done stay so, the others are as they were";
+        Ok(driver::report(&self.run, ended, (done, Vec::new()), undone))
+    }
+}
+
+/// One alone, to see how it goes, unless that `is_tried`; then as many as the budget lets.
+pub(crate) fn worker_waves(
+    mut workers: Vec<BudgetNode>,
+    budget: DisruptionLimit,
+    is_tried: bool,
+) -> Result<Vec<Vec<String>>, StepFailure> {
+    let one = DisruptionLimit {
+        total: BudgetShare::Nodes(1),
+        ..budget
+    };
+    // None when others are out of service: whether the budget bears them is judged below.
+    let first = one.wave(&workers).into_iter().next().filter(|_| !is_tried);
+    for worker in workers
+        .iter_mut()
+        .filter(|worker| Some(&worker.name) == first.as_ref())
+    {
+        (worker.serves, worker.waits) = (true, false);
+    }
+    Ok(first
+        .into_iter()
+        .map(|name| vec![name])
+        .chain(budget.waves(workers)?)
+        .collect())
+}
+
+pub(crate) fn count_nodes(count: usize) -> String {
+    match count {
+        1 => "1 node".to_owned(),
+        count => format!("{count} nodes"),
+    }
+}

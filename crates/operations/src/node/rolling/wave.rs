@@ -1,0 +1,298 @@
+//! The step for nodes that are worked on together: out of service, changed, proven, back in service.
+
+use super::{RollingContext, RollingTarget};
+use crate::engine::OperationStep;
+use crate::engine::StepCheck;
+use crate::engine::StepFailure;
+use crate::engine::hooks::HookMoment;
+use crate::engine::hooks::HookVariables;
+use crate::engine::step::StepDefinition;
+use crate::node::api;
+use crate::node::drain;
+use crate::node::maintenance_cordon;
+use crate::node::probe_pod::PodProbe;
+use crate::node::readiness;
+use futures::future::join_all;
+use kopsrun_journal::EventSink;
+use kopsrun_journal::RunEvent;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// How far this run has come with a node that isn't done, for taking it back.
+#[derive(Clone)]
+enum NodeProgress {
+    Held,
+    /// Its software isn't what it was; why it isn't as it should be.
+    Changed(String),
+}
+
+struct NodeWave {
+    id: String,
+    work: Arc<RollingContext>,
+    targets: Vec<RollingTarget>,
+    /// By host.
+    half_way: Mutex<BTreeMap<String, NodeProgress>>,
+}
+
+fn names(targets: &[RollingTarget], between: &str) -> String {
+    let names: Vec<&str> = targets.iter().map(|target| target.name.as_str()).collect();
+    names.join(between)
+}
+
+impl RollingContext {
+    /// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
+    pub(crate) fn wave_step(
+        self: &Arc<Self>,
+        targets: Vec<RollingTarget>,
+        title: String,
+        what: &str,
+    ) -> Result<Box<dyn OperationStep>, StepFailure> {
+        let sentence = match targets.iter().any(|target| target.is_node) {
+            true => format!(
+                "{}: cordon, drain, {what}, fit for work, uncordon",
+                names(&targets, ", ")
+            ),
+            false => format!("{}: {what}", names(&targets, ", ")),
+        };
+        let wave = NodeWave {
+            id: format!("{}-{}", self.command, names(&targets, "+")),
+            work: Arc::clone(self),
+            targets,
+            half_way: Mutex::default(),
+        };
+        if let Some(first) = wave.targets.first() {
+            self.options
+                .hooks
+                .check(&self.site, &self.run, wave.hook_variables(first))?;
+        }
+        Ok(StepDefinition::new(&wave.id, check, run)
+            .title(title)
+            .sentence(sentence)
+            .undo(undo)
+            .undo_only_if(|wave| !wave.half_way().is_empty())
+            .on(&Arc::new(wave)))
+    }
+
+    async fn sleep(&self, time: Duration, text: &str) {
+        self.run.emit(RunEvent::Progress {
+            step: None,
+            text: text.to_owned(),
+            done: None,
+            total: None,
+        });
+        self.stop
+            .run_until_cancelled(tokio::time::sleep(time))
+            .await;
+    }
+
+    fn probe<'a>(&'a self, stop: &'a CancellationToken) -> PodProbe<'a> {
+        PodProbe {
+            site: &self.site,
+            run: &self.run,
+            kube: &self.kube,
+            stop,
+        }
+    }
+
+    pub(super) async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
+        Ok(self
+            .kube
+            .node(name)
+            .await?
+            .is_some_and(|node| maintenance_cordon::is_held(&node)))
+    }
+
+    async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+        maintenance_cordon::cordon_for_run(&self.kube, name, &maintenance_cordon::mark(&self.run))
+            .await
+    }
+}
+
+async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
+    let work = &*wave.work;
+    for target in &wave.targets {
+        let is_out = match target.is_node {
+            true => {
+                work.is_held(&target.name).await?
+                    || readiness::unmet_condition(&work.kube, &target.name, &target.ready)
+                        .await?
+                        .is_some()
+            }
+            false => wave.half_way().contains_key(&target.host),
+        };
+        if is_out || !work.change.is_applied(work, target).await? {
+            return Ok(StepCheck::Needed);
+        }
+    }
+    wave.half_way().clear();
+    Ok(StepCheck::Done("fit for work".to_owned()))
+}
+
+/// One node that fails doesn't stop the others in the middle.
+async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
+    let work = &wave.work;
+    if work.probe_worked.get().is_some() && !work.options.pause.is_zero() {
+        work.sleep(work.options.pause, "pausing before the next node")
+            .await;
+    }
+    let question = format!("Go on with {}?", names(&wave.targets, ", "));
+    if work.options.confirm_each && !work.site.confirm(question, Vec::new()).await {
+        work.stop.cancel();
+    }
+    if work.stop.is_cancelled() {
+        return Err(StepFailure::stopped());
+    }
+    work.can_take_down(&wave.targets).await?;
+    if work.probe_worked.get().is_none() {
+        let works = work.probe(&work.stop).works().await;
+        work.probe_worked.get_or_init(|| works);
+    }
+    let each = wave.targets.iter().map(|target| async {
+        let result = wave.change_node(target).await;
+        let mut half_way = wave.half_way();
+        match (&result, half_way.get_mut(&target.host)) {
+            (Ok(()), _) => drop(half_way.remove(&target.host)),
+            (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
+            _ => {}
+        }
+        result
+    });
+    join_all(each).await.into_iter().collect()
+}
+
+/// Nodes whose software is the old one are in service again. The others wait for a decision.
+async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
+    let (work, half_way) = (&*wave.work, wave.half_way().clone());
+    let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+    for target in &wave.targets {
+        match half_way.get(&target.host) {
+            Some(NodeProgress::Held) => {
+                released.push(maintenance_cordon::release(&work.kube, &target.name).await?);
+                work.change.note_service(work, &target.host, true)?;
+            }
+            Some(NodeProgress::Changed(why)) => {
+                stuck.push(target.host.as_str());
+                reasons.push(format!("{}: {why}", target.name));
+            }
+            None => {}
+        }
+    }
+    if stuck.is_empty() {
+        return Ok(released.join("; "));
+    }
+    let failure = StepFailure::new(format!(
+        "its software may have been changed, and it isn't as it should be: {}",
+        reasons.join("; ")
+    ));
+    Err(work
+        .change
+        .way_back(&stuck)
+        .into_iter()
+        .fold(failure, StepFailure::hint))
+}
+
+impl NodeWave {
+    fn half_way(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
+        self.half_way.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn hook_variables<'a>(&'a self, target: &'a RollingTarget) -> HookVariables<'a> {
+        HookVariables {
+            operation: self.work.command,
+            host: &target.host,
+            step: &self.id,
+        }
+    }
+
+    async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), StepFailure> {
+        let work = &self.work;
+        work.options
+            .hooks
+            .run(moment, &work.site, &work.run, self.hook_variables(target))
+            .await
+    }
+
+    /// All of it, however far an earlier run came: what Kubernetes says of a node is old when its kubelet is silent.
+    async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+        let (work, name, host) = (&*self.work, &target.name, &target.host);
+        // One that an earlier run has left out of service may be half changed: it stays out when this run gives up.
+        if target.is_node && !work.is_held(name).await? {
+            self.half_way().insert(host.clone(), NodeProgress::Held);
+        }
+        self.hook(HookMoment::Before, target).await?;
+        work.change.note_service(work, host, false)?;
+        let mut ready = target.ready.clone();
+        if target.is_node {
+            work.cordon(name).await?;
+            drain::drain(
+                &work.kube,
+                name,
+                &work.options.drain,
+                work.run.as_ref(),
+                &work.stop,
+            )
+            .await?;
+            ready.heartbeat = work.kube.heartbeat(name).await?;
+        }
+        self.half_way()
+            .insert(host.clone(), NodeProgress::Changed(String::new()));
+        work.change.apply(work, target).await?;
+        self.wait_until_fit(target, &ready).await?;
+        if target.is_node {
+            work.probe(&CancellationToken::new())
+                .prove(
+                    host,
+                    work.options.ready_timeout.0,
+                    work.probe_worked.get().copied(),
+                )
+                .await?;
+        }
+        self.hook(HookMoment::After, target).await?;
+        if target.is_node {
+            maintenance_cordon::release(&work.kube, name).await?;
+        }
+        work.change.note_service(work, host, true)?;
+        if work.options.soak.is_zero() {
+            return Ok(());
+        }
+        work.sleep(work.options.soak, &format!("watching {name} at work"))
+            .await;
+        let fit = self.wait_until_fit(target, &ready).await;
+        if fit.is_err() && target.is_node {
+            work.cordon(name).await?;
+            work.change.note_service(work, host, false)?;
+        }
+        fit
+    }
+
+    /// What was begun is brought to its end, also when the operator stops the run.
+    async fn wait_until_fit(
+        &self,
+        target: &RollingTarget,
+        ready: &readiness::ReadinessConditions,
+    ) -> Result<(), StepFailure> {
+        let work = &self.work;
+        let (go_on, limit) = (CancellationToken::new(), work.options.ready_timeout.0);
+        if target.plane {
+            api::serves(&work.site, &target.host, limit, &go_on).await?;
+        }
+        if target.is_node {
+            readiness::wait(
+                &work.kube,
+                &target.name,
+                ready,
+                limit,
+                (&self.id, work.run.as_ref()),
+                &go_on,
+            )
+            .await?;
+        }
+        // A new kubelet starts static pods again, some seconds after its node is ready.
+        if target.plane {
+            api::serves(&work.site, &target.host, limit, &go_on).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! `kopsrun etcd upgrade` on real members. Needs root and the lab.
+#![allow(clippy::print_stdout, reason = "figures for people")]
+
+use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::STORED_LEARNER;
+use crate::machines::TestLab;
+use crate::machines::every_step;
+use std::time::Duration;
+
+const NODES: [&str; 3] = ["node1", "node2", "node3"];
+
+#[track_caller]
+pub fn all_run(lab: &TestLab, version: &str) {
+    let status = lab.etcdctl("node1", &["endpoint", "status", "--cluster", "-w", "json"]);
+    assert_eq!(
+        status.matches(&format!(r#""version":"{version}"#)).count(),
+        3,
+        "{status}"
+    );
+}
+
+/// Nothing that was acknowledged meanwhile is lost.
+fn while_a_writer_goes_on(lab: &TestLab, work: impl FnOnce() + Send) {
+    let written = std::thread::scope(|threads| {
+        let (working, mut written) = (threads.spawn(work), Vec::new());
+        while !working.is_finished() {
+            let key = format!("write-{}", written.len());
+            if NODES
+                .iter()
+                .any(|host| lab.attempt(&["etcdctl", host, "put", &key, "x"]).code == 0)
+            {
+                written.push(key);
+            }
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        written
+    });
+    let there = lab.etcdctl("node1", &["get", "write-", "--prefix", "--keys-only"]);
+    println!("{} writes", written.len());
+    assert!(
+        written.len() > 3
+            && written
+                .iter()
+                .all(|key| there.lines().any(|line| line == key))
+    );
+}
+
+#[test]
+fn members_that_were_replaced_on_3_5_16_reach_3_7() {
+    let lab = TestLab::with_etcd("etcdup", "35");
+    lab.sh("node3", "systemctl stop etcd; rm -r /var/lib/etcd/member");
+    lab.succeed(&["replace-node", "node3", "--yes"]);
+    lab.kopsrun(&["doctor"]).says(2, &[STORED_LEARNER]);
+    // Where the replaced member restarts last, etcd repairs its entry by itself.
+    lab.succeed(&["etcd", "move-leader", "etcd1", "--yes"]);
+    let [a, b, c] = ["3.5.37", "36", "37"].map(|version| {
+        format!(
+            "--programs={}",
+            lab.run(&["fetch-etcd", version]).trim_end()
+        )
+    });
+    let upgrade = ["etcd", "upgrade", "--to", "3.7", "--yes", &c, &b, &a];
+    lab.kopsrun(&upgrade[..7]).says(5, &["needs etcd 3.5.32"]);
+    lab.sh("node2", "echo ETCD_ENABLE_V2=true >>/etc/etcd.env");
+    lab.kopsrun(&upgrade).says(5, &["node2: enable-v2 is on"]);
+    lab.sh("node2", "sed -i /ENABLE_V2/d /etc/etcd.env");
+
+    while_a_writer_goes_on(&lab, || {
+        if every_step() {
+            let anew = [
+                "stage-3.5.37",
+                "stage-3.6.17",
+                "stage-3.7.4",
+                "drill-3.5.37",
+                "drill-3.6.17",
+                "drill-3.7.4",
+                "verify",
+            ];
+            lab.kill_after_each_step(&upgrade, &anew);
+        } else {
+            assert!(lab.kill_at(&upgrade, ("step_started", "node2-3.7.4", 500)));
+            lab.succeed(&["resume", "last", "--yes"]);
+        }
+    });
+    all_run(&lab, "3.7");
+    ClusterCheck::of_etcd(&lab, &NODES).assert_healthy("an upgrade");
+    assert_eq!(
+        lab.sh("node3", "grep -E 'EXPERIMENTAL|GATES|PROXY' /etc/etcd.env"),
+        "ETCD_FEATURE_GATES=InitialCorruptCheck=false"
+    );
+    lab.has_nothing_to_do(&upgrade, &["verify"]);
+}
+
+#[test]
+fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
+    let lab = TestLab::with_etcd("etcdback", "36");
+    lab.succeed(&["etcd", "move-leader", "etcd3", "--yes"]);
+    let refuse_3_7 = r#"sed -i '/^ExecStart/i ExecStartPre=/bin/sh -c "etcd --version | grep Version:.3.6"' /etc/systemd/system/etcd.service; systemctl daemon-reload"#;
+    lab.sh("node3", refuse_3_7);
+    let settings = lab.sh("node1", "cat /etc/etcd.env");
+    let programs = lab.run(&["fetch-etcd", "37"]);
+    lab.kopsrun(&[
+        "etcd",
+        "upgrade",
+        "--to",
+        "3.7",
+        "--yes",
+        "--ready-timeout=40",
+        "--programs",
+        programs.trim_end(),
+    ])
+    .says(2, &["node3 isn't healthy", "it runs its old version again"]);
+    lab.succeed(&["etcd", "upgrade", "--back", "--yes"]);
+    all_run(&lab, "3.6");
+    assert_eq!(lab.sh("node1", "cat /etc/etcd.env"), settings);
+    ClusterCheck::of_etcd(&lab, &NODES).assert_healthy("the way back");
+}

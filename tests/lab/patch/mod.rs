@@ -1,0 +1,127 @@
+//! `kopsrun patch` with real apt and real reboots, while a service and a writer go on. Needs root and the lab.
+#![allow(clippy::print_stdout, reason = "the report is worth reading")]
+
+use crate::cluster_check::ClusterCheck;
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE};
+use crate::nodes::while_a_service_goes_on;
+use serde_json::{Value, json};
+use std::fs;
+
+const PATCH: [&str; 4] = ["patch", "--yes", "--soak=0", "--without-backup"];
+const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+
+/// After each eviction it is back on the node, which once kept a drain from ending.
+const RETURNS: &str = "
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: operator}
+spec:
+  selector: {matchLabels: {app: operator}}
+  template:
+    metadata: {labels: {app: operator}}
+    spec: {nodeSelector: {kubernetes.io/hostname: node4}, tolerations: [{operator: Exists}], containers: [{name: operator, image: lab/idle:1}]}
+";
+
+#[test]
+fn one_worker_reboots_and_one_restarts_its_services() {
+    while_a_service_goes_on(KubeCluster::with_one_plane("patch"), &[], |cluster| {
+        cluster.apply(RETURNS);
+        security_updates_are_installed(&cluster.0, &["node4", "node5"]);
+        ClusterCheck::new(cluster, cluster.planes(), &ONE_PLANE).assert_healthy("patches");
+    });
+}
+
+#[test]
+#[ignore = "more nodes of what the other test does: make test-long"]
+fn six_nodes_are_patched() {
+    while_a_service_goes_on(KubeCluster::new("patchall"), &[], |cluster| {
+        let lab = &cluster.0;
+        security_updates_are_installed(lab, &NODES);
+        lab.succeed(&[&PATCH[..], &["--limit=node5", "--packages=held"]].concat());
+        assert_eq!(
+            lab.sh(
+                "node5",
+                "apt-mark showhold; dpkg-query -Wf '${Version}' held tool"
+            ),
+            "held\n21"
+        );
+        dnf_keeps_to_its_excludes(lab);
+        ClusterCheck::new(cluster, cluster.planes(), &NODES).assert_healthy("patches");
+    });
+}
+
+/// All but node5 get a kernel.
+fn security_updates_are_installed(lab: &TestLab, hosts: &[&str]) {
+    let (mut ssl, mut boots) = (String::new(), Vec::new());
+    for host in hosts {
+        ssl = lab.sh(
+            host,
+            &format!(
+                "kernel={}\n{}",
+                *host != "node5",
+                include_str!("updates.sh")
+            ),
+        );
+        boots.push(lab.sh(host, BOOT));
+    }
+    let found = [
+        ("CVE-1", ssl.as_str(), "9"),
+        ("CVE-2", "held", "2"),
+        ("CVE-3", "tool", ""),
+    ]
+    .map(|(id, name, fix)| json!({ "VulnerabilityID": id, "PkgName": name, "FixedVersion": fix }));
+    lab.write(
+        "trivy.json",
+        &json!({ "Results": [{ "Class": "os-pkgs", "Vulnerabilities": found }] }).to_string(),
+    );
+    let limit = hosts.join(",");
+    let patch = [
+        &PATCH[..],
+        &["--security", "--advisory=trivy.json", "--limit", &limit],
+    ]
+    .concat();
+    lab.kopsrun(&[&patch[..], &["--packages=typo"]].concat())
+        .says(5, &["typo is installed on none"]);
+    lab.kopsrun(&[&patch[..], &["--window=01:00-01:00"]].concat())
+        .says(2, &["window is closed", "PENDING"]);
+
+    assert!(lab.kill_at(&patch, ("step_started", "patch-node5", 3000)));
+    println!("{}", lab.kopsrun(&patch).says(0, &["held back: held"]));
+    let report = fs::read(lab.runs().pop().expect("a run").join("patch.json"));
+    let report: Value = serde_json::from_slice(&report.expect("a report")).expect("JSON");
+    for (&host, boot) in hosts.iter().zip(boots) {
+        assert_eq!(lab.sh(host, BOOT) != boot, host != "node5", "{host}");
+        assert_eq!(report[host]["rebooted"], host != "node5");
+        assert_eq!(
+            report[host]["advisories"],
+            json!({ "CVE-1": "fixed", "CVE-2": "open", "CVE-3": "no_fix" })
+        );
+        assert_eq!(
+            lab.sh(
+                host,
+                &format!("dpkg-query -Wf '${{Version}}' held {ssl} tool")
+            ),
+            "191"
+        );
+        let used = lab.sh(
+            host,
+            "grep libcrypto /proc/$(systemctl show ssh -p MainPID --value)/maps",
+        );
+        assert!(!used.contains("deleted"), "{host}: {used}");
+    }
+    lab.kopsrun(&patch).says(0, &["nothing to install"]);
+}
+
+fn dnf_keeps_to_its_excludes(lab: &TestLab) {
+    lab.sh("node6", include_str!("rpms.sh"));
+    lab.write("host_vars/node6.yml", "ansible_pkg_mgr: dnf\n");
+    let patch = [&PATCH[..], &["--limit=node6", "--advisory=trivy.json"]].concat();
+    let versions = || lab.sh("node6", "rpm -q --qf '%{VERSION}' held tool");
+    lab.kopsrun(&patch)
+        .says(0, &["held back: held", "1 CVE OPEN"]);
+    assert_eq!(versions(), "12");
+    lab.kopsrun(&[&patch[..], &["--packages=held", "--reboot=always"]].concat())
+        .says(0, &["rebooted", "1 CVE fixed"]);
+    assert_eq!(versions(), "22");
+}

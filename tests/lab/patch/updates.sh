@@ -1,0 +1,30 @@
+# Two package sources on the host's disk. libssl is the host's own with a higher version. The kernel is a stand-in: hosts of the lab
+# can't boot one. Only where $kernel is true it has an update.
+set -e
+package() { # name, version, source
+  mkdir -p /tmp/p/DEBIAN /srv/$3
+  [ -e /tmp/p/DEBIAN/control ] || printf 'Package: %s\nArchitecture: all\nMaintainer: lab\nDescription: lab\n' $1 >/tmp/p/DEBIAN/control
+  echo "Version: $2" >>/tmp/p/DEBIAN/control
+  deb=/srv/$3/$1.deb
+  dpkg-deb -Znone --build /tmp/p $deb >/dev/null
+  { cat /tmp/p/DEBIAN/control; printf 'Filename: ./%s.deb\nSize: %s\nSHA256: %.64s\n\n' $1 $(stat -c %s $deb) "$(sha256sum $deb)"; } >>/srv/$3/Packages
+  rm -r /tmp/p
+}
+for name in linux-image-lab held tool; do package $name 1 old; done
+dpkg -i /srv/old/*.deb >/dev/null
+apt-mark hold held >/dev/null
+package held 2 security
+package tool 2 updates
+if $kernel; then
+  install -D /dev/null /tmp/p/boot/vmlinuz-2
+  package linux-image-lab 2 security
+fi
+ssl=$(dpkg -S '*/libssl.so.3' | cut -d: -f1)
+mkdir -p /tmp/p/DEBIAN
+dpkg -L $ssl | grep '\.so' | xargs -I{} install -Dm 644 {} /tmp/p{}
+dpkg -s $ssl | grep -v '^Status\|^Version' >/tmp/p/DEBIAN/control
+package $ssl 9 security
+cp /etc/apt/sources.list /root/
+rm -f /etc/apt/sources.list.d/*
+printf 'deb [trusted=yes] file:/srv/%s ./\n' security updates >/etc/apt/sources.list
+echo $ssl
