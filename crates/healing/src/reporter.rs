@@ -178,6 +178,7 @@ impl Reporter {
                 _ => records.get(node),
             };
             if let Some(IncidentPhase::NeedsHuman { why }) = record.map(|record| &record.phase) {
+                told = format!("{told}; a person is needed: {why}");
                 let because = record.map(|r| r.why.as_str()).unwrap_or_default();
                 let text = format!("{why}; it was {because}");
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);

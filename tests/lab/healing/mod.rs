@@ -5,6 +5,7 @@ mod causes;
 mod monitoring;
 mod others;
 mod partitions;
+mod restraint;
 mod rights;
 
 use crate::cluster_check::ClusterCheck;

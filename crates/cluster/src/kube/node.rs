@@ -14,7 +14,7 @@ use std::fmt;
 /// Who changes objects, as the API server notes it beside each field.
 pub(super) const MANAGER: &str = "kopsrun";
 /// Says who cordoned the node, and why.
-const CORDON: &str = "kopsrun.io/cordoned";
+pub(super) const CORDON: &str = "kopsrun.io/cordoned";
 
 /// A taint as people write it: `key=value:NoSchedule`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Notes on a node that several programs may want to write.
 
-use super::node::MANAGER;
+use super::node::{CORDON, MANAGER, cordoned_by};
 use super::optimistic_write::checked;
 use super::{KubeClient, KubeError, WriteResult};
 use k8s_openapi::api::core::v1::Node;
@@ -21,10 +21,15 @@ impl KubeClient {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()
         };
+        let mut annotations = json!({ key: value });
+        // `kubectl uncordon` leaves our note of the cordon behind.
+        if cordoned_by(node).is_none() {
+            annotations[CORDON] = json!(null);
+        }
         // A new node of the same name has another version too.
         let patch = Patch::Merge(json!({ "metadata": {
             "resourceVersion": node.metadata.resource_version,
-            "annotations": { key: value },
+            "annotations": annotations,
         } }));
         let what = format!("annotate {name}");
         checked(self.call(&what, || api.patch(name, &params, &patch)).await)
