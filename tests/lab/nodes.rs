@@ -388,40 +388,75 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
 #[test]
 #[ignore = "three times what other tests do once: make test-long"]
 fn all_control_plane_nodes_move_to_new_addresses() {
+    all_move(KubeCluster::new("allplanes"), &NODES[3..]);
+}
+
+#[test]
+#[ignore = "three times what other tests do once: make test-long"]
+fn all_control_plane_nodes_of_kubeadm_move() {
+    all_move(KubeCluster::of_kubeadm("allpods"), &["node4"]);
+}
+
+fn all_move(cluster: KubeCluster, workers: &[&str]) {
     let new = ["node7", "node8", "node9"];
-    while_a_service_goes_on(
-        KubeCluster::new("allplanes").with_successors(),
-        &new,
-        |cluster| {
-            let (lab, mut planes) = (&cluster.0, PLANES);
-            arrange(lab, &planes, &NODES[3..], &[]);
+    while_a_service_goes_on(cluster.with_successors(), &new, |cluster| {
+        let (lab, mut planes) = (&cluster.0, PLANES);
+        arrange(lab, &planes, workers, &[]);
+        let with_keepalived = workers.contains(&"node6");
+        if with_keepalived {
             the_only_holder_of_a_virtual_address_stays(lab);
-            for (index, (old, new)) in PLANES.into_iter().zip(new).enumerate() {
-                let ran = lab.succeed(&[
-                    "replace-node",
-                    old,
-                    "--with",
-                    new,
-                    "--yes",
-                    "--without-backup",
-                ]);
-                println!("{old} by {new}: {:.0?}", ran.took);
-                if index == 0 {
-                    assert!(lab.sh("node2", "ip addr").contains("10.99.0.200"));
-                    lab.sh(
-                        "node6",
-                        "mv /root/kubelet.conf /etc/kubernetes; systemctl restart kubelet",
-                    );
-                }
-                lab.sh(old, "rm -f /etc/kubernetes/admin.conf");
-                planes[index] = new;
-                arrange(lab, &planes, &NODES[3..], &[]);
+        }
+        for (index, (old, new)) in PLANES.into_iter().zip(new).enumerate() {
+            let ran = lab.succeed(&[
+                "replace-node",
+                old,
+                "--with",
+                new,
+                "--yes",
+                "--without-backup",
+            ]);
+            println!("{old} by {new}: {:.0?}", ran.took);
+            if index == 0 && with_keepalived {
+                assert!(lab.sh("node2", "ip addr").contains("10.99.0.200"));
+                lab.sh(
+                    "node6",
+                    "mv /root/kubelet.conf /etc/kubernetes; systemctl restart kubelet",
+                );
             }
-            ClusterCheck::new(cluster, &planes, &[&NODES[3..], &planes].concat())
-                .with_known_fault(STORED_LEARNER)
-                .assert_healthy("three moves");
-        },
-    );
+            lab.sh(old, "rm -f /etc/kubernetes/admin.conf");
+            planes[index] = new;
+            arrange(lab, &planes, workers, &[]);
+        }
+        ClusterCheck::new(cluster, &planes, &[workers, &planes].concat())
+            .with_known_fault(STORED_LEARNER)
+            .assert_healthy("three moves");
+    });
+}
+
+#[test]
+#[ignore = "the other layout of what these tests do: make test-long"]
+fn operations_on_kubeadm_are_killed_after_each_step() {
+    let mut cluster = KubeCluster::of_kubeadm("podkills");
+    cluster.0.more(&["node5"]);
+    let lab = &cluster.0;
+    let killed = |line: &str, planes: &[&str], workers: &[&str]| {
+        let begin = Instant::now();
+        lab.kill_after_each_step(&line.split(' ').chain(["--yes"]).collect::<Vec<_>>(), ANEW);
+        println!("{:.0?}: {line}", begin.elapsed());
+        arrange(lab, planes, workers, &[]);
+        ClusterCheck::new(&cluster, planes, &[planes, workers].concat())
+            .with_known_fault(STORED_LEARNER)
+            .assert_healthy(line);
+    };
+    let four = ["node1", "node2", "node3", "node5"];
+    arrange(lab, &PLANES, &["node4"], &[]);
+    killed("remove-node node4", &PLANES, &[]);
+    arrange(lab, &PLANES, &["node4"], &[]);
+    killed("add-node node4", &PLANES, &["node4"]);
+    arrange(lab, &four, &["node4"], &[]);
+    killed("add-node node5 --without-backup", &four, &["node4"]);
+    killed("remove-node node1 --without-backup", &four[1..], &["node4"]);
+    killed("certs renew", &four[1..], &["node4"]);
 }
 
 /// node6 asks at an address of keepalived's. Afterwards node2 can take it over from node1.
@@ -455,4 +490,67 @@ fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
     .says(2, &["no node takes the virtual address"]);
     lab.sh("node1", "systemctl is-active keepalived");
     keepalived("node2", 100);
+}
+
+/// The inventory says m4 where Kubernetes says node4; SSH takes another address than the cluster; nodes have IPv6 too.
+#[test]
+#[ignore = "what other tests do, with other names and addresses: make test-long"]
+fn nodes_have_other_names_and_more_addresses() {
+    let mut cluster = KubeCluster::with_one_plane("names");
+    cluster.0.more(&["node7"]);
+    let lab = &cluster.0;
+    for n in 4..=7 {
+        lab.sh(
+            &format!("node{n}"),
+            &format!(
+                "ip addr add fd00::{n}/64 dev eth0 nodad; ip addr add 10.99.0.10{n}/24 dev eth0"
+            ),
+        );
+    }
+    for n in 4..=6 {
+        lab.sh(
+            &format!("node{n}"),
+            &format!("sed -i 's/--hostname-override=[^ ]*//; s/--node-ip=[^ ]*/&,fd00::{n}/' /etc/systemd/system/kubelet.service; systemctl daemon-reload; systemctl restart kubelet"),
+        );
+    }
+    let addresses = |node| {
+        cluster.kubectl(&[
+            "get",
+            "node",
+            node,
+            "-o",
+            "jsonpath={.status.addresses[*].address}",
+        ])
+    };
+    cluster.until("they are dual-stack", || {
+        NODES[3..]
+            .iter()
+            .all(|node| addresses(node).contains("fd00"))
+    });
+    arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
+    lab.write(
+        "inventory.yml",
+        &fs::read_to_string(lab.inventory())
+            .expect("an inventory")
+            .replace("    node", "    m"),
+    );
+    let own = "ansible_host: 10.99.0.107\nip: 10.99.0.17\n";
+    lab.write("host_vars/m7.yml", own);
+    let replace = [
+        "replace-node",
+        "m5",
+        "--with",
+        "m7",
+        "--yes",
+        "--accept-new-host-key=m7",
+    ];
+    lab.kopsrun(&replace).says(5, &["set `ip6`"]);
+    lab.write("host_vars/m7.yml", &format!("{own}ip6: 'fd00::7'\n"));
+    lab.sh("node7", "hostname node1");
+    lab.kopsrun(&replace)
+        .says(5, &["can't be the name of a new one"]);
+    lab.sh("node7", "hostname node7");
+    lab.kill_after_each_step(&replace, ANEW);
+    assert_eq!(addresses("node7"), "10.99.0.17 fd00::7 node7");
+    is_whole(&cluster, &["node1", "node4", "node6", "node7"], "a move");
 }

@@ -129,6 +129,17 @@ impl KubeCluster {
         Self::on(name, version, &NODES)
     }
 
+    /// Three control-plane nodes of static pods, and node4.
+    pub fn of_kubeadm(name: &str) -> Self {
+        let lab = TestLab::with(name, &format!("kubeadm-{OLD}"), &NODES[..4]);
+        lab.write(
+            "group_vars/all.yml",
+            "kubeadm_ignore_preflight_errors: [all]\n",
+        );
+        let client = KubectlClient::new(&lab);
+        Self(lab, client)
+    }
+
     pub fn with_one_plane(name: &str) -> Self {
         Self::on(name, NEW, &ONE_PLANE)
     }

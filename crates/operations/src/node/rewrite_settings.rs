@@ -6,6 +6,8 @@ pub struct NodeNames {
     /// In the inventory, and in Kubernetes.
     pub name: String,
     pub address: String,
+    /// That of the other family in a dual-stack cluster; else empty.
+    pub second_address: String,
 }
 
 /// Whose settings they are, and whose they become.
@@ -28,8 +30,13 @@ const NAMES: &[&str] = &[
 impl HostSubstitution {
     /// A name or an address, or a text that consists of them: `etcd-member-node1`, `system:node:node1`.
     pub fn name(&self, text: &str) -> String {
-        let text = replace_whole_word(text, &self.from.address, &self.to.address);
+        let text = self.addresses(text);
         replace_whole_word(&text, &self.from.name, &self.to.name)
+    }
+
+    fn addresses(&self, text: &str) -> String {
+        let text = replace_whole_word(text, &self.from.address, &self.to.address);
+        replace_whole_word(&text, &self.from.second_address, &self.to.second_address)
     }
 
     /// The path of a file that is called after the host: `/x/member-node1-key.pem` → `/x/member-node6-key.pem`. Others stay.
@@ -67,10 +74,7 @@ impl HostSubstitution {
             true => self.to.name.clone(),
             false => self.path(value),
         };
-        format!(
-            "{key}{}",
-            replace_whole_word(&value, &self.from.address, &self.to.address)
-        )
+        format!("{key}{}", self.addresses(&value))
     }
 }
 
@@ -113,6 +117,7 @@ mod tests {
 
     fn adoption() -> HostSubstitution {
         let who = |name: &str, address: &str| NodeNames {
+            second_address: String::new(),
             name: name.to_owned(),
             address: address.to_owned(),
         };

@@ -185,6 +185,7 @@ mod tests {
         };
         ProgramOrigin {
             who: NodeNames {
+                second_address: String::new(),
                 name: name.to_owned(),
                 address: address.to_owned(),
             },

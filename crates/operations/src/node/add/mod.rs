@@ -8,6 +8,7 @@ mod join_context;
 pub(crate) mod kubeconfig;
 mod labels_taints;
 pub(crate) mod node_files;
+mod node_names;
 mod serving_certificate;
 mod steps;
 mod template_node;
@@ -24,7 +25,6 @@ use crate::node::api_route::move_endpoint;
 use crate::node::api_route::{self, move_endpoint::EndpointChange};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
-use crate::node::rewrite_settings::NodeNames;
 use crate::node::{self, readiness};
 use compare_nodes::{NodeSoftware, TemplateChoice};
 use futures::future::join_all;
@@ -241,6 +241,16 @@ pub(crate) async fn build_steps(
     let (mut new_nodes, mut wrong) = (Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(looked.await) {
         match result {
+            Ok(new_node)
+                if new_nodes
+                    .iter()
+                    .any(|other: &NewNode| other.who.name == new_node.who.name) =>
+            {
+                wrong.push((
+                    host,
+                    StepFailure::new("another new machine has its hostname"),
+                ));
+            }
             Ok(new_node) => new_nodes.push(new_node),
             Err(why) => wrong.push((host, why)),
         }
@@ -315,11 +325,7 @@ async fn peer(
             closed.push(format!("{host}: its kubelet isn't ready"));
             continue;
         }
-        let address = node::addresses(node).next().unwrap_or_default();
-        let who = NodeNames {
-            name: node::name(node).to_owned(),
-            address: address.to_owned(),
-        };
+        let who = node_names::of_node(node);
         let reading = async {
             let remote = site.host(host).await?;
             if let Some(wanted) = &architecture
@@ -421,7 +427,8 @@ async fn new_node(
     let remote: RemoteHost = site.host(host).await?;
     let look = NewMachineInspection::at(&remote).await?;
     let node = node::find(site, all, host);
-    let name = node.map_or(host, node::name);
+    let who = node_names::of_new_machine(site, &remote, all, peer).await?;
+    let name = &who.name;
     let mut problems = look.problems(name, all, peer.swaps);
     if look.is_of_another(&peer.kubeconfig) {
         problems.push("it is a node of another cluster".to_owned());
@@ -441,16 +448,9 @@ async fn new_node(
             .iter()
             .fold(failure, |f, problem| f.hint(problem.clone())));
     }
-    let address = node::address(site, host).ok_or_else(|| {
-        StepFailure::new("its address isn't known")
-            .hint("set `ip` or `ansible_host` in the inventory")
-    })?;
     Ok(NewNode {
         host: host.to_owned(),
-        who: NodeNames {
-            name: name.to_owned(),
-            address,
-        },
+        who,
         remote,
         id: look.id,
         marks: marks.clone().with_inventory(&site.inventory, host)?,

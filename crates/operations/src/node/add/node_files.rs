@@ -165,6 +165,7 @@ mod tests {
             ("/e/kubelet.env".to_owned(), file("--node-ip=10.0.0.1\n")),
         ]);
         let who = |name: &str, address: &str| NodeNames {
+            second_address: String::new(),
             name: name.to_owned(),
             address: address.to_owned(),
         };

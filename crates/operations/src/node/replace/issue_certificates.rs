@@ -22,6 +22,7 @@ pub(super) async fn issue(
     home: &MemberHost,
 ) -> Result<(Vec<NodeFile>, HostSubstitution), StepFailure> {
     let who = |name: &str, url: Option<&String>| NodeNames {
+        second_address: String::new(),
         name: name.to_owned(),
         address: url.and_then(|url| address(url)).unwrap_or_default(),
     };

@@ -247,7 +247,9 @@ impl JoinContext {
         let told = kubeconfig::join_configuration(
             &self.version,
             &new_node.who.name,
-            &new_node.who.address,
+            [new_node.who.address.as_str(), &new_node.who.second_address]
+                .join(",")
+                .trim_end_matches(','),
             self.socket.as_deref(),
             JOIN_ACCESS,
         );

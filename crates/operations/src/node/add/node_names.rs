@@ -1,0 +1,99 @@
+//! What Kubernetes calls a machine, which needn't be what the inventory does.
+
+use super::template_node::TemplateNode;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::node;
+use crate::node::rewrite_settings::NodeNames;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::Node;
+use std::net::IpAddr;
+
+const HOSTNAME: &str = "tr A-Z a-z </proc/sys/kernel/hostname";
+
+fn is_of_other_family(address: &str, first: &str) -> bool {
+    address
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_ipv6() != first.contains(':'))
+}
+
+pub(super) fn of_node(node: &Node) -> NodeNames {
+    let address = node::addresses(node).next().unwrap_or_default();
+    let second = node::addresses(node).find(|other| is_of_other_family(other, address));
+    NodeNames {
+        name: node::name(node).to_owned(),
+        address: address.to_owned(),
+        second_address: second.unwrap_or_default().to_owned(),
+    }
+}
+
+/// By the rule that holds for `peer`.
+pub(super) async fn of_new_machine(
+    site: &ClusterSite,
+    machine: &RemoteHost,
+    all: &[Node],
+    peer: &TemplateNode,
+) -> Result<NodeNames, StepFailure> {
+    let host = &machine.name;
+    let address = node::address(site, host).ok_or_else(|| {
+        StepFailure::new("its address isn't known")
+            .hint("set `ip` or `ansible_host` in the inventory")
+    })?;
+    let of_peer = &peer.who.second_address;
+    let mut second_address = String::new();
+    if !of_peer.is_empty()
+        && peer
+            .files
+            .values()
+            .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(of_peer))
+    {
+        let mut known = ["ip6", "access_ip", "ansible_host"]
+            .iter()
+            .filter_map(|name| (site.variable)(host, name));
+        second_address = known
+            .find(|other| is_of_other_family(other, &address))
+            .ok_or_else(|| {
+                StepFailure::new(format!(
+                    "the cluster is dual-stack ({} also has {of_peer}), and its second address isn't known",
+                    peer.who.name
+                ))
+                .hint("set `ip6` in the inventory")
+            })?;
+    }
+    let name = match node::find(site, all, host) {
+        Some(node) => node::name(node).to_owned(),
+        None if peer.who.name != peer.remote.name
+            && peer.remote.script(HOSTNAME).await? == peer.who.name =>
+        {
+            hostname(site, machine, all).await?
+        }
+        None => host.clone(),
+    };
+    Ok(NodeNames {
+        name,
+        address,
+        second_address,
+    })
+}
+
+/// The machine gets a certificate for it, so it mustn't be another's.
+async fn hostname(
+    site: &ClusterSite,
+    machine: &RemoteHost,
+    all: &[Node],
+) -> Result<String, StepFailure> {
+    let name = machine.script(HOSTNAME).await?;
+    let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
+    let is_taken = all.iter().any(|node| node::name(node) == name)
+        || name != machine.name && site.inventory.has_host(&name);
+    match is_plain && !is_taken {
+        true => Ok(name),
+        false => Err(StepFailure::new(format!(
+            "nodes have their hostnames here, and {name:?} can't be the name of a new one"
+        ))
+        .hint("on the machine: hostnamectl set-hostname NAME")),
+    }
+}
