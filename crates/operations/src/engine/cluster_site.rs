@@ -94,6 +94,17 @@ impl ClusterSite {
         })
     }
 
+    /// None: it takes longer. The attempt goes on, or others who wait for the same host would begin it again.
+    pub async fn host_within(
+        &self,
+        name: &str,
+        limit: std::time::Duration,
+    ) -> Option<Result<RemoteHost, LinkFailure>> {
+        let (site, name) = (self.clone(), name.to_owned());
+        let attempt = tokio::spawn(async move { site.host(&name).await });
+        tokio::time::timeout(limit, attempt).await.ok()?.ok()
+    }
+
     pub fn places(&self) -> BackupLocations {
         BackupLocations {
             here: self.backups.clone(),

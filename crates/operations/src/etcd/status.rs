@@ -129,13 +129,13 @@ pub async fn open_within(
             "the inventory has no group '{GROUP}' with hosts in it"
         )));
     }
-    let connected = join_all(group.iter().map(|name| timeout(each, site.host(name)))).await;
+    let connected = join_all(group.iter().map(|name| site.host_within(name, each))).await;
     let (mut accesses, mut closed) = (Vec::new(), Vec::new());
     for (name, result) in group.iter().zip(connected) {
         match result {
-            Ok(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
-            Ok(Err(why)) => closed.push((name.to_string(), StepFailure::from(why).message)),
-            Err(_) => closed.push((name.to_string(), "it doesn't answer in time".to_owned())),
+            Some(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
+            Some(Err(why)) => closed.push((name.to_string(), StepFailure::from(why).message)),
+            None => closed.push((name.to_string(), "it doesn't answer in time".to_owned())),
         }
     }
     let etcd = EtcdCluster::open(accesses).await.map_err(|error| {

@@ -213,17 +213,11 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
         .into_iter()
         .chain(planes.clone())
         .collect();
-    let read = hosts.iter().map(|host| {
-        tokio::time::timeout(Duration::from_secs(4), async move {
-            NodeRoute::read(site.host(host).await?).await
-        })
+    let read = hosts.iter().map(|host| async move {
+        let remote = site.host_within(host, Duration::from_secs(4)).await?.ok()?;
+        NodeRoute::read(remote).await.ok()
     });
-    let routes: Vec<NodeRoute> = join_all(read)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
-        .collect();
+    let routes: Vec<NodeRoute> = join_all(read).await.into_iter().flatten().collect();
     let mut lines = describe(site, &routes);
     let problems: BTreeMap<String, &String> = routes
         .iter()
