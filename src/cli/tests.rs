@@ -78,3 +78,53 @@ fn commands_of_the_documentation_are_understood() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(count > 200, "only {count} commands were found");
 }
+
+/// Scenarios carry the important ones out (`follow_hint`). Here all are held against the commands and options that there are.
+#[test]
+fn commands_in_hints_exist() {
+    let mut root = grammar();
+    root.build();
+    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut paths = ["operations", "healing", "backup"]
+        .map(|name| {
+            Path::new(env!("CARGO_MANIFEST_DIR"))
+                .join("crates")
+                .join(name)
+        })
+        .to_vec();
+    while let Some(path) = paths.pop() {
+        paths.extend(
+            fs::read_dir(&path)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path()),
+        );
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        let code = text
+            .lines()
+            .filter(|line| line.contains('"') && !line.trim_start().starts_with("//"));
+        for hint in code.flat_map(|line| line.split(": kopsrun ").skip(1)) {
+            let hint = hint
+                .split(['"', ';', ',', '\'', ')'])
+                .next()
+                .unwrap_or_default();
+            let mut command = &root;
+            count += 1;
+            for word in hint.split(' ').filter(|word| !word.starts_with('{')) {
+                let exists = match (word.strip_prefix("--"), command.find_subcommand(word)) {
+                    (Some(option), _) => command
+                        .get_arguments()
+                        .any(|known| known.get_long() == Some(option)),
+                    (None, Some(below)) => {
+                        command = below;
+                        true
+                    }
+                    (None, None) => !command.is_subcommand_required_set(),
+                };
+                wrong.extend((!exists).then(|| format!("{}: {word} in {hint}", path.display())));
+            }
+        }
+    }
+    assert!(wrong.is_empty() && count > 80, "of {count}: {wrong:#?}");
+}

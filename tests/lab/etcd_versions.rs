@@ -17,8 +17,8 @@ fn etcd_3_6() {
 
 #[test]
 #[ignore = "another version of what etcd_3_6 does: make test-long"]
-fn etcd_3_5_30() {
-    every_operation("3.5.30", None);
+fn etcd_3_5_37() {
+    every_operation("3.5.37", None);
 }
 
 #[test]

@@ -27,10 +27,7 @@ impl LockHolder {
             user: meta.user.clone(),
             host: meta.host.clone(),
             pid: std::process::id(),
-            command: std::iter::once(meta.command.clone())
-                .chain(meta.arguments.iter().cloned())
-                .collect::<Vec<_>>()
-                .join(" "),
+            command: meta.line(),
             since: Timestamp::now(),
         }
     }

@@ -1,6 +1,6 @@
 # Debian's dnf with a source of two updates, of which one is excluded.
 set -e
-mv /root/sources.list /etc/apt/
+mv /root/sources.list.d /etc/apt/
 apt-get -q update && apt-get -qy --no-install-recommends install dnf rpm createrepo-c
 for name in held tool; do for version in 1 2; do
   printf 'Name: %s\nVersion: %s\nRelease: 1\nSummary: lab\nLicense: MIT\nBuildArch: noarch\n%%description\n%%files\n' $name $version >spec

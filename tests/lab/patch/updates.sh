@@ -24,7 +24,6 @@ mkdir -p /tmp/p/DEBIAN
 dpkg -L $ssl | grep '\.so' | xargs -I{} install -Dm 644 {} /tmp/p{}
 dpkg -s $ssl | grep -v '^Status\|^Version' >/tmp/p/DEBIAN/control
 package $ssl 9 security
-cp /etc/apt/sources.list /root/
-rm -f /etc/apt/sources.list.d/*
+mv /etc/apt/sources.list.d /root/
 printf 'deb [trusted=yes] file:/srv/%s ./\n' security updates >/etc/apt/sources.list
 echo $ssl

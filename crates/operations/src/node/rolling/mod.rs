@@ -51,8 +51,10 @@ pub struct RollingOptions {
     /// How long a node may take until it is fit for work.
     pub ready_timeout: readiness::ReadyTimeout,
     /// Hours in which a node may be begun.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<WeeklyHours>,
     /// URL of a Prometheus, and a query: no node is begun while it has a result.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<(String, String)>,
     pub confirm_each: bool,
     pub despite_others: bool,

@@ -36,9 +36,8 @@ struct NodeWave {
     half_way: Mutex<BTreeMap<String, NodeProgress>>,
 }
 
-fn names(targets: &[RollingTarget], between: &str) -> String {
-    let names: Vec<&str> = targets.iter().map(|target| target.name.as_str()).collect();
-    names.join(between)
+fn names(targets: &[RollingTarget]) -> Vec<&str> {
+    targets.iter().map(|target| target.name.as_str()).collect()
 }
 
 impl RollingContext {
@@ -52,12 +51,12 @@ impl RollingContext {
         let sentence = match targets.iter().any(|target| target.is_node) {
             true => format!(
                 "{}: cordon, drain, {what}, fit for work, uncordon",
-                names(&targets, ", ")
+                names(&targets).join(", ")
             ),
-            false => format!("{}: {what}", names(&targets, ", ")),
+            false => format!("{}: {what}", names(&targets).join(", ")),
         };
         let wave = NodeWave {
-            id: format!("{}-{}", self.command, names(&targets, "+")),
+            id: format!("{}-{}", self.command, names(&targets).join("+")),
             work: Arc::clone(self),
             targets,
             half_way: Mutex::default(),
@@ -137,7 +136,7 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         work.sleep(work.options.pause, "pausing before the next node")
             .await;
     }
-    let question = format!("Go on with {}?", names(&wave.targets, ", "));
+    let question = format!("Go on with {}?", names(&wave.targets).join(", "));
     if work.options.confirm_each && !work.site.confirm(question, Vec::new()).await {
         work.stop.cancel();
     }
