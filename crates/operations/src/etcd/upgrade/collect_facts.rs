@@ -63,7 +63,14 @@ pub(super) async fn members(
         ))
         .hint("see why: kopsrun doctor"));
     }
-    members.sort_by_key(|member| (member.running.is_some(), view.leader == Some(member.id)));
+    // One whose manifest a killed run has changed may stop at any moment: no other goes before it.
+    members.sort_by_key(|member| {
+        (
+            member.running.is_some(),
+            member.running == member.host.version,
+            view.leader == Some(member.id),
+        )
+    });
     Ok(members)
 }
 
