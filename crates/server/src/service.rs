@@ -241,6 +241,7 @@ impl ClusterService {
         if !kopsrun_journal::is_name(id) {
             return Err(ApiError::missing("this is no run"));
         }
+        let line = ["resume", id, "--yes"].map(str::to_owned);
         match self.summary(id).await {
             Ok(run) if run.state == RunState::Running => {
                 return Err(ApiError::conflict(format!("the run {id} goes on already")));
@@ -250,12 +251,13 @@ impl ClusterService {
                     "the run {id} has come to its end: start the operation anew"
                 )));
             }
+            // It is run again, with a record of its own.
+            Ok(run) if run.meta.is_repeated() => return self.begin(&line, by).await,
             Ok(_) => {}
             Err(_) => run_registry::take_over(self.store.as_ref(), &self.site.runs, id)
                 .await
                 .map_err(ApiError::conflict)?,
         }
-        let line = ["resume", id, "--yes"].map(str::to_owned);
         let child = self.children.begin(&line, Some(&by.name));
         let child = child.map_err(|why| ApiError(StatusCode::INTERNAL_SERVER_ERROR, why))?;
         let begin = std::time::Instant::now();

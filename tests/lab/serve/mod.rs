@@ -163,6 +163,7 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
         audit.contains("POST /operations/drain") && !audit.contains("kops_"),
         "{audit}"
     );
+    a_task_that_is_resumed_is_a_new_run(&one);
     strange_requests_are_answered(&one, &python);
 
     let members = |command: &str| PLANES.map(|member| lab.sh(member, command));
@@ -178,6 +179,19 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
             .count()
             == 3
     });
+}
+
+fn a_task_that_is_resumed_is_a_new_run(daemon: &ServeDaemon<'_>) {
+    let post = |run: &Value, verb| {
+        daemon.ask(
+            "POST",
+            &format!("/api/v1/runs/{}/{verb}", run.as_str().expect("a run")),
+        )
+    };
+    let interrupted = &daemon.ends("slow")[0]["run"];
+    let started: Value = serde_json::from_str(&post(interrupted, "resume")).expect("JSON");
+    assert_ne!(started["run"], *interrupted);
+    post(&started["run"], "cancel");
 }
 
 /// What the API's own description allows and what it doesn't, made up by schemathesis: no answer may be a failure of the daemon, or one
