@@ -86,7 +86,8 @@ fn members_that_were_replaced_on_3_5_16_reach_3_7() {
     ClusterCheck::of_etcd(&lab, &NODES).assert_healthy("an upgrade");
     assert_eq!(
         lab.sh("node3", "grep -E 'EXPERIMENTAL|GATES|PROXY' /etc/etcd.env"),
-        "ETCD_FEATURE_GATES=InitialCorruptCheck=false"
+        // Only long tests have kubespray's own settings, with the check on.
+        format!("ETCD_FEATURE_GATES=InitialCorruptCheck={}", every_step())
     );
     lab.has_nothing_to_do(&upgrade, &["verify"]);
 }

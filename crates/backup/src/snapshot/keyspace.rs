@@ -6,7 +6,6 @@
 use super::bbolt::{BoltError, BoltVisitor};
 use crc::{CRC_32_ISCSI, Crc, Table};
 use kopsrun_cluster::etcd::protobuf::{Message, StoredKey, StoredValue};
-use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};

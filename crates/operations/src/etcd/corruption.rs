@@ -5,7 +5,6 @@ use super::members;
 use crate::engine::StepFailure;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::EtcdCluster;
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
 /// Ids of the members that have to go. None: the data are equal again.

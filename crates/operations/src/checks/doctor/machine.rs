@@ -6,7 +6,6 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_health::disk::{self, DiskUse, FULL, INODES, SPACE};
 use kopsrun_health::{clock, memory};
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
 /// Prints a line for everything: a word, then what it is.

@@ -15,7 +15,6 @@ use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::quote;
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 

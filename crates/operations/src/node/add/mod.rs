@@ -14,12 +14,12 @@ mod steps;
 mod template_node;
 mod undo;
 
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationStep, StepFailure};
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
 use crate::node::api_route::{self, move_endpoint::EndpointChange};

@@ -12,7 +12,6 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, PORT};
 use kopsrun_cluster::pki::port_certificate;
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;

@@ -3,7 +3,6 @@
 use super::packages::{HostPackages, is_plain};
 use crate::engine::StepFailure;
 use kopsrun_cluster::quote;
-use kopsrun_safe_types::foreign::JoinName;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Value;

@@ -17,7 +17,6 @@ use kopsrun_journal::EventSink;
 use kopsrun_journal::MessageLevel;
 use kopsrun_journal::RecordedRun;
 use kopsrun_journal::RunEvent;
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -7,7 +7,6 @@ use crate::engine::StepFailure;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
