@@ -56,7 +56,8 @@ need_known() {
 hosts() {
   local dir
   for dir in "$STATE"/hosts/*/; do
-    [ ! -d "$dir" ] || echo "$(number "$(basename "$dir")") $(basename "$dir")"
+    dir=${dir%/}
+    [ ! -d "$dir" ] || echo "$(number "${dir##*/}") ${dir##*/}"
   done | sort -n | cut -d' ' -f2
 }
 
@@ -64,7 +65,7 @@ hosts() {
 locked() {
   local file=$1
   shift
-  mkdir -p "$(dirname "$file")"
+  [ -d "${file%/*}" ] || mkdir -p "${file%/*}"
   exec 9>>"$file"
   flock 9
   "$@"

@@ -72,6 +72,7 @@ kind: KubeletConfiguration
 staticPodPath: /etc/kubernetes/manifests
 cgroupDriver: cgroupfs
 failSwapOn: false
+makeIPTablesUtilChains: false
 imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: 1Mi, nodefs.available: 1Mi, imagefs.available: 1Mi}
 TEXT

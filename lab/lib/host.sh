@@ -105,8 +105,15 @@ seed() {
     install -d -m 700 -o "$(stat -c %u "$root/home/$user")" -g "$(stat -c %g "$root/home/$user")" "$root/home/$user/.ssh"
     install -m 600 -o "$(stat -c %u "$root/home/$user")" -g "$(stat -c %g "$root/home/$user")" "$STATE/id.pub" "$root/home/$user/.ssh/authorized_keys"
   done
+  [ ! -e "$STATE/without-logind" ] || switch_logind_off "$root"
   # A machine that replaces another isn't known: what speaks for its key is the one who replaced it.
   [ -e "$(host_dir "$host")/known" ] || remember_key "$host"
+}
+
+# Each login would start a systemd of its own.
+switch_logind_off() { # root
+  ln -sfn /dev/null "$1/etc/systemd/system/systemd-logind.service"
+  sed -i /pam_systemd/d "$1/etc/pam.d/common-session"
 }
 
 power_on() {
@@ -129,19 +136,20 @@ power_on() {
 
 # Runs as the host's power supply, in its cgroup: ends when the host is off; a reboot from inside starts it again.
 boot() {
-  local host=$1 root code dir file
+  local host=$1 root roots code dir file
   dir=$(host_dir "$host")
-  for root in $(cgroup_roots); do
-    mkdir -p "$root/kopsrun-lab"
+  mapfile -t roots < <(cgroup_roots)
+  mkdir -p "${roots[@]/%//kopsrun-lab}"
+  for root in "${roots[@]}"; do
     # Its cgroups have no processors and no memory until somebody says which.
-    [ ! -e "$root/cpuset.cpus" ] || for file in cpus mems; do cat "$root/cpuset.$file" >"$root/kopsrun-lab/cpuset.$file"; done
+    [ ! -e "$root/cpuset.cpus" ] || for file in cpus mems; do echo "$(<"$root/cpuset.$file")" >"$root/kopsrun-lab/cpuset.$file"; done
     [ ! -e "$root/cgroup.clone_children" ] || echo 1 >"$root/kopsrun-lab/cgroup.clone_children"
     # Twice what any one process beside them gets of the processors: with more, tests that have no hosts run into their limits.
     [ ! -e "$root/kopsrun-lab/cpu.shares" ] || echo 2048 >"$root/kopsrun-lab/cpu.shares"
     [ ! -e "$root/kopsrun-lab/cpu.weight" ] || echo 200 >"$root/kopsrun-lab/cpu.weight"
-    mkdir -p "$root/kopsrun-lab/$LAB/$host"
-    echo $$ >"$root/kopsrun-lab/$LAB/$host/cgroup.procs"
   done
+  mkdir -p "${roots[@]/%//kopsrun-lab/$LAB/$host}"
+  for root in "${roots[@]}"; do echo $$ >"$root/kopsrun-lab/$LAB/$host/cgroup.procs"; done
   # Timers of a host may be 5 ms late, so that they fire together: a cluster at rest switches a third as often between its threads.
   echo 5000000 >"/proc/$$/timerslack_ns"
   while :; do
@@ -172,19 +180,20 @@ gone() {
 
 # Whatever still runs in the cgroups of a host (or, without a name, of the lab), also after a crash of the lab's own tools.
 sweep_cgroups() {
-  local root tree pid i
+  local root tree trees=() pid i
   for root in $(cgroup_roots); do
     tree=$root/kopsrun-lab/$LAB${1:+/$1}
-    [ -d "$tree" ] || continue
+    [ ! -d "$tree" ] || trees+=("$tree")
     [ ! -e "$tree/cgroup.freeze" ] || echo 0 >"$tree/cgroup.freeze"
-    for pid in $(find "$tree" -name cgroup.procs -exec cat {} + 2>/dev/null); do
-      [ "$pid" = $$ ] || kill -KILL "$pid" 2>/dev/null || true
-    done
-    for i in 1 2 3 4 5 6 7 8 9 10; do
-      find "$tree" -depth -type d -exec rmdir {} + 2>/dev/null || true
-      [ -d "$tree" ] || break
-      sleep 0.05
-    done
+  done
+  [ ${#trees[@]} -gt 0 ] || return 0
+  for pid in $(find "${trees[@]}" -name cgroup.procs -exec cat {} + 2>/dev/null); do
+    [ "$pid" = $$ ] || kill -KILL "$pid" 2>/dev/null || true
+  done
+  for i in $(seq 40); do
+    find "${trees[@]}" -depth -type d -delete 2>/dev/null || true
+    for tree in "${trees[@]}"; do [ ! -d "$tree" ] || { sleep 0.05; continue 2; }; done
+    break
   done
 }
 

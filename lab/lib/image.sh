@@ -5,7 +5,10 @@ IMAGE_PACKAGES=systemd,systemd-sysv,dbus,libpam-systemd,openssh-server,iproute2,
 LAB_PASSWORD=kopsrun-lab
 # Not needed on a host of a lab, and noise or seconds at boot.
 IMAGE_MASKED="apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer e2scrub_reap.service fstrim.timer
-getty@tty1.service console-getty.service systemd-networkd.service systemd-networkd.socket systemd-resolved.service systemd-timesyncd.service"
+getty@tty1.service console-getty.service systemd-networkd.service systemd-networkd.socket systemd-resolved.service systemd-timesyncd.service
+modprobe@.service systemd-sysusers.service systemd-tmpfiles-setup-dev.service systemd-update-utmp.service systemd-update-utmp-runlevel.service"
+# They are about disks and consoles, which a host doesn't have, and run at each boot and each `systemctl daemon-reload`.
+IMAGE_MASKED_GENERATORS="cryptsetup debug getty gpt-auto hibernate-resume integritysetup rc-local run system-update veritysetup"
 
 image_suite() { (. /etc/os-release && echo "${VERSION_CODENAME:?}"); }
 
@@ -57,6 +60,11 @@ shape_image() {
   : >"$root/etc/machine-id"
   : >"$root/etc/resolv.conf"
   for unit in $IMAGE_MASKED; do ln -sfn /dev/null "$root/etc/systemd/system/$unit"; done
+  install -d "$root/etc/systemd/system-generators"
+  for unit in $IMAGE_MASKED_GENERATORS; do ln -s /dev/null "$root/etc/systemd/system-generators/systemd-$unit-generator"; done
+  # Half of a login's cost is sshd loading itself again, and four programs for a greeting. From OpenSSH 9.8 on, -r has no effect.
+  echo 'SSHD_OPTS=-r' >"$root/etc/default/ssh"
+  sed -i '/pam_motd\|pam_mail/d' "$root/etc/pam.d/sshd"
   # Only who needs it starts it.
   chroot "$root" systemctl -q disable containerd
   printf '%s\n' 'UseDNS no' 'MaxStartups 200' 'MaxSessions 200' 'PermitRootLogin prohibit-password' >"$root/etc/ssh/sshd_config.d/lab.conf"

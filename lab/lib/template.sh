@@ -60,6 +60,7 @@ make_template() { # directory, layout, hosts
     trap down EXIT
     down
     make_lab
+    : >"$STATE/without-logind"
     each power_on "$@"
     each wait_ssh "$@"
     case $program in
@@ -91,14 +92,11 @@ keep_template() { # directory, hosts
   for host; do
     root=$(host_dir "$host")/root
     rm -rf "$root"/var/lib/{cni,kubelet/pods} "$root"/var/log/{containers,pods,journal}
-    # Each login would start a systemd of its own.
-    ln -sfn /dev/null "$root/etc/systemd/system/systemd-logind.service"
-    sed -i /pam_systemd/d "$root/etc/pam.d/common-session"
     unmount "$root"
     mv "$(host_dir "$host")/up" "$dir.new/disks/$host"
     cp "$(host_dir "$host")/known" "$dir.new/known/$host"
   done
-  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
+  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
   # Each host has programs of its own, which are the same everywhere: half a gigabyte a host on the disk and in memory.
   hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* 2>/dev/null || true
   mv "$dir.new" "$dir"
