@@ -3,9 +3,9 @@
 use super::{TestLab, finish};
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -100,21 +100,42 @@ impl KubectlClient {
             .current_dir(&self.dir);
         command
     }
+}
 
-    /// Whether this API server has taken an object of that name. A kubectl for each would be most of a test's work.
-    fn writes(&self, server: usize, name: &str) -> bool {
-        let at = SERVERS[server % self.planes];
-        let url = format!("https://{at}:6443/api/v1/namespaces/default/configmaps");
-        let object = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
-        let mut command = Command::new("nsenter");
-        command
-            .args([&self.network, "curl", "-sS", "-m", "5", "-o", "/dev/null"])
-            .args(["--cacert", "ca.crt", "--cert", "crt", "--key", "key"])
-            .args(["-w", "%{http_code}", "-H", "Content-Type: application/json"])
-            .args(["-d", &object, &url])
-            .current_dir(&self.dir);
+/// One program for all writes: to start one for each would cost more than the cluster's work.
+struct ObjectCreator {
+    program: Child,
+    answers: Lines<BufReader<ChildStdout>>,
+}
+
+impl ObjectCreator {
+    fn start(client: &KubectlClient) -> Self {
+        let mut program = Command::new("nsenter")
+            .args([&client.network, "python3", "-c"])
+            .arg(include_str!("write_objects.py"))
+            .current_dir(&client.dir)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("python3");
+        let answers = BufReader::new(program.stdout.take().expect("its output")).lines();
+        Self { program, answers }
+    }
+
+    /// Whether the API server at this address has taken an object of that name.
+    fn create(&mut self, address: &str, name: &str) -> bool {
+        let requests = self.program.stdin.as_mut().expect("its input");
+        writeln!(requests, "{address} {name}").expect("it reads");
+        let status = self.answers.next().expect("an answer").expect("text");
         // The second: an answer was lost, and the write had been taken.
-        ["201", "409"].contains(&finish(&mut command).stdout.as_str())
+        ["201", "409"].contains(&status.as_str())
+    }
+}
+
+/// It ends with its input.
+impl Drop for ObjectCreator {
+    fn drop(&mut self) {
+        self.program.wait().ok();
     }
 }
 
@@ -311,6 +332,7 @@ impl ObjectWriter {
         let ended = Arc::clone(&stopped);
         let client = cluster.1.clone();
         let writing = std::thread::spawn(move || {
+            let mut creator = ObjectCreator::start(&client);
             let (mut written, mut refused) = (BTreeSet::new(), 0);
             let (mut last, mut gap) = (Instant::now(), Duration::ZERO);
             for number in 0.. {
@@ -320,7 +342,8 @@ impl ObjectWriter {
                 let begin = Instant::now();
                 let name = format!("write-{number}");
                 let mut servers = number..number + client.planes;
-                let taken = servers.any(|server| client.writes(server, &name));
+                let taken =
+                    servers.any(|server| creator.create(SERVERS[server % client.planes], &name));
                 gap = gap.max(last.elapsed());
                 if taken {
                     written.insert(name);

@@ -179,6 +179,8 @@ impl TestLab {
             .arg(program)
             .env("HOME", self.home())
             .env_remove("SSH_AUTH_SOCK")
+            // To clear huge pages takes a tenth of a short run of kopsrun.
+            .env("MIMALLOC_ALLOW_THP", "0")
             .current_dir(self.home());
         command
     }
