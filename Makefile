@@ -21,10 +21,10 @@ setup:  ## install what building and testing needs (as root; does nothing when a
 builders:
 	@./lab/setup
 
-# An example is built along: with it all libraries get what tests want of them, and none has to be built twice.
+# With crates/workspace-hack among the packages, all libraries get what tests want of them, and none has to be built twice.
 build: builders  ## kopsrun for trying and testing: target/debug/kopsrun, with its agent beside it
 	@cargo build --quiet --package xtask
-	@target/debug/xtask agent & agent=$$!; cargo build --workspace --lib --bins --example bare && wait $$agent
+	@target/debug/xtask agent & agent=$$!; cargo build --workspace && wait $$agent
 
 # The crate and its unit tests are each one long compilation: asked for together, they use two processors.
 programs: setup

@@ -1,7 +1,9 @@
 //! Rules of ARCHITECTURE.md that neither the compiler nor Cargo checks.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -206,4 +208,36 @@ fn paths_are_not_joined_with_foreign_text() {
         wrong.is_empty(),
         "use JoinName::entry, or say `// Our own path` above: {wrong:#?}"
     );
+}
+
+/// Else `cargo test -p CRATE` compiles that library and all above it a second time.
+#[test]
+fn tests_of_one_crate_use_the_libraries_of_the_workspace() {
+    let libraries = |packages: &str| -> BTreeSet<String> {
+        let tree = Command::new(env!("CARGO"))
+            .args(["tree", "--offline", "--edges=normal,dev,no-proc-macro"])
+            .args(["--prefix=none", "--format={p} {f}", packages])
+            .current_dir(root())
+            .output()
+            .expect("cargo");
+        assert!(tree.status.success(), "{tree:?}");
+        let tree = String::from_utf8(tree.stdout).expect("text");
+        let lines = tree.lines().filter(|line| !line.starts_with("kopsrun"));
+        lines.map(|line| line.replace(" (*)", "")).collect()
+    };
+    let workspace = libraries("--workspace");
+    let without = ["agent", "agent-loader", "fuzz-support", "workspace-hack"];
+    for entry in fs::read_dir(root().join("crates")).expect("a folder") {
+        let path = entry.expect("an entry").path();
+        if without.iter().any(|name| path.ends_with(name)) {
+            continue;
+        }
+        let own = libraries(&format!("--manifest-path={}/Cargo.toml", path.display()));
+        let others: Vec<_> = own.difference(&workspace).collect();
+        assert!(
+            others.is_empty(),
+            "{} needs kopsrun-workspace-hack as a dev-dependency, and that all features of these: {others:#?}",
+            path.display()
+        );
+    }
 }
