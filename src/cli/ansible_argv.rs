@@ -14,7 +14,7 @@ const PROGRAMS: [(&str, &str); 5] = [
 ];
 
 /// The arguments as the verbs take them.
-pub(crate) fn typed(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+pub(crate) fn translate_arguments(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     let verb = |name: &str| {
         let found = PROGRAMS.iter().find(|(program, _)| *program == name);
@@ -60,12 +60,12 @@ fn to_file(arguments: &mut [OsString]) {
 
 #[cfg(test)]
 mod tests {
-    use super::typed;
+    use super::translate_arguments;
     use std::ffi::OsString;
 
     fn after(line: &str) -> String {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        let words = typed(words).into_iter();
+        let words = translate_arguments(words).into_iter();
         let words: Vec<String> = words.map(|word| word.into_string().unwrap()).collect();
         words[1..].join(" ")
     }

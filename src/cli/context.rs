@@ -64,8 +64,8 @@ impl CommandContext {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
         let terminal = io::stdout().is_terminal();
-        crate::output::result_text::watched(terminal || io::stderr().is_terminal());
-        if let Some(columns) = wide(terminal) {
+        crate::output::result_text::set_terminal(terminal || io::stderr().is_terminal());
+        if let Some(columns) = terminal_width(terminal) {
             table::fit_to(columns);
         }
         let directory = std::env::current_dir().map_err(|error| {
@@ -132,7 +132,7 @@ impl CommandContext {
     pub(crate) fn style(&self, plays: bool) -> Result<TextStyle, CliFailure> {
         let callbacks = match plays {
             true => output_settings::settings(self)?,
-            false => output_settings::plain(self),
+            false => output_settings::for_operations(self),
         };
         Ok(TextStyle {
             color: self.color,
@@ -146,7 +146,7 @@ impl CommandContext {
 
     /// Columns of standard output, one less than it has; those of Ansible where it is no terminal.
     pub(crate) fn columns(&self) -> usize {
-        wide(self.terminal)
+        terminal_width(self.terminal)
             .map_or(0, |columns| columns - 1)
             .max(warnings::COLUMNS)
     }
@@ -406,7 +406,7 @@ impl CommandContext {
 }
 
 /// Columns of standard output, where it is a terminal that knows them.
-fn wide(terminal: bool) -> Option<usize> {
+fn terminal_width(terminal: bool) -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
     let columns = size.filter(|_| terminal)?.ws_col;
     (columns > 0).then_some(columns.into())

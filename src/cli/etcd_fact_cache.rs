@@ -59,7 +59,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
                 .map(str::to_owned),
         );
     }
-    let way = shard_args::way(endpoints, context)?;
+    let way = shard_args::etcd_endpoint(endpoints, context)?;
     let settings = run_playbooks::facts(context);
     let folder = run_playbooks::shared_facts(context);
     let opened = async {
@@ -76,7 +76,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
                 .unwrap_or_default(),
             file,
         };
-        shared.bring(&store).await?;
+        shared.pull_changes(&store).await?;
         Ok::<_, SharedFactError>(shared)
     };
     match opened.await {
@@ -99,7 +99,7 @@ enum SharedFactError {
 
 impl SharedFactCache {
     /// Only what has changed since the last time travels.
-    async fn bring(&mut self, store: &SharedFacts) -> Result<(), SharedFactError> {
+    async fn pull_changes(&mut self, store: &SharedFacts) -> Result<(), SharedFactError> {
         let there = store.revisions().await?;
         let new = there.iter().filter(|(host, revision)| {
             let known = self.known.get(*host);
@@ -119,7 +119,7 @@ impl SharedFactCache {
             // Those that couldn't be sent the last time may be newer.
             if self
                 .cache
-                .written(host)?
+                .modified_at(host)?
                 .is_none_or(|here| millis(here) < at)
             {
                 let written = UNIX_EPOCH + Duration::from_millis(at);
@@ -159,7 +159,7 @@ impl SharedFactCache {
     async fn try_to_send(&mut self) -> Result<(), SharedFactError> {
         let store = SharedFacts::open(&self.way).await?;
         for entry in self.cache.list()? {
-            let Some(written) = self.cache.written(&entry.host)? else {
+            let Some(written) = self.cache.modified_at(&entry.host)? else {
                 continue;
             };
             let at = millis(written);
@@ -182,7 +182,7 @@ impl SharedFactCache {
         }
         let known: Vec<String> = self.known.keys().cloned().collect();
         for host in known {
-            if self.cache.written(&host)?.is_none() {
+            if self.cache.modified_at(&host)?.is_none() {
                 store.forget(&host).await?;
                 self.known.remove(&host);
             }

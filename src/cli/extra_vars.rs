@@ -3,7 +3,7 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use crate::language::source_location::Diagnostic;
-use crate::language::value::{TextOrigin, Value, merged};
+use crate::language::value::{TextOrigin, Value, merge_deep};
 use crate::language::{playbook, yaml};
 use indexmap::IndexMap;
 use std::path::Path;
@@ -20,7 +20,7 @@ pub(crate) fn parse(
     let mut add = |more: IndexMap<String, Value>| {
         for (name, value) in more {
             let value = match vars.get(&name) {
-                Some(known) if merge => merged(known, &value),
+                Some(known) if merge => merge_deep(known, &value),
                 _ => value,
             };
             vars.insert(name, value);
@@ -80,6 +80,6 @@ fn pairs(text: &str) -> Result<IndexMap<String, Value>, CliFailure> {
     Ok(line
         .options
         .into_iter()
-        .map(|(name, value)| (name, Value::written(value, TextOrigin::CommandLine)))
+        .map(|(name, value)| (name, Value::from_operator(value, TextOrigin::CommandLine)))
         .collect())
 }

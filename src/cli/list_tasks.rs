@@ -61,7 +61,7 @@ fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String 
         let _infallible = writeln!(
             text,
             "    pattern: [{}]\n    hosts ({}):",
-            quoted(&play.patterns),
+            python_list_items(&play.patterns),
             play.hosts.len()
         );
         text.extend(play.hosts.iter().map(|host| format!("      {host}\n")));
@@ -85,7 +85,7 @@ fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String 
 }
 
 /// As Python prints the items of a list of texts.
-fn quoted(texts: &[String]) -> String {
+fn python_list_items(texts: &[String]) -> String {
     let mut printed = String::new();
     for (index, text) in texts.iter().enumerate() {
         printed.push_str(if index == 0 { "" } else { ", " });

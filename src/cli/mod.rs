@@ -79,13 +79,13 @@ const UNEXPECTED: u8 = 250;
 /// Runs the command that was typed.
 pub fn main() -> ExitCode {
     host::keep_memory_private();
-    let words = ansible_argv::typed(std::env::args_os());
+    let words = ansible_argv::translate_arguments(std::env::args_os());
     let cli = parse(&words).unwrap_or_else(|error| error.exit());
     let plain = words
         .iter()
         .skip(1)
         .map(|word| word.to_string_lossy().into_owned());
-    let context = match CommandContext::new(&cli.output, typed(plain)) {
+    let context = match CommandContext::new(&cli.output, arguments_after_verb(plain)) {
         Ok(context) => context,
         Err(failure) => {
             eprintln!(
@@ -112,7 +112,7 @@ pub fn main() -> ExitCode {
 }
 
 /// What was typed, without the verb.
-fn typed(words: impl Iterator<Item = String>) -> Vec<String> {
+fn arguments_after_verb(words: impl Iterator<Item = String>) -> Vec<String> {
     let cli = grammar();
     let is_verb = |word: &str| cli.find_subcommand(word).is_some();
     let mut words: Vec<String> = words.collect();
@@ -138,7 +138,7 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
             format!("the directory where it was started can't be entered: {dir}: {error}"),
         )
     })?;
-    let context = CommandContext::new(&cli.output, typed(words.iter().cloned()))?;
+    let context = CommandContext::new(&cli.output, arguments_after_verb(words.iter().cloned()))?;
     dispatch(&cli.verb, &context)
 }
 

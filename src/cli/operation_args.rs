@@ -106,14 +106,15 @@ impl OperationArgs {
         let mut keys = DecryptionKeys::default();
         for file in &self.identities {
             let text = secret_file(&context.path(file))?;
-            let found = encryption::identities(text.expose()).map_err(|why| wrong(file, &why))?;
+            let found =
+                encryption::identities(text.expose()).map_err(|why| file_failure(file, &why))?;
             keys.identities.extend(found);
         }
         if let Some(file) = &self.passphrase_file {
             let text = secret_file(&context.path(file))?;
             let line = text.expose().lines().next().unwrap_or_default();
             if line.is_empty() {
-                return Err(wrong(file, "its first line is empty"));
+                return Err(file_failure(file, "its first line is empty"));
             }
             keys.passphrase = Some(Secret::new(line.to_owned()));
         }
@@ -275,10 +276,10 @@ impl OperationArgs {
 fn secret_file(path: &Path) -> Result<Secret<String>, CliFailure> {
     std::fs::read_to_string(path)
         .map(Secret::new)
-        .map_err(|error| wrong(path, &error.to_string()))
+        .map_err(|error| file_failure(path, &error.to_string()))
 }
 
-pub(crate) fn wrong(path: &Path, why: &str) -> CliFailure {
+pub(crate) fn file_failure(path: &Path, why: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("{}: {why}", path.display()))
 }
 

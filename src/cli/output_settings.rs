@@ -59,7 +59,7 @@ pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
 }
 
 /// For everything that is more than plays.
-pub(crate) fn plain(context: &CommandContext) -> CallbackSettings {
+pub(crate) fn for_operations(context: &CommandContext) -> CallbackSettings {
     CallbackSettings {
         format: ResultFormat {
             verbosity: context.verbosity,

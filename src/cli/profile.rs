@@ -28,7 +28,7 @@ pub(crate) enum ProfileFormat {
 
 impl ProfileFormat {
     /// By the option's value; empty where it has none.
-    pub(crate) fn of(option: Option<&str>, context: &CommandContext) -> Self {
+    pub(crate) fn from_option(option: Option<&str>, context: &CommandContext) -> Self {
         match option {
             None => Self::Nothing,
             Some("") => Self::Table,

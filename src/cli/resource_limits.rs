@@ -10,10 +10,10 @@ const PER_PROCESSOR: usize = 64;
 pub(crate) fn forks() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    limited(processors, usize::try_from(files).unwrap_or(usize::MAX))
+    max_forks(processors, usize::try_from(files).unwrap_or(usize::MAX))
 }
 
-fn limited(processors: usize, files: usize) -> usize {
+fn max_forks(processors: usize, files: usize) -> usize {
     let most = (files / 2).clamp(1, 1000);
     (processors * PER_PROCESSOR).min(most)
 }
@@ -34,14 +34,14 @@ pub(crate) fn open_many_files() {
 
 #[cfg(test)]
 mod tests {
-    use super::limited;
+    use super::max_forks;
 
     #[test]
     fn few_files_or_processors_mean_few_hosts() {
-        assert_eq!(limited(1, 1_000_000), 64);
-        assert_eq!(limited(2, 1_000_000), 128);
-        assert_eq!(limited(64, 1_000_000), 1000);
-        assert_eq!(limited(8, 256), 128);
-        assert_eq!(limited(1, 1), 1);
+        assert_eq!(max_forks(1, 1_000_000), 64);
+        assert_eq!(max_forks(2, 1_000_000), 128);
+        assert_eq!(max_forks(64, 1_000_000), 1000);
+        assert_eq!(max_forks(8, 256), 128);
+        assert_eq!(max_forks(1, 1), 1);
     }
 }

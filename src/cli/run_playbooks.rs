@@ -45,8 +45,8 @@ pub(crate) fn fill(
     request.facts = facts(context);
     request.verbosity = context.verbosity;
     // A listing has no use for a callback that isn't there; a run refuses it.
-    let output =
-        output_settings::settings(context).unwrap_or_else(|_| output_settings::plain(context));
+    let output = output_settings::settings(context)
+        .unwrap_or_else(|_| output_settings::for_operations(context));
     request.tell = OptionalEvents {
         starts: output.show_per_host_start,
         arguments: output.display_args || output.junit.is_some(),
@@ -247,7 +247,7 @@ pub(crate) fn run(
     let record = Arc::new(record);
     super::block_on(context, async {
         let sink: Arc<dyn EventSink> = Arc::clone(&record) as Arc<dyn EventSink>;
-        let links = SshTransport::new(pool).profiled(profile.clone());
+        let links = SshTransport::new(pool).with_profile(profile.clone());
         let shared = etcd_fact_cache::open(context).await?;
         let result = runner::run(&request, Arc::new(links), sink).await;
         if let Some(shared) = shared {
@@ -341,7 +341,7 @@ pub(crate) fn some_hosts(
 struct TerminalAnswerer;
 
 impl PromptAnswerer for TerminalAnswerer {
-    fn ask(&self, question: &str, echo: bool) -> io::Result<String> {
+    fn read_answer(&self, question: &str, echo: bool) -> io::Result<String> {
         let question = crate::output::result_text::escape_control(question);
         if !echo {
             return rpassword::prompt_password(question);

@@ -14,7 +14,7 @@ use std::time::Duration;
 #[command(next_help_heading = "Many processes")]
 pub(crate) struct ShardArgs {
     /// Only part I of the hosts in N parts, from 0; N processes with the same command are one run (docs/scale.md)
-    #[arg(long, value_name = "I/N", value_parser = part, requires = "shard_etcd")]
+    #[arg(long, value_name = "I/N", value_parser = parse_shard, requires = "shard_etcd")]
     shard: Option<(u32, u32)>,
     /// The etcd in which they meet; certificates as for etcdctl, in ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY
     #[arg(
@@ -35,7 +35,7 @@ pub(crate) struct ShardArgs {
 }
 
 /// `0/3`
-fn part(typed: &str) -> Result<(u32, u32), String> {
+fn parse_shard(typed: &str) -> Result<(u32, u32), String> {
     let numbers = typed.split_once('/');
     let numbers = numbers.and_then(|(i, n)| Some((i.parse().ok()?, n.parse().ok()?)));
     match numbers {
@@ -59,12 +59,12 @@ impl ShardArgs {
         let Some((index, count)) = self.shard else {
             return Ok(None);
         };
-        let mut holder = LockHolder::of(record.meta());
+        let mut holder = LockHolder::from_run(record.meta());
         holder.run = place(request, count)?;
         Ok(Some(ShardOptions {
             index,
             count,
-            way: way(self.shard_etcd.clone(), context)?,
+            way: etcd_endpoint(self.shard_etcd.clone(), context)?,
             patience: Duration::from_secs(self.shard_wait),
             holder,
         }))
@@ -72,7 +72,7 @@ impl ShardArgs {
 }
 
 /// To these addresses, with the certificates that etcdctl would take.
-pub(crate) fn way(
+pub(crate) fn etcd_endpoint(
     endpoints: Vec<String>,
     context: &CommandContext,
 ) -> Result<EtcdEndpoint, CliFailure> {
@@ -123,15 +123,15 @@ fn place(request: &PlaybookRequest, count: u32) -> Result<String, CliFailure> {
 
 #[cfg(test)]
 mod tests {
-    use super::part;
+    use super::parse_shard;
 
     #[test]
     fn parts_count_from_zero() {
-        assert_eq!(part("0/3"), Ok((0, 3)));
-        assert_eq!(part("2/3"), Ok((2, 3)));
-        assert!(part("3/3").is_err_and(|why| why.contains("0/3 to 2/3")));
+        assert_eq!(parse_shard("0/3"), Ok((0, 3)));
+        assert_eq!(parse_shard("2/3"), Ok((2, 3)));
+        assert!(parse_shard("3/3").is_err_and(|why| why.contains("0/3 to 2/3")));
         for wrong in ["", "1", "a/3", "0/0", "-1/3"] {
-            assert!(part(wrong).is_err(), "{wrong}");
+            assert!(parse_shard(wrong).is_err(), "{wrong}");
         }
     }
 }

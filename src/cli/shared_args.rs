@@ -203,13 +203,13 @@ pub(crate) fn settings_by_c(command: clap::Command) -> clap::Command {
         .get_subcommands()
         .map(|verb| verb.get_name().to_owned())
         .collect();
-    let command = short(command);
-    verbs
-        .into_iter()
-        .fold(command, |command, verb| command.mut_subcommand(verb, short))
+    let command = add_short_flags(command);
+    verbs.into_iter().fold(command, |command, verb| {
+        command.mut_subcommand(verb, add_short_flags)
+    })
 }
 
-fn short(command: clap::Command) -> clap::Command {
+fn add_short_flags(command: clap::Command) -> clap::Command {
     let has = |id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
     match (has("config"), has("connection")) {
         (true, true) => command

@@ -59,7 +59,9 @@ fn commands_of_the_documentation_are_understood() {
                 continue;
             };
             count += 1;
-            match parse(ansible_argv::typed(words.into_iter().map(Into::into))) {
+            match parse(ansible_argv::translate_arguments(
+                words.into_iter().map(Into::into),
+            )) {
                 Ok(_) => {}
                 // A verb may be named without all that it needs.
                 Err(error)

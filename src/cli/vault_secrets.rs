@@ -130,7 +130,7 @@ fn key(
     context: &CommandContext,
 ) -> Result<VaultSecret, CliFailure> {
     let password = match source {
-        "prompt" | UNLABELLED => ask(id, source == UNLABELLED, fresh, context)?,
+        "prompt" | UNLABELLED => prompt_password(id, source == UNLABELLED, fresh, context)?,
         path => {
             let path = context.path(Path::new(path));
             let path = context.directory.join(path);
@@ -155,7 +155,7 @@ pub(crate) fn password_file(path: &Path) -> Result<Secret<String>, CliFailure> {
     Ok(Secret::new(text.to_owned()))
 }
 
-fn ask(
+fn prompt_password(
     id: &str,
     unlabelled: bool,
     fresh: bool,
@@ -213,7 +213,7 @@ fn from_file(
     }
     let script = meta.permissions().mode() & 0o111 != 0;
     let bytes = if script {
-        printed(id, path)?
+        run_password_script(id, path)?
     } else {
         let bytes = std::fs::read(path).map_err(|error| {
             let message = format!(
@@ -248,7 +248,7 @@ fn from_file(
 }
 
 /// What a script prints. One whose name ends with `-client` (before its extension) is told the id.
-fn printed(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliFailure> {
+fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliFailure> {
     let mut command = Command::new(path);
     let client = path
         .file_stem()

@@ -43,7 +43,7 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
             "https://127.0.0.1:{port}/   (Ctrl-C ends it)\ntoken: {}\n",
             open.temporary_account.token.expose()
         ))?;
-        tunnel::carry(listener, open.dialer.clone(), &context.cancel).await;
+        tunnel::forward_connections(listener, open.dialer.clone(), &context.cancel).await;
         open.close().await?;
         Ok(0)
     })

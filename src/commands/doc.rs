@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::OutputFormat;
-use crate::language::playbook::{documented, near_modules};
+use crate::language::playbook::{documented_specs, near_modules};
 use crate::output::table::TextTable;
 use clap::Args;
 use host::{ArgRule, ArgSpec, ModuleSpec};
@@ -48,7 +48,7 @@ pub(super) fn run(args: &DocArgs, context: &CommandContext) -> Result<u8, CliFai
 }
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
-    let mut specs = documented();
+    let mut specs = documented_specs();
     specs.sort_by_key(|spec| spec.name);
     if context.format == OutputFormat::Json {
         context.print_json(
@@ -69,7 +69,7 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
 
 /// All modules as a page of a book.
 pub(super) fn page() -> String {
-    let mut specs = documented();
+    let mut specs = documented_specs();
     specs.sort_by_key(|spec| spec.name);
     let mut page = "# Modules and actions\n\nWhat `kopsrun doc MODULE` says.\n".to_owned();
     for spec in specs {
@@ -80,7 +80,7 @@ pub(super) fn page() -> String {
 
 fn find(name: &str) -> Result<&'static ModuleSpec, CliFailure> {
     let short = name.rsplit('.').next().unwrap_or(name);
-    documented()
+    documented_specs()
         .into_iter()
         .find(|spec| spec.name == short || spec.aliases.contains(&short))
         .ok_or_else(|| {
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn every_module_is_documented() {
-        let specs = documented();
+        let specs = documented_specs();
         assert!(specs.len() > 50, "{}", specs.len());
         for spec in specs {
             let text = text_of(spec);

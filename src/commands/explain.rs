@@ -80,7 +80,7 @@ fn find(asked: &str) -> Option<PageSection> {
             .text
             .lines()
             .filter_map(|line| line.strip_prefix("> "));
-        let fits = said.filter(|line| holds(&asked, &line.to_lowercase()));
+        let fits = said.filter(|line| matches_pattern(&asked, &line.to_lowercase()));
         // The longer the text, the less it fits by chance.
         fits.map(str::len).max()
     };
@@ -92,7 +92,7 @@ fn find(asked: &str) -> Option<PageSection> {
     })
 }
 
-fn holds(text: &str, pattern: &str) -> bool {
+fn matches_pattern(text: &str, pattern: &str) -> bool {
     let mut rest = text;
     pattern
         .split('…')

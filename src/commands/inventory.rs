@@ -156,7 +156,7 @@ impl InventoryFormat {
 
 /// JSON as ansible-inventory indents it.
 fn json(json: &serde_json::Value) -> String {
-    format!("{}\n", crate::output::json::indented(json))
+    format!("{}\n", crate::output::json::to_indented(json))
 }
 
 fn yaml_text(value: &Value) -> Result<String, CliFailure> {

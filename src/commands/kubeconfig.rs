@@ -4,7 +4,7 @@ use super::vault::files;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
-use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::operations::tunnel;
 use crate::secret::Secret;
 use clap::Args;
@@ -59,7 +59,7 @@ pub(super) fn write(
     text: &Secret<String>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    let failed = |error: std::io::Error| wrong(file, &error.to_string());
+    let failed = |error: std::io::Error| file_failure(file, &error.to_string());
     if let Some(dir) = file.parent() {
         std::fs::create_dir_all(dir).map_err(failed)?;
     }

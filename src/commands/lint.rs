@@ -71,7 +71,7 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
     let mut request = PlaybookRequest::new(source, inventory);
     run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;
     let mut findings = lint(&request);
-    let skip = [args.skip.clone(), configured(context)?].concat();
+    let skip = [args.skip.clone(), configured_skip_list(context)?].concat();
     findings.retain(|finding| !skip.iter().any(|rule| rule == finding.rule.name));
     if let Some(file) = &args.sarif {
         let file = context.path(file);
@@ -110,7 +110,7 @@ fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
 }
 
 /// `skip_list` of ansible-lint's own settings, where they lie.
-fn configured(context: &CommandContext) -> Result<Vec<String>, CliFailure> {
+fn configured_skip_list(context: &CommandContext) -> Result<Vec<String>, CliFailure> {
     let files = [".ansible-lint", ".config/ansible-lint.yml"];
     let mut files = files.iter().map(|name| context.directory.join(name));
     let Some(file) = files.find(|file| file.is_file()) else {
@@ -127,7 +127,7 @@ fn configured(context: &CommandContext) -> Result<Vec<String>, CliFailure> {
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     if context.format == OutputFormat::Json {
-        context.print_json(&RULES.iter().map(about).collect())?;
+        context.print_json(&RULES.iter().map(describe_rule).collect())?;
         return Ok(0);
     }
     let mut table = TextTable::new(["RULE", "LEVEL", "WHAT TO DO"]);
@@ -196,7 +196,7 @@ fn document(finding: &LintFinding) -> Value {
     })
 }
 
-fn about(rule: &LintRule) -> Value {
+fn describe_rule(rule: &LintRule) -> Value {
     json!({ "rule": rule.name, "level": level(rule), "advice": rule.advice })
 }
 

@@ -153,7 +153,7 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
         context,
     )?;
     request.shard = args.shards.read(&request, &record, context)?;
-    let profile = ProfileFormat::of(args.profile.as_deref(), context);
+    let profile = ProfileFormat::from_option(args.profile.as_deref(), context);
     run_playbooks::run(request, &args.connection, record, &profile, context)
 }
 
@@ -161,7 +161,7 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
 struct StepPrompter;
 
 impl PromptAnswerer for StepPrompter {
-    fn ask(&self, question: &str, _echo: bool) -> io::Result<String> {
+    fn read_answer(&self, question: &str, _echo: bool) -> io::Result<String> {
         let mut out = io::stdout().lock();
         out.write_all(question.as_bytes())?;
         out.flush()?;

@@ -78,7 +78,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
             command.env(self_exec::SUPERVISED, std::process::id().to_string());
             command
         }),
-        holder: LockHolder::of(&meta),
+        holder: LockHolder::from_run(&meta),
         state: context.state().join("serve"),
         namespace: healing
             .as_ref()

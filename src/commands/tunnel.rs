@@ -4,7 +4,7 @@ use super::kubeconfig;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::operations::tunnel::{self, TunnelTarget};
 use clap::Args;
 use tokio::net::TcpListener;
@@ -54,9 +54,9 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
             context.print(&format!("export KUBECONFIG={}\n", file.display()))?;
             access = Some(file);
         }
-        tunnel::carry(listener, dialer, &context.cancel).await;
+        tunnel::forward_connections(listener, dialer, &context.cancel).await;
         if let Some(file) = access {
-            std::fs::remove_file(&file).map_err(|error| wrong(&file, &error.to_string()))?;
+            std::fs::remove_file(&file).map_err(|error| file_failure(&file, &error.to_string()))?;
         }
         Ok(0)
     })

@@ -34,10 +34,10 @@ pub fn draw(event: &RunEvent, module: Option<&str>, paint: AnsiPainter) -> Strin
         (TaskStatus::Skipped, _) => format!("{host} | SKIPPED"),
         (TaskStatus::Unreachable, _) | (_, None) => {
             let mark = if is_bad(*status) { "!" } else { "" };
-            let shown = json::indented(&display_result(result, message.as_deref()));
+            let shown = json::to_indented(&display_result(result, message.as_deref()));
             format!("{host} | {word}{mark} => {shown}")
         }
-        (_, Some(code)) => format!("{host} | {word} | rc={code} >>{}", printed(result)),
+        (_, Some(code)) => format!("{host} | {word} | rc={code} >>{}", command_output(result)),
     };
     text.push_str(&paint.text(tone, &body));
     text.push('\n');
@@ -62,7 +62,7 @@ fn is_bad(status: TaskStatus) -> bool {
 }
 
 /// All that a command wrote, each stream from a line of its own, and what was wrong with it.
-fn printed(result: &Value) -> String {
+fn command_output(result: &Value) -> String {
     let mut text = String::new();
     for part in ["stdout", "stderr", "msg"] {
         let part = result.get(part).and_then(Value::as_str).unwrap_or_default();

@@ -51,7 +51,7 @@ fn sides(
     let side = |value: &Value| match value {
         Value::Null => Vec::new(),
         Value::String(text) => lines_with_ends(text),
-        Value::Object(_) => lines_with_ends(&format.diffed(value)),
+        Value::Object(_) => lines_with_ends(&format.format_diff_side(value)),
         other => lines_with_ends(&other.to_string()),
     };
     let header = |name: &str, fallback: &str| match diff.get(name) {
@@ -59,7 +59,7 @@ fn sides(
         Some(other) => format!("{fallback}: {other}"),
         None => fallback.to_owned(),
     };
-    let lines = difflib::unified(
+    let lines = difflib::unified_diff(
         &side(before),
         &side(after),
         &header("before_header", "before"),

@@ -25,9 +25,15 @@ struct DiffOpcode {
 }
 
 /// The lines of a unified diff with `context` lines around every change, ends included; none when both are equal.
-pub fn unified(a: &[String], b: &[String], from: &str, to: &str, context: usize) -> Vec<String> {
+pub fn unified_diff(
+    a: &[String],
+    b: &[String],
+    from: &str,
+    to: &str,
+    context: usize,
+) -> Vec<String> {
     let mut out = Vec::new();
-    for group in grouped(opcodes(a, b), context) {
+    for group in group_opcodes(opcodes(a, b), context) {
         if out.is_empty() {
             out.push(format!("--- {from}\n"));
             out.push(format!("+++ {to}\n"));
@@ -60,7 +66,7 @@ fn range(start: usize, stop: usize) -> String {
 }
 
 /// Changes with their context, near ones together.
-fn grouped(mut codes: Vec<DiffOpcode>, context: usize) -> Vec<Vec<DiffOpcode>> {
+fn group_opcodes(mut codes: Vec<DiffOpcode>, context: usize) -> Vec<Vec<DiffOpcode>> {
     if let Some(first) = codes
         .first_mut()
         .filter(|code| code.kind == OpcodeKind::Equal)
@@ -217,7 +223,7 @@ mod tests {
     fn changes_far_apart_are_hunks_of_their_own() {
         let old: String = (0..20).map(|n| format!("{n}\n")).collect();
         let new = old.replace("\n3\n", "\nthree\n").replace("\n16\n", "\n");
-        let text = unified(&lines(&old), &lines(&new), "a", "b", 2).concat();
+        let text = unified_diff(&lines(&old), &lines(&new), "a", "b", 2).concat();
         insta::assert_snapshot!(text, @r"
         --- a
         +++ b
@@ -240,12 +246,12 @@ mod tests {
     #[test]
     fn equal_texts_have_no_diff() {
         let same = lines("a\nb\n");
-        assert!(unified(&same, &same, "a", "b", 3).is_empty());
+        assert!(unified_diff(&same, &same, "a", "b", 3).is_empty());
     }
 
     #[test]
     fn an_empty_side_counts_no_lines() {
-        let text = unified(&[], &lines("a\nb\n"), "a", "b", 3).concat();
+        let text = unified_diff(&[], &lines("a\nb\n"), "a", "b", 3).concat();
         assert_eq!(text, "--- a\n+++ b\n@@ -0,0 +1,2 @@\n+a\n+b\n");
     }
 }

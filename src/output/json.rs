@@ -10,7 +10,7 @@ pub fn one_line(value: &Value) -> String {
 }
 
 /// Over several lines, four spaces deep.
-pub fn indented(value: &Value) -> String {
+pub fn to_indented(value: &Value) -> String {
     dump(value, Some(4), false, false)
 }
 

@@ -13,7 +13,7 @@ pub fn draw(title: &str, notes: &[String], steps: &[PlannedStep], paint: AnsiPai
     text.push('\n');
     text.push_str(&match steps.iter().any(|step| step.tolerance.is_some()) {
         true => with_tolerance(steps),
-        false => plain(steps),
+        false => table_without_quorum(steps),
     });
     if steps
         .iter()
@@ -35,7 +35,7 @@ fn mark(step: &PlannedStep) -> String {
 }
 
 /// Without a quorum there is nothing to lose.
-fn plain(steps: &[PlannedStep]) -> String {
+fn table_without_quorum(steps: &[PlannedStep]) -> String {
     let mut table = TextTable::new(["  #", "", "STEP"]);
     for (index, step) in steps.iter().enumerate() {
         table.row([

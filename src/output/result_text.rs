@@ -15,20 +15,20 @@ const GREY: &str = "1;30";
 static WATCHED: AtomicBool = AtomicBool::new(false);
 
 /// Told once, by who knows the terminal.
-pub fn watched(yes: bool) {
+pub fn set_terminal(yes: bool) {
     WATCHED.store(yes, Ordering::Relaxed);
 }
 
 /// The text itself where it goes to files and programs, for a terminal without what that would obey.
 pub fn escape_control(text: &str) -> Cow<'_, str> {
     match WATCHED.load(Ordering::Relaxed) {
-        true => harmless(text),
+        true => escape_for_terminal(text),
         false => Cow::Borrowed(text),
     }
 }
 
 /// Control characters become visible; colours, tabs and ends of lines stay.
-fn harmless(text: &str) -> Cow<'_, str> {
+fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn a_terminal_gets_colours_and_nothing_else_that_it_obeys() {
         let fine = "a\tb\n\x1b[0;32mgreen\x1b[0m größe";
-        assert_eq!(harmless(fine), fine);
+        assert_eq!(escape_for_terminal(fine), fine);
         for (said, shown) in [
             ("x\x1b[2Ay", "x\\u{1b}[2Ay"),
             ("\x1b]0;title\x07", "\\u{1b}]0;title\\u{7}"),
@@ -85,7 +85,7 @@ mod tests {
             ("\u{202e}txt", "\\u{202e}txt"),
             ("\x1b[", "\\u{1b}["),
         ] {
-            assert_eq!(harmless(said), shown);
+            assert_eq!(escape_for_terminal(said), shown);
         }
     }
 }

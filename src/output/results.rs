@@ -21,7 +21,7 @@ pub struct ResultFormat {
 impl ResultFormat {
     /// The result of a task; `always`: it is what the task is for. `indent`: spaces for each level where it is laid out.
     pub fn result(self, result: &Value, always: bool, indent: Option<usize>) -> String {
-        let mut shown = cleaned(result);
+        let mut shown = clean_result(result);
         if let Some(map) = shown.as_object_mut() {
             if self.verbosity < 3 {
                 map.shift_remove("invocation");
@@ -30,12 +30,12 @@ impl ResultFormat {
             map.shift_remove("exception");
         }
         if self.headed {
-            return headed(shown);
+            return format_yaml_result(shown);
         }
         if self.sections {
             return self.in_sections(shown, indent);
         }
-        self.plain(&shown, always, indent)
+        self.format_value(&shown, always, indent)
     }
 
     fn in_sections(self, mut shown: Value, indent: Option<usize>) -> String {
@@ -50,11 +50,11 @@ impl ResultFormat {
                 }
             }
         }
-        self.plain(&shown, true, indent) + &below
+        self.format_value(&shown, true, indent) + &below
     }
 
     /// A value that is no result.
-    pub fn plain(self, shown: &Value, always: bool, indent: Option<usize>) -> String {
+    pub fn format_value(self, shown: &Value, always: bool, indent: Option<usize>) -> String {
         let wide = always
             || self.pretty.is_none() && self.yaml
             || self.pretty == Some(true)
@@ -67,7 +67,7 @@ impl ResultFormat {
         if self.yaml {
             return self.yaml(shown, indent);
         }
-        dumped(shown, indent, false)
+        dump_json(shown, indent, false)
     }
 
     fn yaml(self, shown: &Value, indent: Option<usize>) -> String {
@@ -82,24 +82,24 @@ impl ResultFormat {
             }
         }
         let text = laid_out(&shown, indent, lossy);
-        format!("\n{}", indented(&text, indent.unwrap_or(4)))
+        format!("\n{}", indent_lines(&text, indent.unwrap_or(4)))
     }
 
     /// A side of a diff that isn't text.
-    pub(super) fn diffed(self, side: &Value) -> String {
+    pub(super) fn format_diff_side(self, side: &Value) -> String {
         if self.headed {
-            return wide(side, None);
+            return dump_unfolded_yaml(side, None);
         }
         if self.yaml {
             let text = laid_out(side, Some(4), self.pretty != Some(false));
-            return format!("{}\n", indented(&text, 4));
+            return format!("{}\n", indent_lines(&text, 4));
         }
-        dumped(side, Some(4), true) + "\n"
+        dump_json(side, Some(4), true) + "\n"
     }
 }
 
 /// JSON by Python's `json.dumps` with sorted keys.
-pub fn dumped(value: &Value, indent: Option<usize>, ensure_ascii: bool) -> String {
+pub fn dump_json(value: &Value, indent: Option<usize>, ensure_ascii: bool) -> String {
     super::json::dump(value, indent, true, ensure_ascii)
 }
 
@@ -114,7 +114,7 @@ fn laid_out(value: &Value, indent: Option<usize>, lossy: bool) -> String {
 }
 
 /// YAML whose lines aren't folded.
-fn wide(value: &Value, blocks: Option<bool>) -> String {
+fn dump_unfolded_yaml(value: &Value, blocks: Option<bool>) -> String {
     let style = yaml::DumpStyle {
         width: Some(1000),
         flow: Some(false),
@@ -125,12 +125,12 @@ fn wide(value: &Value, blocks: Option<bool>) -> String {
 }
 
 /// A result as `community.general.yaml` shows it.
-fn headed(mut shown: Value) -> String {
+fn format_yaml_result(mut shown: Value) -> String {
     let Some(map) = shown.as_object_mut() else {
-        return wide(&shown, Some(true));
+        return dump_unfolded_yaml(&shown, Some(true));
     };
     if map.contains_key("censored") {
-        return dumped(&shown, None, false);
+        return dump_json(&shown, None, false);
     }
     let mut text = String::new();
     for name in ["changed", "skipped"] {
@@ -145,13 +145,13 @@ fn headed(mut shown: Value) -> String {
         }
     }
     if !map.is_empty() {
-        text += &format!("\n{}", wide(&shown, Some(true)));
+        text += &format!("\n{}", dump_unfolded_yaml(&shown, Some(true)));
     }
     text.replace('\n', "\n  ").trim_end().to_owned()
 }
 
 /// Lines that aren't empty, moved to the right.
-fn indented(text: &str, width: usize) -> String {
+fn indent_lines(text: &str, width: usize) -> String {
     let lines = text.split_inclusive('\n').map(|line| {
         if line.trim().is_empty() {
             line.to_owned()
@@ -163,7 +163,7 @@ fn indented(text: &str, width: usize) -> String {
 }
 
 /// A result without what only serves the runner, and with the lines of outputs, which journals leave out.
-pub fn cleaned(result: &Value) -> Value {
+pub fn clean_result(result: &Value) -> Value {
     let mut shown = without_internals(result);
     if let Some(map) = shown.as_object_mut() {
         map.shift_remove("failed");

@@ -13,15 +13,15 @@ const CONTEXT: usize = 2;
 /// The file is read again here, so that values need not carry their source; a file that is gone by now is named
 /// without its line.
 pub fn draw(fault: &Diagnostic, color: bool) -> String {
-    drawn(fault, Level::ERROR, color)
+    render_diagnostic(fault, Level::ERROR, color)
 }
 
 /// The same for what a run goes on with.
 pub fn draw_warning(fault: &Diagnostic, color: bool) -> String {
-    drawn(fault, Level::WARNING, color)
+    render_diagnostic(fault, Level::WARNING, color)
 }
 
-fn drawn(fault: &Diagnostic, level: Level<'static>, color: bool) -> String {
+fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> String {
     let mut group = Group::with_title(level.primary_title(fault.message.clone()));
     let source = fault
         .place

@@ -35,10 +35,10 @@ impl TextTable {
 
     /// The table as text, each line ended by a line break and free of trailing spaces.
     pub fn text(&self) -> String {
-        self.within(ROOM.get().copied().unwrap_or(usize::MAX))
+        self.render_within(ROOM.get().copied().unwrap_or(usize::MAX))
     }
 
-    fn within(&self, room: usize) -> String {
+    fn render_within(&self, room: usize) -> String {
         let rows = || std::iter::once(&self.head).chain(&self.rows);
         let mut widths = vec![0; self.head.len()];
         let mut longest_words = widths.clone();
@@ -55,7 +55,7 @@ impl TextTable {
             let cells: Vec<Vec<String>> = row
                 .iter()
                 .zip(&widths)
-                .map(|(cell, width)| broken(cell, *width))
+                .map(|(cell, width)| wrap_cell(cell, *width))
                 .collect();
             for at in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
                 let mut line = String::new();
@@ -85,7 +85,7 @@ fn shrink(widths: &mut [usize], longest_words: &[usize], room: usize) {
 }
 
 /// The cell in lines of at most `columns`, broken between words. What fits stays as it is.
-fn broken(cell: &str, columns: usize) -> Vec<String> {
+fn wrap_cell(cell: &str, columns: usize) -> Vec<String> {
     if width(cell) <= columns {
         return vec![cell.to_owned()];
     }
@@ -129,15 +129,15 @@ mod tests {
             "node2".into(),
             "/etc/kubernetes/pki/etcd/ca.crt ends".into(),
         ]);
-        insta::assert_snapshot!(table.within(50), @"
+        insta::assert_snapshot!(table.render_within(50), @"
         WHERE             HOW IT STANDS
         8e9e05c52164694d  the clock is 14 s behind that of
                           node1
         node2             /etc/kubernetes/pki/etcd/ca.crt
                           ends
         ");
-        let narrowest = table.within(10);
-        assert_eq!(narrowest, table.within(49), "words stay whole");
-        assert_eq!(table.within(58), table.within(usize::MAX));
+        let narrowest = table.render_within(10);
+        assert_eq!(narrowest, table.render_within(49), "words stay whole");
+        assert_eq!(table.render_within(58), table.render_within(usize::MAX));
     }
 }

@@ -81,7 +81,7 @@ impl<W: Write> TextRenderer<W> {
     }
 
     fn lines(&mut self, record: &EventRecord) -> io::Result<()> {
-        if self.style.quiet && self.is_no_trouble(&record.event) {
+        if self.style.quiet && self.is_routine(&record.event) {
             return Ok(());
         }
         if let RunEvent::Progress {
@@ -178,13 +178,13 @@ impl<W: Write> TextRenderer<W> {
             RunEvent::Progress { .. } => {}
             RunEvent::RunFinished {
                 end, message, next, ..
-            } => self.finished(*end, message.as_deref(), next)?,
+            } => self.show_run_end(*end, message.as_deref(), next)?,
         }
         self.screen.out.flush()
     }
 
     /// What nobody misses while all goes well. Who is to confirm a plan at a terminal sees it.
-    fn is_no_trouble(&self, event: &RunEvent) -> bool {
+    fn is_routine(&self, event: &RunEvent) -> bool {
         match event {
             RunEvent::Progress { .. }
             | RunEvent::RunResumed { .. }
@@ -281,7 +281,12 @@ impl<W: Write> TextRenderer<W> {
         Ok(())
     }
 
-    fn finished(&mut self, end: RunEnd, message: Option<&str>, next: &[String]) -> io::Result<()> {
+    fn show_run_end(
+        &mut self,
+        end: RunEnd,
+        message: Option<&str>,
+        next: &[String],
+    ) -> io::Result<()> {
         let (word, tone) = match end {
             RunEnd::Done => ("done", LineTone::Good),
             RunEnd::Refused => ("refused, nothing was changed", LineTone::Bad),

@@ -152,7 +152,7 @@ async fn without_a_majority_the_view_says_so() {
     let view = until(&etcd, "no majority", |v| v.stale && v.voters().healthy == 0).await;
     assert_eq!((view.voters().total, view.leader), (3, None));
     let error = etcd.put("/x", b"y").await.expect_err("no majority");
-    assert!(!error.definite(), "{error}");
+    assert!(!error.is_final(), "{error}");
 }
 
 #[tokio::test]

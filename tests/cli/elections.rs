@@ -42,7 +42,7 @@ async fn daemon(cluster: &LocalCluster, who: &str) -> ElectionDaemon {
 /// How long it takes until this one leads.
 async fn leads(daemon: &ElectionDaemon) -> Duration {
     let begin = Instant::now();
-    while daemon.leader_status.leads().is_none() {
+    while daemon.leader_status.leadership_deadline().is_none() {
         let trouble = daemon.leader_status.last_error();
         assert!(begin.elapsed() < Duration::from_secs(40), "{trouble:?}");
         sleep(Duration::from_millis(20)).await;
@@ -57,8 +57,8 @@ async fn one_of_two_leads_by_a_key_of_etcd() {
     leads(&first).await;
     let second = daemon(&cluster, "second").await;
     second.leader_status.wait_known().await;
-    assert_eq!(second.leader_status.leads(), None);
-    let other = second.leader_status.other().expect("it is known");
+    assert_eq!(second.leader_status.leadership_deadline(), None);
+    let other = second.leader_status.other_leader().expect("it is known");
     assert!(other.starts_with("first_"), "{other}");
 
     // A member dies, perhaps etcd's leader: ours goes on.
@@ -77,7 +77,7 @@ async fn one_of_two_leads_by_a_key_of_etcd() {
 
     let third = daemon(&cluster, "third").await;
     third.leader_status.wait_known().await;
-    assert_eq!(third.leader_status.leads(), None);
+    assert_eq!(third.leader_status.leadership_deadline(), None);
 
     // A crash.
     second.running.abort();
@@ -89,5 +89,5 @@ async fn one_of_two_leads_by_a_key_of_etcd() {
     let begin = Instant::now();
     third.leader_status.wait_deposed().await;
     assert!(begin.elapsed() < Duration::from_secs(9));
-    assert!(third.leader_status.leads().is_none());
+    assert!(third.leader_status.leadership_deadline().is_none());
 }

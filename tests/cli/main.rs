@@ -7,10 +7,10 @@ mod oracle;
 
 mod clouds;
 mod cluster_etcd;
+mod connection;
 mod elections;
 mod hostile_answers;
 mod init_import;
-mod link;
 mod names;
 mod play;
 mod stored;

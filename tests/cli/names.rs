@@ -37,6 +37,18 @@ const METAPHORS: &[(&str, &str)] = &[
     ("wishes", "options, overrides"),
 ];
 
+/// Pronouns, adverbs, adjectives and metaphors that were names of functions. They say neither what is done nor to what.
+const VAGUE_FUNCTIONS: &str = "\
+    about act after alone aside back bad before behind between bring brought chosen circle climb doubt down each earlier elsewhere ends \
+    enough everywhere fine fits flat found give_back go_on good greet guest hand_over heed heir here holds how inside is kept knows lacks \
+    late leads leaves like look lost mend of old other ours outside part plain pour same say says seen serves shape short sick sound spot \
+    stand standing strange sweep takes talk tell theirs then there those through together told trouble turn unwell verdict way well who \
+    whose within worse written wrong";
+
+/// Participles that are terms of Ansible, or of a library's trait.
+const PARTICIPLE_TERMS: &str = "\
+    changed connected disconnected failed flattened nested required skipped unchanged undefined untrusted";
+
 fn all_sources() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let dirs = ["src", "crates", "tests", "xtask", "examples", "benches"];
@@ -129,4 +141,39 @@ fn no_field_function_or_variable_is_called_by_a_metaphor() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+/// A function is a verb and its object. Helpers of tests are read beside their use, and aren't counted.
+#[test]
+fn functions_say_what_they_do() {
+    let is_in = |list: &str, name: &str| list.split(' ').any(|word| word == name);
+    let is_vague = |name: &str| {
+        let is_participle = name.ends_with("ed") && !name.ends_with("eed") && !name.contains('_');
+        is_in(VAGUE_FUNCTIONS, name) || is_participle && !is_in(PARTICIPLE_TERMS, name)
+    };
+    let (mut count, mut wrong) = (0, Vec::new());
+    for path in all_sources() {
+        let name = path.to_string_lossy();
+        let test_ends = ["tests.rs", "testing.rs", "simulation.rs", "receiver.rs"];
+        let in_project = &name[env!("CARGO_MANIFEST_DIR").len()..];
+        if !in_project.contains("/src/") || test_ends.iter().any(|end| name.ends_with(end)) {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("a source");
+        let code = text
+            .lines()
+            .take_while(|line| !line.ends_with("mod tests {"));
+        for (number, line) in (1..).zip(code) {
+            let Some((_, rest)) = line.split_once("fn ") else {
+                continue;
+            };
+            count += 1;
+            let function = rest.split(['(', '<']).next().unwrap_or_default();
+            if is_vague(function) {
+                wrong.push(format!("{name}:{number}: {function}"));
+            }
+        }
+    }
+    assert!(count > 3000, "{count} functions were found");
+    assert!(wrong.is_empty(), "name a verb and its object: {wrong:#?}");
 }

@@ -243,7 +243,7 @@ async fn a_name_to_start_at_that_is_not_there_runs_nothing() {
 struct PromptAnswers(std::sync::Mutex<(Vec<&'static str>, Vec<String>)>);
 
 impl kopsrun::runner::PromptAnswerer for PromptAnswers {
-    fn ask(&self, question: &str, _echo: bool) -> std::io::Result<String> {
+    fn read_answer(&self, question: &str, _echo: bool) -> std::io::Result<String> {
         let mut both = self.0.lock().expect("nobody panicked");
         both.1.push(question.to_owned());
         Ok(both.0.remove(0).to_owned())

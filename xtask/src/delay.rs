@@ -59,12 +59,12 @@ pub fn run(round_trip: &str, pairs: &[&str]) -> Result<(), String> {
     }
     for line in io::stdin().lock().lines() {
         line.map_err(|error| error.to_string())?;
-        tell(&counts).map_err(|error| error.to_string())?;
+        print_counts(&counts).map_err(|error| error.to_string())?;
     }
     Ok(())
 }
 
-fn tell(counts: &SharedCounts) -> io::Result<()> {
+fn print_counts(counts: &SharedCounts) -> io::Result<()> {
     let mut told = TrafficCounts::default();
     count(counts, |counts| std::mem::swap(counts, &mut told));
     let most = told.trips.values().max().copied().unwrap_or(0);

@@ -52,14 +52,14 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(message) => {
-            say(&format!("xtask: {message}"));
+            report(&format!("xtask: {message}"));
             ExitCode::FAILURE
         }
     }
 }
 
 #[expect(clippy::print_stderr, reason = "a tool for people who build kopsrun")]
-fn say(text: &str) {
+fn report(text: &str) {
     eprintln!("{text}");
 }
 
@@ -69,11 +69,11 @@ fn agent(target: &str) -> Result<PathBuf> {
     let folder = root().join("target/agent");
     let built = folder.join(target).join("agent/kopsrun-agent");
     // Tests ask for it several at a time, and the program changes under this name while it is made.
-    let _turn = turn(&folder)?;
+    let _turn = lock_build(&folder)?;
     // The names of functions are only in the unstripped program.
     compile(&AGENT, target, &folder, "none")?;
     check(&built)?;
-    let built = if is_ours(target) {
+    let built = if is_native_target(target) {
         // To cargo, another setting of `strip` is another build of everything.
         let stripped = built.with_extension("stripped");
         run(Command::new("strip").arg("-o").arg(&stripped).arg(&built))?;
@@ -83,10 +83,10 @@ fn agent(target: &str) -> Result<PathBuf> {
         built
     };
     compile(&FIRST, target, &folder, "symbols")?;
-    starts(&built, target)?;
+    check_starts(&built, target)?;
     let program = folder.join(format!("kopsrun-agent-{arch}"));
     install(&built, &program)?;
-    let packed = packed(
+    let packed = pack_agent(
         &program,
         &built.with_file_name("kopsrun-agent-loader"),
         target,
@@ -100,7 +100,7 @@ fn agent(target: &str) -> Result<PathBuf> {
     let size = fs::metadata(&program)
         .map_err(|error| error.to_string())?
         .len();
-    say(&format!(
+    report(&format!(
         "{}: {size} bytes, static, no name service",
         program.display()
     ));
@@ -108,12 +108,12 @@ fn agent(target: &str) -> Result<PathBuf> {
 }
 
 /// The agent as it travels to hosts; where it is then.
-fn packed(program: &Path, first: &Path, target: &str) -> Result<PathBuf> {
+fn pack_agent(program: &Path, first: &Path, target: &str) -> Result<PathBuf> {
     let read = |path: &Path| fs::read(path).map_err(|error| format!("{}: {error}", path.display()));
     let (agent, start) = (read(program)?, read(first)?);
     let blocks =
         pack::blocks(&agent).map_err(|error| format!("the agent can't be packed: {error}"))?;
-    if is_ours(target) {
+    if is_native_target(target) {
         pack::check(first, &blocks, &agent, program.parent().unwrap_or(program))?;
     }
     let sum = output(Command::new("sha256sum").arg(program))?;
@@ -126,7 +126,7 @@ fn packed(program: &Path, first: &Path, target: &str) -> Result<PathBuf> {
 }
 
 /// Waits until no other process makes the program.
-fn turn(folder: &Path) -> Result<fs::File> {
+fn lock_build(folder: &Path) -> Result<fs::File> {
     fs::create_dir_all(folder)
         .and_then(|()| fs::File::create(folder.join("lock")))
         .and_then(|file| file.lock().map(|()| file))
@@ -207,13 +207,13 @@ fn bare_flags(_target: &str) -> Vec<String> {
 }
 
 /// Whether programs for this target can be started here.
-fn is_ours(target: &str) -> bool {
+fn is_native_target(target: &str) -> bool {
     target == DEFAULT_TARGET && env::consts::ARCH == "x86_64"
 }
 
 /// Refuses a program that doesn't start, where it can be started at all.
-fn starts(program: &Path, target: &str) -> Result<()> {
-    if !is_ours(target) {
+fn check_starts(program: &Path, target: &str) -> Result<()> {
+    if !is_native_target(target) {
         return Ok(());
     }
     let output = Command::new(program).arg("--version").output();

@@ -1,5 +1,5 @@
 //! The agent as it travels: the first program for a host, blocks of the agent, and what the controller needs to know of both
-//! (`link/programs` reads it).
+//! (`crates/connection/src/agent_binaries.rs` reads it).
 
 use agent_loader::{BLOCK, BlockHeader, DamageSum};
 use lz4::block::{CompressionMode, compress};

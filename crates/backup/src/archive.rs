@@ -87,7 +87,7 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
         _ => id.to_string(),
     };
     Ok(Some(FileEntry {
-        path: HostPath::new(&path).ok_or_else(|| strange(&path))?,
+        path: HostPath::new(&path).ok_or_else(|| invalid_path_error(&path))?,
         kind,
         size: header.size()?,
         sha256,
@@ -99,7 +99,7 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
     }))
 }
 
-fn strange(path: &str) -> io::Error {
+fn invalid_path_error(path: &str) -> io::Error {
     let message = format!("{path:?} is no path of a file that can be kept");
     io::Error::new(io::ErrorKind::InvalidData, message)
 }

@@ -33,7 +33,7 @@ impl IncompleteSet {
     /// `kind` begins the set's name.
     pub(super) fn new(root: &Path, kind: &str, taken: Timestamp) -> Result<Self, BackupError> {
         private_dir(root)?;
-        sweep(root)?;
+        remove_incomplete_sets(root)?;
         let name = format!("{kind}-{}", taken.strftime("%Y%m%d-%H%M%S"));
         let mut count = 1;
         loop {
@@ -58,7 +58,7 @@ impl IncompleteSet {
     /// One that comes from elsewhere and has its name.
     pub(super) fn with_name(root: &Path, set: &str) -> Result<Self, BackupError> {
         private_dir(root)?;
-        sweep(root)?;
+        remove_incomplete_sets(root)?;
         let (dir, part) = (root.entry(set), root.entry(format!(".{set}.part")));
         DirBuilder::new()
             .mode(0o700)
@@ -80,7 +80,7 @@ impl IncompleteSet {
 }
 
 /// Removes what processes left behind that were killed while they took a set: private keys lie in it.
-fn sweep(root: &Path) -> Result<(), BackupError> {
+fn remove_incomplete_sets(root: &Path) -> Result<(), BackupError> {
     for entry in fs::read_dir(root).map_err(BackupError::io(root))? {
         let path = entry.map_err(BackupError::io(root))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -135,7 +135,7 @@ pub struct UnpackDirectory {
 impl UnpackDirectory {
     pub fn new(root: &Path) -> Result<Self, BackupError> {
         private_dir(root)?;
-        sweep(root)?;
+        remove_incomplete_sets(root)?;
         for count in 0u32.. {
             let path = root.entry(format!(".open-{}-{count}.part", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&path) {

@@ -31,12 +31,12 @@ impl CertificateInfo {
         let block = Pem::iter_from_buffer(pem)
             .filter_map(Result::ok)
             .find(|p| p.label == "CERTIFICATE")?;
-        Self::of(&block.parse_x509().ok()?)
+        Self::from_x509(&block.parse_x509().ok()?)
     }
 
     /// From DER.
     pub fn der(der: &[u8]) -> Option<Self> {
-        Self::of(&X509Certificate::from_der(der).ok()?.1)
+        Self::from_x509(&X509Certificate::from_der(der).ok()?.1)
     }
 
     /// All certificates of PEM text, each with the bits of its public key.
@@ -47,12 +47,12 @@ impl CertificateInfo {
             .filter_map(|block| {
                 let certificate = block.parse_x509().ok()?;
                 let bits = certificate.public_key().subject_public_key.data.to_vec();
-                Some((Self::of(&certificate)?, bits))
+                Some((Self::from_x509(&certificate)?, bits))
             })
             .collect()
     }
 
-    fn of(certificate: &X509Certificate<'_>) -> Option<Self> {
+    fn from_x509(certificate: &X509Certificate<'_>) -> Option<Self> {
         Some(Self {
             subject: certificate.subject().to_string(),
             issuer: certificate.issuer().to_string(),
@@ -64,7 +64,7 @@ impl CertificateInfo {
     }
 
     /// It is made out to this address or name.
-    pub fn covers(&self, host: &str) -> bool {
+    pub fn covers_host(&self, host: &str) -> bool {
         let wanted = match host.parse::<IpAddr>() {
             Ok(address) => format!("IP:{address}"),
             Err(_) => format!("DNS:{host}"),
@@ -117,8 +117,8 @@ mod tests {
         let both = format!("{}{pem}", key.serialize_pem());
         let info = CertificateInfo::read(both.as_bytes()).expect("a certificate");
         assert_eq!(info.sans, ["DNS:node3", "IP:10.0.0.3"]);
-        assert!(info.covers("10.0.0.3") && info.covers("node3"));
-        assert!(!info.covers("10.0.0.30") && !info.covers("node"));
+        assert!(info.covers_host("10.0.0.3") && info.covers_host("node3"));
+        assert!(!info.covers_host("10.0.0.30") && !info.covers_host("node"));
         assert_eq!(info.not_after.to_string(), "2036-01-02T00:00:00Z");
         assert_eq!(info.spki_sha256.len(), 64);
         assert!(!info.ca);

@@ -1,5 +1,5 @@
 //! Files of a set, compressed by zstd and encrypted by age on request: written, read back, unpacked. Streams throughout.
-use super::encryption::{decrypted, encryptor};
+use super::encryption::{decrypting_reader, encryptor};
 use age::{Recipient, x25519};
 use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
@@ -101,7 +101,7 @@ pub(super) fn unpack(
     let mut into = HashingWriter::new(into);
     match keys {
         None => decompress(file, &mut into)?,
-        Some(keys) => decompress(decrypted(file, keys)?, &mut into)?,
+        Some(keys) => decompress(decrypting_reader(file, keys)?, &mut into)?,
     }
     into.flush()?;
     Ok(into.finish().1)

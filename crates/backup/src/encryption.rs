@@ -114,7 +114,7 @@ pub(super) fn encryptor(recipients: &[&dyn Recipient]) -> io::Result<Encryptor> 
 }
 
 /// The content of an encrypted file.
-pub(super) fn decrypted<R: Read>(
+pub(super) fn decrypting_reader<R: Read>(
     reader: R,
     keys: &[x25519::Identity],
 ) -> io::Result<impl Read + use<R>> {
@@ -142,7 +142,7 @@ impl DecryptionKeys {
     }
 
     /// The secret keys that open the set in `dir`: the ones that were given, or the one that the passphrase opens.
-    pub(super) fn of(&self, dir: &Path) -> io::Result<Vec<x25519::Identity>> {
+    pub(super) fn identities_for_set(&self, dir: &Path) -> io::Result<Vec<x25519::Identity>> {
         let path = dir.join(KEY_FILE);
         let Some(passphrase) = self.passphrase.as_ref().filter(|_| path.exists()) else {
             return Ok(self.identities.clone());

@@ -128,7 +128,7 @@ fn of_file(
     {
         // The first one is the key's; those behind it are its authorities.
         let (key, mode) = match index {
-            0 => fits(beside.bytes.expose(), &bits, beside.mode),
+            0 => compare_key(beside.bytes.expose(), &bits, beside.mode),
             _ => (KeyState::None, None),
         };
         found.push(FoundCertificate {
@@ -151,10 +151,10 @@ pub fn key_names(path: &str) -> Vec<String> {
 /// Whether the key in the second PEM text is that of the certificate in the first.
 pub fn key_of(certificate: &[u8], key: &[u8]) -> KeyState {
     let first = CertificateInfo::all(certificate).into_iter().next();
-    first.map_or(KeyState::None, |(_, bits)| fits(key, &bits, 0).0)
+    first.map_or(KeyState::None, |(_, bits)| compare_key(key, &bits, 0).0)
 }
 
-fn fits(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>) {
+fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>) {
     let block = Pem::iter_from_buffer(pem)
         .filter_map(Result::ok)
         .find(|p| p.label.ends_with("PRIVATE KEY"));
@@ -195,7 +195,7 @@ fn kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificat
             };
             let own = keys.get(index).filter(|_| of_client);
             let (key, key_mode) = own.map_or((KeyState::None, None), |key| {
-                fits(key.expose(), &bits, mode)
+                compare_key(key.expose(), &bits, mode)
             });
             found.push(FoundCertificate {
                 place: format!("{path}#{name}"),

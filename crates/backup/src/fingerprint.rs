@@ -64,8 +64,8 @@ impl ClusterFingerprint {
             {
                 return FingerprintMatch::Other(format!(
                     "its certificate authority {path} has the key {}, that of this cluster {}",
-                    short(ours),
-                    short(theirs)
+                    abbreviate_key(ours),
+                    abbreviate_key(theirs)
                 ));
             }
         }
@@ -107,7 +107,7 @@ pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, St
         .collect())
 }
 
-fn short(key: &str) -> &str {
+fn abbreviate_key(key: &str) -> &str {
     key.get(..16).unwrap_or(key)
 }
 

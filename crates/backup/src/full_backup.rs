@@ -161,7 +161,7 @@ fn read_back(
     keys: &DecryptionKeys,
 ) -> Result<(), BackupError> {
     for (name, sum) in files {
-        let Some(stored) = set.manifest.stored(name) else {
+        let Some(stored) = set.manifest.stored_file(name) else {
             continue;
         };
         set.verify_stored(stored)?;

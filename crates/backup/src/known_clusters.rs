@@ -25,7 +25,7 @@ pub struct KnownCluster {
 }
 
 impl KnownCluster {
-    pub fn is(&self, print: &ClusterFingerprint) -> bool {
+    pub fn matches_fingerprint(&self, print: &ClusterFingerprint) -> bool {
         print.compare(&self.fingerprint, &self.earlier) == crate::FingerprintMatch::Same
     }
 
@@ -58,7 +58,7 @@ impl KnownClusters {
     pub fn with_history(&self, mut now: KnownCluster) -> KnownCluster {
         for before in self.0.values() {
             // A copy that was restored elsewhere is no part of the history of its origin.
-            if !before.is(&now.fingerprint)
+            if !before.matches_fingerprint(&now.fingerprint)
                 || before.earlier.contains(&now.fingerprint.etcd_cluster_id)
             {
                 continue;

@@ -36,6 +36,6 @@ pub use fingerprint::{ClusterFingerprint, FingerprintMatch};
 pub use full_backup::{FullBackup, SnapshotSource, take as take_complete};
 pub use known_clusters::{KnownCluster, KnownClusters};
 pub use read_file::PlainFile;
-pub use restore::{PartialRestore, RestoreOptions, chosen, restore, same_authorities};
+pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, select_entries};
 pub use sign::{SetSigner, is_fingerprint};
 pub use verification::DrillVerification;

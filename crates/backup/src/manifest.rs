@@ -165,7 +165,7 @@ impl SetManifest {
     }
 
     /// How a file lies on the disk, where it doesn't lie as it is.
-    pub fn stored(&self, name: &str) -> Option<&StoredFile> {
+    pub fn stored_file(&self, name: &str) -> Option<&StoredFile> {
         self.stored.iter().find(|s| *s.of == *name)
     }
 
@@ -179,7 +179,7 @@ impl SetManifest {
         let snapshot = self.snapshot.iter().map(|snapshot| &snapshot.file);
         let mut files = snapshot.chain(self.nodes.iter().map(|node| &node.archive));
         let open = |file: &&FileName| {
-            self.stored(file)
+            self.stored_file(file)
                 .is_none_or(|stored| stored.encryption.is_none())
         };
         files.find(open).map(FileName::as_str)

@@ -33,7 +33,7 @@ impl BackupSet {
     /// # Errors
     /// It is missing, cut off, changed, another file of the set, or no key opens it.
     pub fn open(&self, name: &str, keys: &DecryptionKeys) -> Result<PlainFile, BackupError> {
-        let Some(stored) = self.manifest.stored(name) else {
+        let Some(stored) = self.manifest.stored_file(name) else {
             let path = self.dir.entry(name);
             self.unpack_to(&path)?;
             return Ok(PlainFile {
@@ -76,7 +76,7 @@ impl BackupSet {
                 ));
             }
             Some(_) => Some(
-                keys.of(&self.dir)
+                keys.identities_for_set(&self.dir)
                     .map_err(|error| locked(error.to_string()))?,
             ),
         };
@@ -114,7 +114,7 @@ impl BackupSet {
     }
 
     /// The archive of a node, after it was compared with the manifest to the last file.
-    pub fn verified(
+    pub fn read_verified_archive(
         &self,
         node: &str,
         keys: &DecryptionKeys,

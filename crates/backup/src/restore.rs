@@ -41,8 +41,8 @@ pub fn same_authorities(
                 message: format!(
                     "the backup of {} is of another certificate authority: {path} has the key {} there and {} in the cluster",
                     archive.node,
-                    short(backed_up),
-                    short(now)
+                    abbreviate_fingerprint(backed_up),
+                    abbreviate_fingerprint(now)
                 ),
                 hints: vec![
                     "certificates of another authority would cut the node off; take the right set (kopsrun backup list, then --set)".to_owned(),
@@ -54,12 +54,12 @@ pub fn same_authorities(
     Ok(())
 }
 
-fn short(fingerprint: &str) -> &str {
+fn abbreviate_fingerprint(fingerprint: &str) -> &str {
     fingerprint.get(..16).unwrap_or(fingerprint)
 }
 
 /// The entries that a restore would write, in the order in which they have to be written.
-pub fn chosen<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a FileEntry> {
+pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a FileEntry> {
     let mut chosen: Vec<&FileEntry> = archive
         .files
         .iter()
@@ -103,12 +103,12 @@ async fn write(
     sink: &dyn EventSink,
     changed: &mut Vec<String>,
 ) -> Result<(), BackupError> {
-    let (opened, archive) = set.verified(&remote.name, &options.keys)?;
+    let (opened, archive) = set.read_verified_archive(&remote.name, &options.keys)?;
     let path = opened.path();
     if !options.force_ca {
         same_authorities(archive, live)?;
     }
-    let chosen = chosen(archive, &options.only);
+    let chosen = select_entries(archive, &options.only);
     // A host that was asked for its certificates may have sent anything.
     let asked = |path: &str| {
         let asked = &set.manifest.paths;
@@ -130,7 +130,7 @@ async fn write(
         });
     }
     for parent in parents(&chosen) {
-        open_way(remote, parent, options.check).await?;
+        ensure_parent_directory(remote, parent, options.check).await?;
     }
     for entry in chosen {
         if put(remote, path, entry, options.check).await? {
@@ -174,7 +174,11 @@ fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
 }
 
 /// Makes a directory that isn't there, open to all as those above certificates are; one that is there stays as it is.
-async fn open_way(remote: &RemoteHost, path: &Path, check: bool) -> Result<(), BackupError> {
+async fn ensure_parent_directory(
+    remote: &RemoteHost,
+    path: &Path,
+    check: bool,
+) -> Result<(), BackupError> {
     let mut look = remote.task("file", json!({ "path": path, "state": "directory" }));
     look.check = true;
     if remote.run(look, IndexMap::new()).await?.changed && !check {

@@ -81,13 +81,13 @@ impl SetSigner {
     }
 
     /// Who has signed the manifest of a set isn't known here, or it isn't signed: why, and what can be done. `named` sets count without.
-    pub(super) fn doubt(
+    pub(super) fn check_signature(
         &self,
         set: &str,
         manifest: &[u8],
         signature: Option<&[u8]>,
     ) -> Result<Option<SignatureDoubt>, BackupError> {
-        let trusted = self.trusted()?;
+        let trusted = self.list_trusted()?;
         let sum = hex::encode(Sha256::digest(manifest));
         if trusted
             .iter()
@@ -111,7 +111,7 @@ impl SetSigner {
     }
 
     /// The other controllers and the sets that are trusted, a line each.
-    pub fn trusted(&self) -> Result<Vec<String>, BackupError> {
+    pub fn list_trusted(&self) -> Result<Vec<String>, BackupError> {
         let path = self.dir.join(TRUSTED);
         match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -137,7 +137,7 @@ impl SetSigner {
     }
 
     fn add(&self, line: &str) -> Result<(), BackupError> {
-        let mut lines = self.trusted()?;
+        let mut lines = self.list_trusted()?;
         if !lines.iter().any(|known| known == line) {
             lines.push(line.to_owned());
         }
@@ -205,7 +205,7 @@ mod tests {
         let signature = old.sign(b"manifest").expect("signed");
         let of = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
             signer
-                .doubt("a", what, signature.map(str::as_bytes))
+                .check_signature("a", what, signature.map(str::as_bytes))
                 .expect("judged")
         };
         assert_eq!(of(&old, b"manifest", Some(&signature)), None);

@@ -87,7 +87,7 @@ fn an_archive_is_described_to_the_letter() {
     set(root.path(), &authority());
     let found = newest(root.path(), "node3", None).expect("found");
     let (opened, archive) = found
-        .verified("node3", &DecryptionKeys::default())
+        .read_verified_archive("node3", &DecryptionKeys::default())
         .expect("whole");
     let path = opened.path();
     let dir = archive.file("/etc/ssl/etcd/ssl").expect("the directory");
@@ -113,7 +113,7 @@ fn an_archive_is_described_to_the_letter() {
         archive.authorities().into_keys().collect::<Vec<_>>(),
         ["/etc/ssl/etcd/ssl/ca.pem"]
     );
-    let order: Vec<&str> = chosen(archive, &["/etc/ssl/etcd/ssl".to_owned()])
+    let order: Vec<&str> = select_entries(archive, &["/etc/ssl/etcd/ssl".to_owned()])
         .iter()
         .map(|f| f.path.as_str())
         .collect();
@@ -122,7 +122,7 @@ fn an_archive_is_described_to_the_letter() {
         "the directory before what is in it"
     );
     assert_eq!(
-        chosen(archive, &["/etc/ssl/etcd/ss".to_owned()]).len(),
+        select_entries(archive, &["/etc/ssl/etcd/ss".to_owned()]).len(),
         0,
         "paths, not prefixes"
     );
@@ -141,7 +141,7 @@ fn a_changed_archive_is_refused() {
     bytes[at] = b'S';
     fs::write(&path, bytes).expect("written");
     let error = set
-        .verified("node3", &DecryptionKeys::default())
+        .read_verified_archive("node3", &DecryptionKeys::default())
         .expect_err("refused")
         .to_string();
     assert!(error.contains("changed or damaged"), "{error}");

@@ -72,7 +72,7 @@ impl EtcdError {
     }
 
     /// etcd refused the thing itself: asking another member gives the same answer.
-    pub fn definite(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         match self {
             Self::Call { code, .. } => !matches!(
                 code,
@@ -97,7 +97,7 @@ impl EtcdError {
         )
     }
 
-    pub(crate) fn says(&self, words: &str) -> bool {
+    pub(crate) fn message_contains(&self, words: &str) -> bool {
         matches!(self, Self::Call { message, .. } if message.to_ascii_lowercase().contains(words))
     }
 }

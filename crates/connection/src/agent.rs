@@ -254,7 +254,7 @@ impl RemoteAgent {
                 .await
                 .map_err(|error| self.unwritable(&error))?;
             self.shared
-                .say(&ControlMessage::More {
+                .send_control(&ControlMessage::More {
                     id: guard.id,
                     bytes: bytes.len() as u64,
                 })
@@ -320,7 +320,7 @@ impl Drop for CancelGuard {
         let (shared, id) = (Arc::clone(&self.shared), self.id);
         // Outside of a runtime nothing runs any more, and the agent ends with its stream.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { shared.say(&ControlMessage::Cancel { id }).await });
+            runtime.spawn(async move { shared.send_control(&ControlMessage::Cancel { id }).await });
         }
     }
 }
@@ -353,7 +353,7 @@ impl SharedAgent {
         }
     }
 
-    async fn say(&self, control: &ControlMessage) {
+    async fn send_control(&self, control: &ControlMessage) {
         if let Ok(frame) = Frame::Control(control.clone()).encode() {
             drop(self.frames.send(frame).await);
         }
@@ -414,12 +414,12 @@ impl SharedAgent {
                     .get(&id)
                     .map(|r| r.doing.clone())
                     .unwrap_or_default();
-                self.finish(id, Err(refused(&self.host, &doing, &refusal)));
+                self.finish(id, Err(become_error(&self.host, &doing, &refusal)));
             }
             Frame::Control(ControlMessage::Need { id, names }) => self.serve(id, names, room),
             Frame::Control(ControlMessage::More { id, bytes }) => {
                 if let Some(running) = lock(&self.tasks).running.get(&id) {
-                    running.credit.more(bytes);
+                    running.credit.grant_bytes(bytes);
                 }
             }
             // Said once, or only by this side.
@@ -438,7 +438,9 @@ impl SharedAgent {
         // Of a task that was cancelled, or that nobody wanted bytes from: let it go on to its end.
         let shared = Arc::clone(self);
         tokio::spawn(async move {
-            shared.say(&ControlMessage::More { id, bytes }).await;
+            shared
+                .send_control(&ControlMessage::More { id, bytes })
+                .await;
             drop(room);
         });
     }
@@ -502,7 +504,9 @@ impl SharedAgent {
                     )),
                 };
                 if let Err(message) = sent {
-                    return shared.say(&ControlMessage::Missing { id, message }).await;
+                    return shared
+                        .send_control(&ControlMessage::Missing { id, message })
+                        .await;
                 }
             }
         });
@@ -549,7 +553,7 @@ impl SharedAgent {
                 reason: error.to_string(),
             };
             self.finish(id, Err(error));
-            self.say(&ControlMessage::Cancel { id }).await;
+            self.send_control(&ControlMessage::Cancel { id }).await;
         }
         Ok(())
     }
@@ -584,7 +588,7 @@ impl SharedAgent {
 }
 
 /// Why another user's agent couldn't be had, by what the operator has to do about it.
-fn refused(host: &str, doing: &str, refusal: &AgentRefusal) -> LinkError {
+fn become_error(host: &str, doing: &str, refusal: &AgentRefusal) -> LinkError {
     let (host, reason) = (host.to_owned(), refusal.message.clone());
     let doing = doing.to_owned();
     match refusal.kind {

@@ -57,14 +57,14 @@ impl AgentPrograms {
         &self.0
     }
 
-    pub(super) fn of(&self, arch: &str) -> Option<&LoadedAgent> {
+    pub(super) fn for_arch(&self, arch: &str) -> Option<&LoadedAgent> {
         self.0.iter().find(|program| program.arch == arch)
     }
 }
 
 impl LoadedAgent {
     fn new(arch: &str, bytes: Bytes) -> Self {
-        let packed = packed(&bytes);
+        let packed = read_pack_trailer(&bytes);
         let (sha256, first) = match packed {
             Some((sha256, first)) => (sha256, Some(first)),
             None => (sum(&bytes), None),
@@ -78,7 +78,7 @@ impl LoadedAgent {
     }
 
     /// `whole`: for a host that couldn't run what unpacks it.
-    pub(super) fn parcel(&self, whole: bool) -> AgentUpload {
+    pub(super) fn prepare_upload(&self, whole: bool) -> AgentUpload {
         match self.first {
             Some(first) if !whole => AgentUpload {
                 line: format!("p{first}\n"),
@@ -125,7 +125,7 @@ impl LoadedAgent {
 }
 
 /// The SHA-256 and the length of the first program, where this is a packed agent (`xtask/src/pack.rs` makes it).
-fn packed(bytes: &[u8]) -> Option<(String, usize)> {
+fn read_pack_trailer(bytes: &[u8]) -> Option<(String, usize)> {
     let (rest, first) = bytes.strip_suffix(MARK)?.split_last_chunk()?;
     let (_, sha256) = rest.split_last_chunk::<SHA256>()?;
     let sha256 = String::from_utf8(sha256.to_vec()).ok()?;

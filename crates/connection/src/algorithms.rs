@@ -36,7 +36,7 @@ const KEY_EXCHANGES: [kex::Name; 12] = [
 /// Our lists, cut and ordered by ssh_config's, with the algorithms of known keys first.
 ///
 /// Errors when nothing would be left of a list: names what was asked for.
-pub(super) fn preferred(
+pub(super) fn preferred_algorithms(
     lists: &AlgorithmLists,
     known: &KnownHosts,
     names: &HostNames,
@@ -165,7 +165,7 @@ mod tests {
             ..AlgorithmLists::default()
         };
         let names = HostNames::new("n", 22, false);
-        let preferred = preferred(&lists, &KnownHosts::default(), &names).unwrap();
+        let preferred = preferred_algorithms(&lists, &KnownHosts::default(), &names).unwrap();
         let kex: Vec<_> = preferred.kex.iter().map(|n| n.as_ref()).collect();
         assert!(kex.contains(&"kex-strict-c-v00@openssh.com"), "{kex:?}");
         assert_eq!(kex[0], "curve25519-sha256");

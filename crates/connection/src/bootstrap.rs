@@ -162,17 +162,17 @@ pub(super) async fn boot(
             Err(error) => return Err(BootFault::Broken(error.to_string())),
             Ok(None) => {}
         }
-        if decoder.started() {
+        if decoder.has_started() {
             continue;
         }
         for line in lines.push(&buffer[..count]) {
-            if let Some((arch, whole)) = needed(&line) {
-                let Some(program) = programs.and_then(|programs| programs.of(arch)) else {
+            if let Some((arch, whole)) = parse_agent_request(&line) {
+                let Some(program) = programs.and_then(|programs| programs.for_arch(arch)) else {
                     return Err(BootFault::Broken(format!(
                         "the host asks for an agent that there isn't: {line}"
                     )));
                 };
-                let parcel = program.parcel(whole);
+                let parcel = program.prepare_upload(whole);
                 parts = parcel.parts;
                 // An error here is an end of the stream, which the next read tells with more words.
                 drop(send(writer, parcel.line.as_bytes(), limit).await);
@@ -181,7 +181,7 @@ pub(super) async fn boot(
                 if let Some(part) = parts.next() {
                     drop(send(writer, &part, limit).await);
                 }
-            } else if let Some(fault) = lines.heed(&line) {
+            } else if let Some(fault) = lines.handle_line(&line) {
                 return Err(fault);
             }
         }
@@ -189,7 +189,7 @@ pub(super) async fn boot(
 }
 
 /// The architecture that a host asks for, and whether it wants the agent as it is.
-fn needed(line: &str) -> Option<(&str, bool)> {
+fn parse_agent_request(line: &str) -> Option<(&str, bool)> {
     let mut words = line.strip_prefix("need ")?.split(' ');
     Some((words.next()?, words.next()? == "v"))
 }
@@ -232,7 +232,7 @@ impl ScriptLines {
         found
     }
 
-    fn heed(&mut self, line: &str) -> Option<BootFault> {
+    fn handle_line(&mut self, line: &str) -> Option<BootFault> {
         if let Some(folder) = line.strip_prefix("run ") {
             self.ran_in = Some(folder.to_owned());
         } else if let Some(arch) = line.strip_prefix("arch ") {

@@ -210,7 +210,7 @@ impl HostConnection {
             let Some(agent) = &self.pool.settings.local_agent else {
                 return Err(self.no_agent("there is no program for connection: local".to_owned()));
             };
-            let mut streams = RawStreams::of(process::local(self.name(), agent)?);
+            let mut streams = RawStreams::from_process(process::local(self.name(), agent)?);
             return match bootstrap::boot(&mut streams.reader, &mut streams.writer, None, limit)
                 .await
             {
@@ -277,7 +277,7 @@ impl HostConnection {
                 ssh.start(command).await?,
                 Arc::clone(ssh),
             )),
-            (_, ConnectionMethod::Program(program)) => Ok(RawStreams::of(process::ssh(
+            (_, ConnectionMethod::Program(program)) => Ok(RawStreams::from_process(process::ssh(
                 self.name(),
                 program,
                 &[],
@@ -376,7 +376,7 @@ struct RawStreams {
 }
 
 impl RawStreams {
-    fn of(process: process::ChildProcess) -> Self {
+    fn from_process(process: process::ChildProcess) -> Self {
         Self {
             reader: Box::new(process.reader),
             writer: Box::new(process.writer),

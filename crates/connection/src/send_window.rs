@@ -52,7 +52,7 @@ impl SendWindow {
         self.left.add_permits(rest);
     }
 
-    pub(super) fn more(&self, bytes: u64) {
+    pub(super) fn grant_bytes(&self, bytes: u64) {
         let room = Semaphore::MAX_PERMITS - self.left.available_permits();
         let bytes = usize::try_from(bytes).unwrap_or(room).min(room);
         self.left.add_permits(bytes);
@@ -75,7 +75,7 @@ mod tests {
         assert!(credit.take(WINDOW as usize - FIRST).await);
         let more = timeout(Duration::from_secs(60), credit.take(1)).await;
         assert!(more.is_err());
-        credit.more(1);
+        credit.grant_bytes(1);
         assert!(credit.take(1).await);
         credit.close();
         assert!(!credit.take(1).await);

@@ -72,14 +72,14 @@ const PIECES: &[&str] = &[
 /// # Panics
 /// Where `eat` does. The input is in the file that is named then, also after a crash and when nothing comes back.
 pub fn feed(name: &str, samples: &[&[u8]], eat: impl Fn(&[u8])) {
-    let (limit, seed) = asked();
+    let (limit, seed) = budget_from_environment();
     let mut dice = RandomNumbers(seed);
     let kept = env::temp_dir().join(format!("hostile-{name}-{}", process::id()));
     let count: &'static AtomicU64 = Box::leak(Box::default());
     watch(count, kept.clone());
     let begin = Instant::now();
     while begin.elapsed() < limit {
-        let input = changed(samples, &mut dice);
+        let input = mutate_sample(samples, &mut dice);
         fs::write(&kept, &input).expect("a place for the input");
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| eat(&input))) {
             eprintln!("{name}: this input is in {}", kept.display());
@@ -93,7 +93,7 @@ pub fn feed(name: &str, samples: &[&[u8]], eat: impl Fn(&[u8])) {
 }
 
 /// How long `KOPSRUN_HOSTILE=SECONDS:SEED` asks for, and what decides about the inputs.
-fn asked() -> (Duration, u64) {
+fn budget_from_environment() -> (Duration, u64) {
     let asked = env::var("KOPSRUN_HOSTILE").unwrap_or_default();
     let (seconds, seed) = asked.split_once(':').unwrap_or((&asked, "1"));
     let limit = Duration::from_secs(seconds.parse().unwrap_or(2));
@@ -106,7 +106,7 @@ fn asked() -> (Duration, u64) {
 /// # Panics
 /// Where `play` does, after the seed was named.
 pub fn histories(name: &str, play: impl Fn(u64) + Sync) {
-    let (limit, seed) = asked();
+    let (limit, seed) = budget_from_environment();
     let chosen = env::var("KOPSRUN_SEEDS").unwrap_or_default();
     let chosen = chosen.split_once("..").map(|(from, to)| {
         let number = |text: &str| text.parse().expect("KOPSRUN_SEEDS=FROM..TO");
@@ -180,7 +180,7 @@ impl RandomNumbers {
     }
 }
 
-fn changed(samples: &[&[u8]], dice: &mut RandomNumbers) -> Vec<u8> {
+fn mutate_sample(samples: &[&[u8]], dice: &mut RandomNumbers) -> Vec<u8> {
     let mut input = dice.pick(samples).to_vec();
     for _ in 0..=dice.roll(6) {
         let at = dice.roll(input.len() + 1);

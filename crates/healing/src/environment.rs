@@ -100,7 +100,7 @@ pub trait Environment: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), String>> + Send;
 
     /// Do it, or go on with it: whoever did it before may have come to any point. Dropped when this daemon leads no more.
-    fn act(
+    fn perform_action(
         &self,
         node: &str,
         record: &NodeIncident,

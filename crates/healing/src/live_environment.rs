@@ -174,7 +174,7 @@ impl Environment for LiveEnvironment {
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
             .prober
-            .watched(kube, &all)
+            .select_watched_nodes(kube, &all)
             .await
             .map_err(|why| why.message)?;
         let mut records = state_store::records(&all, &fleet_state);
@@ -250,7 +250,12 @@ impl Environment for LiveEnvironment {
         self.healing_store().update(change).await
     }
 
-    async fn act(&self, node: &str, record: &NodeIncident, act: HealingAction) -> ActionResult {
+    async fn perform_action(
+        &self,
+        node: &str,
+        record: &NodeIncident,
+        act: HealingAction,
+    ) -> ActionResult {
         let watched = self.watched_nodes().get(node).cloned();
         let rule = self
             .settings

@@ -50,7 +50,7 @@ fn is_true(value: &bool) -> bool {
 }
 
 impl NodeSnapshot {
-    pub fn of(observation: &NodeObservation, rule: &str) -> Self {
+    pub fn from_observation(observation: &NodeObservation, rule: &str) -> Self {
         let (ssh, kubelet, reaches_api) = match &observation.ssh {
             SshStatus::Unasked => ("unasked", true, true),
             SshStatus::Closed(_) => ("closed", true, true),
@@ -357,7 +357,12 @@ impl Environment for ReplayState {
         Ok(())
     }
 
-    async fn act(&self, _node: &str, _record: &NodeIncident, _act: HealingAction) -> ActionResult {
+    async fn perform_action(
+        &self,
+        _node: &str,
+        _record: &NodeIncident,
+        _act: HealingAction,
+    ) -> ActionResult {
         ActionResult::Done
     }
 

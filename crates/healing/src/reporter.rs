@@ -36,10 +36,10 @@ pub enum ReportChannel {
 }
 
 impl ReportChannel {
-    fn trouble(&self) -> Option<String> {
+    fn last_error(&self) -> Option<String> {
         match self {
-            Self::Alertmanager(to) => to.trouble(),
-            Self::Webhook(to) => to.trouble(),
+            Self::Alertmanager(to) => to.last_error(),
+            Self::Webhook(to) => to.last_error(),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Reporter {
         }
         match news {
             HealingEvent::Blind(why) => {
-                self.changed("", &format!("nothing can be seen: {why}"), true);
+                self.record_if_new("", &format!("nothing can be seen: {why}"), true);
                 self.announce_outage();
             }
             HealingEvent::Round {
@@ -99,12 +99,12 @@ impl Reporter {
                 observations,
                 leads,
             } => {
-                self.changed("", "", false);
+                self.record_if_new("", "", false);
                 *self.led.lock().unwrap_or_else(PoisonError::into_inner) = leads.then(Instant::now);
                 let trouble = self
                     .subscriptions
                     .iter()
-                    .filter_map(|subscription| subscription.to.trouble());
+                    .filter_map(|subscription| subscription.to.last_error());
                 self.metrics.show(FleetMetrics {
                     untold: trouble.count().try_into().unwrap_or(u32::MAX),
                     ..fleet(round, records, observations, *leads)
@@ -112,7 +112,7 @@ impl Reporter {
                 self.remember(observations);
                 // Several daemons would say the same, or what isn't true of the one that leads.
                 match *leads {
-                    true => self.round(round, records, observations, nodes),
+                    true => self.report_evaluation(round, records, observations, nodes),
                     false => self.stop_alerting(),
                 }
             }
@@ -135,7 +135,7 @@ impl Reporter {
         }
     }
 
-    fn round(
+    fn report_evaluation(
         &self,
         round: &Evaluation,
         records: &BTreeMap<String, NodeIncident>,
@@ -193,7 +193,7 @@ impl Reporter {
                 );
             }
             let quiet = decision.verdict == Diagnosis::Well && record.is_none();
-            if self.changed(node, if quiet { "" } else { &told }, false) && !quiet {
+            if self.record_if_new(node, if quiet { "" } else { &told }, false) && !quiet {
                 self.log_and_record_event(nodes, node, "HealSees", &told, true);
                 self.write(&json!({ "sees": decision.verdict.to_string(), "node": node, "blocked": decision.blocked }));
             }
@@ -224,7 +224,7 @@ impl Reporter {
         }
         for observation in observations {
             let rule = &self.settings.rules[observation.rule];
-            let node_snapshot = NodeSnapshot::of(observation, &rule.name);
+            let node_snapshot = NodeSnapshot::from_observation(observation, &rule.name);
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
             if seen.get(&observation.node) != Some(&node_snapshot) {
                 self.write(&json!({ "seen": node_snapshot }));
@@ -268,7 +268,7 @@ impl Reporter {
         firing.clear();
         for subscription in &self.subscriptions {
             if let ReportChannel::Alertmanager(to) = &subscription.to {
-                to.fall_silent();
+                to.stop_alerting();
             }
         }
     }
@@ -287,7 +287,7 @@ impl Reporter {
                         ("node".to_owned(), node.to_owned()),
                     ]);
                     match firing {
-                        true => to.fire(NodeAlert {
+                        true => to.fire_alert(NodeAlert {
                             labels,
                             annotations: BTreeMap::from([("summary".to_owned(), text.to_owned())]),
                         }),
@@ -321,7 +321,7 @@ impl Reporter {
                 format!("{what} was stopped: a person took the node back into service"),
             ),
         };
-        self.metrics.acted(&self.kind(record, act), result);
+        self.metrics.count_action(&self.kind(record, act), result);
         self.log_and_record_event(nodes, node, "HealEnded", &text, result != "done");
         self.write(&json!({ "ended": what, "node": node, "result": result, "text": text }));
         let occasion = match act {
@@ -364,7 +364,7 @@ impl Reporter {
     }
 
     /// True once for each new text.
-    fn changed(&self, node: &str, text: &str, log: bool) -> bool {
+    fn record_if_new(&self, node: &str, text: &str, log: bool) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let last = said.entry(node.to_owned()).or_default();
         let changed = last != text;

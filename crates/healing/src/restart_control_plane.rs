@@ -71,14 +71,14 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     if hosts.iter().any(|(_, said)| said.contains("rests")) {
         return Err("another was started less than ten minutes ago".to_owned());
     }
-    nobody_is_at_work(site).await?;
+    check_no_operation(site).await?;
     let stopped = |(remote, said): &(RemoteHost, String)| {
         let unit = said.lines().find(|line| *line != "serves")?.to_owned();
         Some((remote.clone(), unit))
     };
     let (remote, unit) = match hosts.iter().find_map(stopped) {
         Some(found) => found,
-        None => hangs(site, &hosts)
+        None => find_hung_apiserver(site, &hosts)
             .await
             .ok_or("no service of the control plane is stopped")?,
     };
@@ -102,7 +102,7 @@ async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<(RemoteHos
 }
 
 /// A restore stops API servers on purpose. While etcd has no leader they couldn't serve anyway.
-async fn nobody_is_at_work(site: &ClusterSite) -> Result<(), String> {
+async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
     let ask = async {
         let (etcd, _) = status::open_within(site, ANSWER / 2)
             .await
@@ -124,7 +124,10 @@ async fn nobody_is_at_work(site: &ClusterSite) -> Result<(), String> {
 }
 
 /// An API server that runs and doesn't answer.
-async fn hangs(site: &ClusterSite, hosts: &[(RemoteHost, String)]) -> Option<(RemoteHost, String)> {
+async fn find_hung_apiserver(
+    site: &ClusterSite,
+    hosts: &[(RemoteHost, String)],
+) -> Option<(RemoteHost, String)> {
     for (remote, said) in hosts {
         let runs = said.lines().any(|line| line == "serves");
         if runs

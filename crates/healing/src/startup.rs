@@ -107,7 +107,9 @@ pub async fn start(
     if !parts.plan_only {
         let (leader_status, cancel) = (leader_status.clone(), stop.clone());
         beside.spawn(async move {
-            let _stopped = cancel.run_until_cancelled(announce(&leader_status)).await;
+            let _stopped = cancel
+                .run_until_cancelled(log_leader_changes(&leader_status))
+                .await;
         });
     }
 
@@ -181,9 +183,9 @@ pub async fn start(
 }
 
 /// Tells who leads at the moment when that changes, also while nothing can be seen.
-async fn announce(leader_status: &LeaderStatus) {
+async fn log_leader_changes(leader_status: &LeaderStatus) {
     leader_status.wait_known().await;
-    if let Some(other) = leader_status.other() {
+    if let Some(other) = leader_status.other_leader() {
         tracing::info!("{other} leads; this daemon waits");
     }
     loop {
@@ -208,7 +210,7 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
         }
         ElectionBackendKind::Etcd if !alone => {
             let site = parts.site.clone();
-            let open = move || status::shared(site.clone()).boxed();
+            let open = move || status::connect_shared(site.clone()).boxed();
             Candidacy::etcd(Arc::new(open), LEADER, &who, LeaseTiming::default())
         }
         _ => {

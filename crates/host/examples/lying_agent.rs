@@ -56,15 +56,15 @@ impl LyingAgent {
             3 => {
                 let lines: Vec<&str> = text.lines().collect();
                 let line = lines.get(self.random(lines.len())).copied();
-                let line = self.within(line.unwrap_or_default());
+                let line = self.replace_word(line.unwrap_or_default());
                 format!("{}\n{line}\n", text.trim_end())
             }
-            _ => self.within(text),
+            _ => self.replace_word(text),
         }
     }
 
     /// With another word in the place of one.
-    fn within(&mut self, text: &str) -> String {
+    fn replace_word(&mut self, text: &str) -> String {
         let words: Vec<&str> = text.split_inclusive([' ', '\n', '=', '"', ':']).collect();
         let at = self.random(words.len());
         let mut made = String::new();
@@ -106,7 +106,7 @@ impl LyingAgent {
             Frame::Data(id, data) if self.random(3) == 0 => match String::from_utf8(data) {
                 Ok(text) => {
                     // As long as it was, because its length was told before.
-                    let mut lie = self.within(&text).into_bytes();
+                    let mut lie = self.replace_word(&text).into_bytes();
                     lie.resize(text.len(), b'\n');
                     Frame::Data(id, lie)
                 }

@@ -107,7 +107,7 @@ impl ModuleContext {
     }
 
     /// What a module sent through a local context.
-    pub fn sent(&self) -> Vec<u8> {
+    pub fn sent_bytes(&self) -> Vec<u8> {
         match &self.source {
             ContentSource::Memory { sent, .. } => lock(sent).clone(),
             ContentSource::Channel(_) => Vec::new(),
@@ -186,7 +186,7 @@ impl ModuleContext {
     }
 
     /// Asks for many blobs in one message: then they have to be taken by [`Self::blob`] in this order, each to its end.
-    pub(crate) fn ask(&self, mut names: Vec<String>) -> Result<(), ModuleFailure> {
+    pub(crate) fn request_blobs(&self, mut names: Vec<String>) -> Result<(), ModuleFailure> {
         // What travelled with the task is here.
         names.retain(|name| self.blob_ref(name).is_none_or(|blob| blob.inline.is_none()));
         if let ContentSource::Channel(port) = &self.source
@@ -257,7 +257,7 @@ impl ModuleContext {
             ContentSource::Memory { sent, .. } => lock(sent).extend_from_slice(bytes),
             ContentSource::Channel(port) => {
                 for piece in bytes.chunks(MAX_DATA) {
-                    self.job.spend(piece.len() as u64)?;
+                    self.job.consume_credit(piece.len() as u64)?;
                     let frame = Frame::Data(self.job.id, piece.to_vec());
                     port.send(&frame).map_err(|error| connection_lost(&error))?;
                 }
@@ -267,14 +267,14 @@ impl ModuleContext {
     }
 
     /// Whether the task was cancelled. Modules that wait ask this between two looks.
-    pub fn cancelled(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         lock(&self.job.state).cancelled
     }
 
     /// The same as a failure.
     pub fn check_cancelled(&self) -> Result<(), ModuleFailure> {
-        if self.cancelled() {
-            Err(cancelled())
+        if self.is_cancelled() {
+            Err(cancellation_failure())
         } else {
             Ok(())
         }
@@ -289,14 +289,14 @@ impl ModuleContext {
             .wait_timeout_while(state, time, |state| !state.cancelled)
             .unwrap_or_else(PoisonError::into_inner);
         if state.cancelled {
-            Err(cancelled())
+            Err(cancellation_failure())
         } else {
             Ok(())
         }
     }
 }
 
-fn cancelled() -> ModuleFailure {
+fn cancellation_failure() -> ModuleFailure {
     ModuleFailure::new("cancelled")
 }
 
@@ -515,7 +515,7 @@ impl TaskChannel {
         self.wake.notify_all();
     }
 
-    pub(crate) fn miss(&self, message: String) {
+    pub(crate) fn report_missing_blob(&self, message: String) {
         lock(&self.state).missing = Some(message);
         self.wake.notify_all();
     }
@@ -527,7 +527,7 @@ impl TaskChannel {
         self.wake.notify_all();
     }
 
-    fn spend(&self, bytes: u64) -> Result<(), ModuleFailure> {
+    fn consume_credit(&self, bytes: u64) -> Result<(), ModuleFailure> {
         let mut state = lock(&self.state);
         while state.credit < bytes && !state.cancelled {
             state = self
@@ -536,7 +536,7 @@ impl TaskChannel {
                 .unwrap_or_else(PoisonError::into_inner);
         }
         if state.cancelled {
-            return Err(cancelled());
+            return Err(cancellation_failure());
         }
         state.credit -= bytes;
         Ok(())

@@ -16,7 +16,7 @@ pub enum TextEncoding {
 const BROKEN: u32 = 0x0010_ff00;
 
 /// The byte that such a letter stands for.
-fn broken(letter: char) -> Option<u8> {
+fn escaped_byte(letter: char) -> Option<u8> {
     u32::from(letter)
         .checked_sub(BROKEN)
         .and_then(|byte| u8::try_from(byte).ok())
@@ -52,7 +52,11 @@ impl TextEncoding {
         }
         let mut text = String::with_capacity(bytes.len());
         for chunk in bytes.utf8_chunks() {
-            if chunk.valid().chars().any(|letter| broken(letter).is_some()) {
+            if chunk
+                .valid()
+                .chars()
+                .any(|letter| escaped_byte(letter).is_some())
+            {
                 return Err("it holds letters of the last private plane of Unicode".to_owned());
             }
             text.push_str(chunk.valid());
@@ -73,7 +77,7 @@ impl TextEncoding {
         }
         let mut bytes = Vec::with_capacity(text.len());
         for letter in text.chars() {
-            match broken(letter) {
+            match escaped_byte(letter) {
                 Some(byte) => bytes.push(byte),
                 None => bytes.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes()),
             }

@@ -43,7 +43,7 @@ impl ModuleFailure {
 
     /// Puts what was being done before the message.
     #[must_use]
-    pub fn during(mut self, what: impl Display) -> Self {
+    pub fn with_context(mut self, what: impl Display) -> Self {
         self.message = format!("{what}: {}", self.message);
         self
     }

@@ -195,7 +195,7 @@ impl BecomeAttempt<'_> {
             .process_group(0)
             .spawn()
             .map_err(|error| {
-                self.other(&format!("cannot start {}: {error}", self.tool.display()))
+                self.other_refusal(&format!("cannot start {}: {error}", self.tool.display()))
             })?;
         let said = Arc::new(Mutex::new(Vec::new()));
         let (sender, events) = channel();
@@ -204,21 +204,21 @@ impl BecomeAttempt<'_> {
             process.stdout.take(),
             process.stderr.take(),
         ) else {
-            return Err(self.other("no pipes").into());
+            return Err(self.other_refusal("no pipes").into());
         };
         watch_errors(stderr, prompt, Arc::clone(&said), sender.clone());
         watch_output(stdout, sender);
         let mut stdin = Some(stdin);
-        match self.converse(&events, &mut stdin, &said) {
+        match self.answer_prompt(&events, &mut stdin, &said) {
             Ok(stdout) => match stdin {
                 Some(stdin) => self
-                    .greet(ChildAgent {
+                    .verify_agent_user(ChildAgent {
                         process,
                         stdin,
                         stdout,
                     })
                     .map_err(BecomeRefusal::from),
-                None => Err(self.other("its input is closed").into()),
+                None => Err(self.other_refusal("its input is closed").into()),
             },
             Err(refused) => {
                 // It may run as root, out of reach; without input it ends by itself.
@@ -266,7 +266,7 @@ impl BecomeAttempt<'_> {
     }
 
     /// Answers the prompt, until the agent starts.
-    fn converse(
+    fn answer_prompt(
         &self,
         events: &Receiver<BecomeEvent>,
         stdin: &mut Option<ChildStdin>,
@@ -290,7 +290,7 @@ impl BecomeAttempt<'_> {
                     });
                     if let Some(Err(error)) = sent {
                         return Err(self
-                            .other(&format!("it doesn't take the password: {error}"))
+                            .other_refusal(&format!("it doesn't take the password: {error}"))
                             .into());
                     }
                 }
@@ -318,19 +318,21 @@ impl BecomeAttempt<'_> {
     }
 
     /// Takes the first frame and checks that the right user answers.
-    fn greet(&self, mut agent: ChildAgent) -> Result<ChildAgent, AgentRefusal> {
+    fn verify_agent_user(&self, mut agent: ChildAgent) -> Result<ChildAgent, AgentRefusal> {
         match read_frame(&mut agent.stdout) {
             Ok(Some(Frame::Control(ControlMessage::Hello(hello))))
                 if hello.uid == self.user.uid =>
             {
                 Ok(agent)
             }
-            Ok(Some(Frame::Control(ControlMessage::Hello(hello)))) => Err(self.other(&format!(
-                "it became {} (uid {}) instead of uid {}",
-                hello.user, hello.uid, self.user.uid
-            ))),
-            Ok(_) => Err(self.other("its agent ended at once")),
-            Err(error) => Err(self.other(&error.to_string())),
+            Ok(Some(Frame::Control(ControlMessage::Hello(hello)))) => {
+                Err(self.other_refusal(&format!(
+                    "it became {} (uid {}) instead of uid {}",
+                    hello.user, hello.uid, self.user.uid
+                )))
+            }
+            Ok(_) => Err(self.other_refusal("its agent ended at once")),
+            Err(error) => Err(self.other_refusal(&error.to_string())),
         }
     }
 
@@ -412,7 +414,7 @@ impl BecomeAttempt<'_> {
             BecomeMethod::Su if has(&["authentication failure", "incorrect password"]) => {
                 self.password_needed()
             }
-            _ => self.other(&shown),
+            _ => self.other_refusal(&shown),
         };
         refusal.into()
     }
@@ -454,7 +456,7 @@ impl BecomeAttempt<'_> {
         )
     }
 
-    fn other(&self, what: &str) -> AgentRefusal {
+    fn other_refusal(&self, what: &str) -> AgentRefusal {
         refuse(
             RefusalKind::Other,
             format!("{} to {} failed: {what}", self.name(), self.user.name),

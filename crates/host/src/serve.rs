@@ -175,7 +175,7 @@ impl AgentServer {
                 self.route(*id, &frame, |job| job.allow(*bytes));
             }
             Frame::Control(ControlMessage::Missing { id, message }) => {
-                self.route(*id, &frame, |job| job.miss(message.clone()));
+                self.route(*id, &frame, |job| job.report_missing_blob(message.clone()));
             }
             Frame::Control(ControlMessage::Cancel { id }) if self.withdraw(*id) => {
                 let failure = ModuleFailure::new("it was cancelled before it began");
@@ -261,7 +261,7 @@ impl AgentServer {
                 let job = Arc::new(TaskChannel::new(id));
                 table.tasks.insert(id, TaskSlot::Here(Arc::clone(&job)));
                 drop(table);
-                if let Err(error) = self.hand_over((task, job)) {
+                if let Err(error) = self.dispatch_task((task, job)) {
                     let failure = ModuleFailure::new(format!(
                         "this host has no room for another task: {error}"
                     ));
@@ -319,7 +319,7 @@ impl AgentServer {
 
     /// Gives a task to a thread that waits for one, else to a new one: a thread with its stack and its arena of memory
     /// costs more than most tasks.
-    fn hand_over(self: &Arc<Self>, work: ThreadWork) -> io::Result<()> {
+    fn dispatch_task(self: &Arc<Self>, work: ThreadWork) -> io::Result<()> {
         let waiting = lock(&self.idle).as_mut().and_then(Vec::pop);
         let mut work = match waiting {
             None => work,
@@ -472,7 +472,7 @@ impl AgentServer {
     }
 
     /// The channel has ended and the task goes on: until it ends, or its time is over.
-    fn go_on(&self, limit: Duration) {
+    fn finish_detached(&self, limit: Duration) {
         let table = lock(&self.table);
         let (table, _) = self
             .gone
@@ -492,7 +492,7 @@ impl AgentServer {
     fn close(&self) {
         let limit = lock(&self.alone).as_ref().map(|alone| alone.limit);
         if let Some(limit) = limit {
-            self.go_on(limit);
+            self.finish_detached(limit);
         }
         // Threads that wait for a task end.
         lock(&self.idle).take();

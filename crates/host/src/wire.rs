@@ -288,7 +288,7 @@ impl FrameDecoder {
     }
 
     /// Whether the magic bytes have been seen.
-    pub fn started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         self.started
     }
 

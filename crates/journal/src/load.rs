@@ -25,11 +25,11 @@ pub enum LoadError {
         line: usize,
         reason: String,
     },
-    #[error("there is no run '{id}'{}", near(.known))]
+    #[error("there is no run '{id}'{}", list_known_runs(.known))]
     NoSuchRun { id: String, known: Vec<String> },
 }
 
-fn near(known: &[String]) -> String {
+fn list_known_runs(known: &[String]) -> String {
     match known {
         [] => "; no run is recorded here".to_owned(),
         known => format!("; there is {}", known.join(", ")),
@@ -187,7 +187,7 @@ pub enum RunState {
 
 impl RunSummary {
     /// It was begun and has come to no end of its own: somebody has to go on with it.
-    pub fn waits(&self) -> bool {
+    pub fn is_unfinished(&self) -> bool {
         let open = [RunEnd::Stuck, RunEnd::Interrupted].map(RunState::Ended);
         (self.state == RunState::Killed || open.contains(&self.state)) && !self.meta.only_plans()
     }

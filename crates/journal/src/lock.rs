@@ -21,7 +21,7 @@ pub struct LockHolder {
 }
 
 impl LockHolder {
-    pub fn of(meta: &super::RunMeta) -> Self {
+    pub fn from_run(meta: &super::RunMeta) -> Self {
         Self {
             run: meta.id.clone(),
             user: meta.user.clone(),

@@ -170,10 +170,10 @@ fn the_second_run_is_told_who_holds_the_lock() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut meta = RunMeta::new("replace-node", &["node3".to_owned()], Vec::new());
     meta.user = "ada".into();
-    let first =
-        FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::of(&meta)).expect("taken");
+    let first = FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::from_run(&meta))
+        .expect("taken");
     assert_eq!(first.left_by, None);
-    let error = FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::of(&meta))
+    let error = FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::from_run(&meta))
         .expect_err("refused");
     let text = error.to_string();
     assert!(
@@ -184,17 +184,18 @@ fn the_second_run_is_told_who_holds_the_lock() {
         text.contains(&meta.id) && text.contains("since 2"),
         "{text}"
     );
-    FileLock::take(dir.path(), "another", &LockHolder::of(&meta)).expect("another cluster is free");
+    FileLock::take(dir.path(), "another", &LockHolder::from_run(&meta))
+        .expect("another cluster is free");
     drop(first);
-    let second =
-        FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::of(&meta)).expect("free again");
+    let second = FileLock::take(dir.path(), "/x/inventory.yml", &LockHolder::from_run(&meta))
+        .expect("free again");
     assert_eq!(second.left_by, None, "an orderly end leaves no name");
 }
 
 #[test]
 fn a_lock_left_by_a_dead_run_is_taken_over_and_named() {
     let dir = tempfile::tempdir().expect("a directory");
-    let holder = LockHolder::of(&RunMeta::new("play", &[], Vec::new()));
+    let holder = LockHolder::from_run(&RunMeta::new("play", &[], Vec::new()));
     fs::write(
         dir.path().join("c.lock"),
         serde_json::to_vec(&holder).expect("json"),

@@ -162,7 +162,11 @@ impl ParsedIni {
     ///
     /// # Errors
     /// A reference to what isn't there, or to itself, and a lone percent sign.
-    pub fn interpolated(section: &IniEntries, value: &str, depth: u32) -> Result<String, String> {
+    pub fn interpolate_value(
+        section: &IniEntries,
+        value: &str,
+        depth: u32,
+    ) -> Result<String, String> {
         if depth > 10 {
             return Err("values refer to each other without an end".to_owned());
         }
@@ -193,7 +197,7 @@ impl ParsedIni {
                     "there is no '{name}' that `%({name})s` could stand for"
                 ));
             };
-            out.push_str(&Self::interpolated(
+            out.push_str(&Self::interpolate_value(
                 section,
                 found.as_deref().unwrap_or_default(),
                 depth + 1,
@@ -215,7 +219,7 @@ mod tests {
         let ini = read(text, IniOptions::default()).expect("it is an INI file");
         let a = ini.entries("a").expect("the section is there");
         assert_eq!(
-            ParsedIni::interpolated(&a, a["name"].as_deref().expect("a value"), 0).as_deref(),
+            ParsedIni::interpolate_value(&a, a["name"].as_deref().expect("a value"), 0).as_deref(),
             Ok("/srv/x")
         );
         assert_eq!(a["long"].as_deref(), Some("one\ntwo"));

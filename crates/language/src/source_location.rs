@@ -103,7 +103,7 @@ impl Diagnostic {
 
     /// Marks what Ansible could do.
     #[must_use]
-    pub fn unsupported(mut self) -> Self {
+    pub fn mark_unsupported(mut self) -> Self {
         self.unsupported = true;
         self
     }

@@ -10,7 +10,7 @@ use super::inventory::{InventoryVar, InventoryVars};
 use super::playbook::{InheritanceFrame, InheritedKeyword, Role, VariableLayers};
 use super::source_location::SourceLocation;
 use super::template::{TemplateSettings, VariableScope};
-use super::value::{DynamicObject, Key, Value, merged};
+use super::value::{DynamicObject, Key, Value, merge_deep};
 use indexmap::{IndexMap, IndexSet};
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
@@ -59,7 +59,7 @@ const CONNECTION_FACTS: &[&str] = &[
     "ansible_remote_port",
 ];
 
-fn harmless(name: &str) -> bool {
+fn is_harmless_fact(name: &str) -> bool {
     !(CONNECTION_FACTS.contains(&name)
         || name.starts_with("ansible_ssh_") && !name.starts_with("ansible_ssh_host_key_")
         || name.starts_with("ansible_become")
@@ -111,7 +111,7 @@ impl LearnedVars {
             .write()
             .unwrap_or_else(PoisonError::into_inner);
         let value = match included.get(name) {
-            Some(known) if merge => merged(known, &value),
+            Some(known) if merge => merge_deep(known, &value),
             _ => value,
         };
         included.insert(name.to_owned(), value);
@@ -194,7 +194,7 @@ impl HostScope {
         let weakest_first = below.iter().rev().chain([best.value()]);
         let value = weakest_first
             .cloned()
-            .reduce(|below, above| merged(&below, &above))?;
+            .reduce(|below, above| merge_deep(&below, &above))?;
         Some(match best {
             FoundVariable::Written(var) => FoundVariable::Written(InventoryVar { value, ..var }),
             FoundVariable::Known(_) => FoundVariable::Known(value),
@@ -204,7 +204,7 @@ impl HostScope {
     /// What every level gives for a name, the strongest first, until enough was seen.
     fn levels(&self, name: &str, facts: bool, more: &mut dyn FnMut(FoundVariable) -> bool) {
         let wanted = self.strong(name, more)
-            && self.written(name, more)
+            && self.visit_playbook_vars(name, more)
             && (!facts || self.fact(name).is_none_or(&mut *more))
             && self
                 .inventory
@@ -279,7 +279,7 @@ impl HostScope {
     }
 
     /// Variables of tasks, blocks, roles, files and the play. False: enough was seen.
-    fn written(&self, name: &str, more: &mut dyn FnMut(FoundVariable) -> bool) -> bool {
+    fn visit_playbook_vars(&self, name: &str, more: &mut dyn FnMut(FoundVariable) -> bool) -> bool {
         let mut written = |var: &InventoryVar| more(FoundVariable::Written(var.clone()));
         if let Some(frame) = &self.frame {
             let mut inside = frame.chain().filter(|frame| frame.parent.is_some());
@@ -310,7 +310,7 @@ impl HostScope {
             return None;
         }
         let value = facts.raw.get(name).cloned()?;
-        harmless(name).then_some(FoundVariable::Known(value))
+        is_harmless_fact(name).then_some(FoundVariable::Known(value))
     }
 
     /// `defaults` of the task's own role, then of the play's. False: enough was seen.
@@ -363,7 +363,13 @@ impl VariableScope for HostScope {
         add(&self.inventory);
         let facts = read(&self.learned.facts);
         names.insert("ansible_facts".to_owned());
-        names.extend(facts.raw.keys().filter(|name| harmless(name)).cloned());
+        names.extend(
+            facts
+                .raw
+                .keys()
+                .filter(|name| is_harmless_fact(name))
+                .cloned(),
+        );
         let mut add = |layer: &InventoryVars| names.extend(layer.keys().cloned());
         if let Some(play) = &self.play {
             add(&play.keywords.vars);

@@ -105,7 +105,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         known,
     };
     if let Some(action) = facts
-        .interrupted(
+        .find_interrupted_restore(
             census
                 .quorum
                 .as_ref()
@@ -136,8 +136,10 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
 
 impl DisasterFacts<'_> {
     /// The newest such run of the last day, if it was begun and has come to no end.
-    fn unfinished(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
-        let mut runs = cluster_identity::runs(self.site, None).into_iter().rev();
+    fn find_unfinished_run(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
+        let mut runs = cluster_identity::cluster_runs(self.site, None)
+            .into_iter()
+            .rev();
         let newest = runs.find(|run| {
             is_meant(run) && !run.meta.only_plans() && run.state != RunState::Ended(RunEnd::Refused)
         })?;
@@ -152,12 +154,12 @@ impl DisasterFacts<'_> {
     }
 
     /// A restore that has moved data already. What the disks show then is neither the old cluster nor the new one.
-    async fn interrupted(
+    async fn find_interrupted_restore(
         &self,
         serving: Option<(u64, usize)>,
     ) -> Result<Option<RecoveryAction>, StepFailure> {
         let intent = |run: &RunSummary| collect_facts::intent(&self.site.runs.entry(&run.meta.id));
-        let run = self.unfinished(|run| {
+        let run = self.find_unfinished_run(|run| {
             [restore_etcd::COMMAND, recover::COMMAND].contains(&run.meta.command.as_str())
                 && intent(run).is_some()
         });
@@ -170,7 +172,7 @@ impl DisasterFacts<'_> {
             has_begun |= member_host::list_old_data(remote)
                 .await?
                 .iter()
-                .any(|(path, _)| path.ends_with(&intent.aside()));
+                .any(|(path, _)| path.ends_with(&intent.old_data_name()));
         }
         // Once it has served, its own data are newer than the set.
         let has_served = self
@@ -397,7 +399,7 @@ impl DisasterFacts<'_> {
                 .iter()
                 .find(|(host, _)| host.remote.name == *name)
                 .and_then(|(_, identity)| view.by_id(identity.member));
-            let begun = self.unfinished(|run| {
+            let begun = self.find_unfinished_run(|run| {
                 run.meta.command == replace::COMMAND
                     && run.meta.options["node"] == **name
                     && run.meta.options["with"].is_null()
@@ -408,13 +410,14 @@ impl DisasterFacts<'_> {
                         && begun.is_none()
                         && !replace::lacks_node(self.site, name).await =>
                 {
-                    stopped |= !seen.healthy() || control_plane::lacks(remote).await?.is_some();
+                    stopped |=
+                        !seen.healthy() || control_plane::why_not_serving(remote).await?.is_some();
                 }
                 // What is half done comes first: etcd has one learner at a time.
                 Some(_) => missing.insert(0, name.clone()),
                 None => {
                     missing.push(name.clone());
-                    if !detect_quorum::runs(remote).await {
+                    if !detect_quorum::may_run_etcd(remote).await {
                         lost.push(name.clone());
                     }
                 }

@@ -105,7 +105,11 @@ pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<Strin
 }
 
 /// Carry connections until `stop`. Each finds its own way, so a host that dies costs the connections through it.
-pub async fn carry(listener: TcpListener, dialer: FailoverDialer, stop: &CancellationToken) {
+pub async fn forward_connections(
+    listener: TcpListener,
+    dialer: FailoverDialer,
+    stop: &CancellationToken,
+) {
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,

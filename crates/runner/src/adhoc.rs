@@ -33,11 +33,16 @@ pub(super) fn plays(
     let name = Path::new("the command line");
     loader
         .plays(&play.to_string(), name, dir)
-        .map_err(|faults| faults.into_iter().map(|fault| typed(fault, name)).collect())
+        .map_err(|faults| {
+            faults
+                .into_iter()
+                .map(|fault| without_location(fault, name))
+                .collect()
+        })
 }
 
 /// Lines and columns of the play that was made here say nothing to the person who typed.
-fn typed(mut fault: Diagnostic, name: &Path) -> Diagnostic {
+fn without_location(mut fault: Diagnostic, name: &Path) -> Diagnostic {
     if let Some(place) = fault.place.take_if(|place| *place.file == *name) {
         fault.place = Some(SourceLocation::file(&place.file));
     }

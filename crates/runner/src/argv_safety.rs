@@ -13,7 +13,7 @@ impl ModuleCall<'_> {
             && args.free_form.is_none()
             && args.map.values().all(|var| is_plain(&var.value))
             && task.frame.defaults().is_empty()
-            && !self.attempt.hides(self.templar)
+            && !self.attempt.is_no_log(self.templar)
     }
 }
 

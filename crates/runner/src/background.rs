@@ -33,14 +33,14 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     }
     let module = &*call.does;
     if is_action(module) && module != "async_status" || WITH_FILES.contains(&module) {
-        return Err(refused(call, "async is not supported for this task.")
+        return Err(async_error(call, "async is not supported for this task.")
             .hint(format!(
                 "`{module}` works on the controller, at least in part; take `async` away."
             ))
             .into());
     }
     if call.check {
-        return Err(refused(call, "check mode and async cannot be used on same task.").into());
+        return Err(async_error(call, "check mode and async cannot be used on same task.").into());
     }
     let poll = seconds(call, task.poll.as_ref())?.unwrap_or(POLL);
     let mut args = Map::new();
@@ -49,7 +49,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         Some(foreign) => {
             let (mut given, text) = actions::external_module::request(call, foreign).await?;
             let text = String::from_utf8(text).map_err(|_| {
-                refused(call, "async is not supported for modules that are no text")
+                async_error(call, "async is not supported for modules that are no text")
             })?;
             given.insert("source".to_owned(), text.into());
             ("_program", given)
@@ -113,12 +113,12 @@ async fn follow(
             } else {
                 AsyncPollState::Ok
             };
-            polled(call, jid, end);
+            emit_poll(call, jid, end);
             return Ok(done);
         }
-        polled(call, jid, AsyncPollState::Running);
+        emit_poll(call, jid, AsyncPollState::Running);
     }
-    polled(call, jid, AsyncPollState::Failed);
+    emit_poll(call, jid, AsyncPollState::Failed);
     match lost {
         Some(lost) => Err(TaskProblem::Lost(lost)),
         None => Ok(TaskResult::failed(format!(
@@ -128,7 +128,7 @@ async fn follow(
     }
 }
 
-fn polled(call: &ModuleCall<'_>, jid: &str, state: AsyncPollState) {
+fn emit_poll(call: &ModuleCall<'_>, jid: &str, state: AsyncPollState) {
     call.attempt.emit(RunEvent::Polled {
         host: call.host().to_string(),
         jid: jid.to_owned(),
@@ -171,7 +171,7 @@ fn seconds(call: &ModuleCall<'_>, var: Option<&InventoryVar>) -> Result<Option<f
         })
 }
 
-fn refused(call: &ModuleCall<'_>, message: &str) -> Diagnostic {
+fn async_error(call: &ModuleCall<'_>, message: &str) -> Diagnostic {
     let at = call
         .attempt
         .task

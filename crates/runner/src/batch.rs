@@ -7,8 +7,8 @@ use super::keywords::{RenderedKeywords, as_text, number, render};
 use super::profile::HostActivity;
 use super::run::{PlaybookRun, StopReason};
 use super::run_state::lock;
-use super::task_result::{DynamicInclude, HostDone, TaskEffect, TaskResult};
-use super::task_variables::TaskView;
+use super::task_result::{DynamicInclude, HostTaskResult, TaskEffect, TaskResult};
+use super::task_variables::TaskVariables;
 use futures::future::BoxFuture;
 use indexmap::IndexMap;
 use kopsrun_journal::{MessageLevel, NO_MORE_HOSTS, RunEvent};
@@ -186,7 +186,7 @@ impl PlayBatch {
         };
         // Few tags are templates.
         let templar = LazyCell::new(|| self.templar(&self.view(Some(task)), first));
-        let tags = super::tags::of(&task.frame, |var| match is_plain(&var.value) {
+        let tags = super::tags::collect_tags(&task.frame, |var| match is_plain(&var.value) {
             true => Ok(var.value.clone()),
             false => render(&templar, var),
         });
@@ -255,9 +255,13 @@ impl PlayBatch {
             let tell = self.run.request.tell;
             let check = keep.flag(InheritedKeyword::CheckMode).unwrap_or(None);
             let check = check.unwrap_or(self.run.request.check);
-            self.run
-                .sink
-                .emit(started(task, &name, hosts.len(), check, tell.arguments));
+            self.run.sink.emit(task_started_event(
+                task,
+                &name,
+                hosts.len(),
+                check,
+                tell.arguments,
+            ));
         }
         let lenient = keep
             .flag(InheritedKeyword::IgnoreErrors)
@@ -271,7 +275,7 @@ impl PlayBatch {
             .map(|width| self.throttle(task, width as usize));
         let begun = Instant::now();
         let done = self
-            .everywhere(task, &view, &name, &hosts, throttle, section)
+            .run_on_hosts(task, &view, &name, &hosts, throttle, section)
             .await?;
         if let Some(profile) = &self.run.request.profile {
             profile.banner(&name, hosts.len(), begun);
@@ -307,26 +311,26 @@ impl PlayBatch {
     /// The name that is shown; templates that can't be rendered are shown as they are.
     fn title(&self, task: &Task, templar: &kopsrun_language::template::Templar) -> Arc<str> {
         let Some(name) = &task.name else {
-            return super::list::unnamed(task);
+            return super::list::default_task_name(task);
         };
         let value = render(templar, name).unwrap_or_else(|_| name.value.clone());
         // A number is no name.
         match super::task_variables::text_of(&value) {
             Some(text) if !text.is_empty() => Arc::from(text.trim()),
-            _ => super::list::unnamed(task),
+            _ => super::list::default_task_name(task),
         }
     }
 
     /// Runs the task on the hosts at the same time, as many as forks and `throttle` allow.
-    async fn everywhere(
+    async fn run_on_hosts(
         self: &Arc<Self>,
         task: &Arc<Task>,
-        view: &Arc<TaskView>,
+        view: &Arc<TaskVariables>,
         name: &Arc<str>,
         hosts: &[HostName],
         throttle: Option<Arc<Semaphore>>,
         section: TaskSection,
-    ) -> Result<Vec<HostDone>, StopReason> {
+    ) -> Result<Vec<HostTaskResult>, StopReason> {
         let mut running = tokio::task::JoinSet::new();
         for (index, host) in hosts.iter().enumerate() {
             let attempt = HostTask {
@@ -365,7 +369,7 @@ impl PlayBatch {
                 (index, done)
             });
         }
-        let mut found: Vec<Option<HostDone>> = hosts.iter().map(|_| None).collect();
+        let mut found: Vec<Option<HostTaskResult>> = hosts.iter().map(|_| None).collect();
         loop {
             let next = tokio::select! {
                 next = running.join_next() => next,
@@ -394,13 +398,13 @@ impl PlayBatch {
         self: &Arc<Self>,
         task: &Arc<Task>,
         name: &Arc<str>,
-        done: Vec<HostDone>,
+        done: Vec<HostTaskResult>,
         everyone: Option<&Vec<HostName>>,
         section: TaskSection,
     ) -> Result<Vec<(HostName, DynamicInclude)>, StopReason> {
         let mut includes = Vec::new();
         for one in done {
-            let HostDone {
+            let HostTaskResult {
                 host,
                 done,
                 effects,
@@ -431,17 +435,17 @@ impl PlayBatch {
                 }
             }
             if let Some(register) = &task.register {
-                let value = super::host_task::registered(&done.result);
+                let value = super::host_task::registered_value(&done.result);
                 for receiver in receivers {
                     self.run
                         .store
-                        .learned(receiver)
+                        .learned_vars(receiver)
                         .set(register, value.clone());
                 }
             }
             self.notify(task, &done, &host)?;
             self.touch(task, &host, &done);
-            self.stand(
+            self.record_host_result(
                 task,
                 name,
                 &host,
@@ -462,13 +466,13 @@ impl PlayBatch {
         match effect {
             TaskEffect::Facts(facts) => {
                 for host in hosts {
-                    self.run.store.learned(host).add_facts(facts.clone());
+                    self.run.store.learned_vars(host).add_facts(facts.clone());
                     self.run.save_facts(host);
                 }
             }
             TaskEffect::Set(vars) => {
                 for host in hosts {
-                    let learned = self.run.store.learned(host);
+                    let learned = self.run.store.learned_vars(host);
                     for (name, value) in &vars {
                         learned.set(name, value.clone());
                     }
@@ -476,7 +480,7 @@ impl PlayBatch {
             }
             TaskEffect::Included(vars) => {
                 for host in hosts {
-                    let learned = self.run.store.learned(host);
+                    let learned = self.run.store.learned_vars(host);
                     for (name, value) in &vars {
                         let merge = self.run.request.merge_hashes;
                         learned.include(name, value.clone(), merge);
@@ -496,7 +500,7 @@ impl PlayBatch {
     }
 
     /// Where the result leaves the host, and what the recap counts.
-    fn stand(
+    fn record_host_result(
         &self,
         task: &Task,
         name: &Arc<str>,
@@ -544,8 +548,11 @@ impl PlayBatch {
             self.roster.set(
                 host,
                 HostState::Failed(HostFailure {
-                    task: Some(described(task, task.name.as_ref().map_or("", |_| name))),
-                    result: Some(super::host_task::registered(&done.result)),
+                    task: Some(describe_failed_task(
+                        task,
+                        task.name.as_ref().map_or("", |_| name),
+                    )),
+                    result: Some(super::host_task::registered_value(&done.result)),
                     shared: false,
                 }),
             );
@@ -597,7 +604,7 @@ impl PlayBatch {
 }
 
 /// The event that a task begins.
-pub(super) fn started(
+pub(super) fn task_started_event(
     task: &Task,
     name: &str,
     hosts: usize,
@@ -643,7 +650,7 @@ pub(super) fn absolute(place: &kopsrun_language::source_location::SourceLocation
 }
 
 /// `ansible_failed_task`.
-fn described(task: &Task, name: &str) -> Value {
+fn describe_failed_task(task: &Task, name: &str) -> Value {
     let mut args: IndexMap<Key, Value> = task
         .args
         .map

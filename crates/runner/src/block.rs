@@ -27,14 +27,14 @@ impl PlayBatch {
             ..rescuing
         };
         self.items(&block.tasks, hosts, inner).await?;
-        let failed = self.roster.failed(hosts);
+        let failed = self.roster.failed_hosts(hosts);
         if rescues && !failed.is_empty() {
             for host in &failed {
                 if let HostState::Failed(failure) = self.roster.get(host) {
-                    let learned = self.run.store.learned(host);
+                    let learned = self.run.store.learned_vars(host);
                     if let Some(task) = failure.task {
                         // What was written there is data now, not templates.
-                        learned.set("ansible_failed_task", task.distrusted());
+                        learned.set("ansible_failed_task", task.to_untrusted());
                     }
                     if let Some(result) = failure.result {
                         learned.set("ansible_failed_result", result);

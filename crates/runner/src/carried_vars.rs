@@ -25,10 +25,10 @@ impl CarriedVars {
     pub(super) fn above(&self, templar: &Templar) -> Templar {
         match (self.facts.is_empty(), self.vars.is_empty()) {
             (true, true) => templar.clone(),
-            (true, false) => templar.with(self.vars.clone()),
+            (true, false) => templar.with_locals(self.vars.clone()),
             (false, _) => templar
                 .with_facts(self.facts.clone())
-                .with(self.vars.clone()),
+                .with_locals(self.vars.clone()),
         }
     }
 }

@@ -19,7 +19,7 @@ impl PlaybookRun {
             role.unwrap_or_default()
         );
         let asked = question.clone();
-        let answer = tokio::task::spawn_blocking(move || asker.ask(&asked, true)).await;
+        let answer = tokio::task::spawn_blocking(move || asker.read_answer(&asked, true)).await;
         let answer = answer
             .map_err(std::io::Error::other)
             .and_then(|answer| answer);

@@ -42,7 +42,7 @@ impl GroupMembers {
     }
 
     /// A host has joined the group. Returns those outside of the limit that were in it before, the first time that it is asked.
-    fn joined(&self, group: &str, host: &str) -> Vec<HostName> {
+    fn record_join(&self, group: &str, host: &str) -> Vec<HostName> {
         let mut now = lock(&self.now);
         let first = !now.contains_key(group);
         let members = now.entry(group.to_owned()).or_default();
@@ -74,7 +74,7 @@ impl GroupMembers {
 
 impl PlaybookRun {
     /// Hosts of the inventory that `--limit` leaves out.
-    pub(super) fn outside(&self) -> BTreeSet<String> {
+    pub(super) fn excluded_hosts(&self) -> BTreeSet<String> {
         let inventory = self.store.inventory();
         let limit = self.request.limit.as_deref();
         let inside = limit.and_then(|limit| {
@@ -93,11 +93,11 @@ impl PlaybookRun {
     pub(super) fn other_members(&self, group: &str, host: &HostName) -> Vec<HostName> {
         let members = self.members.get_or_init(|| {
             let cache = self.request.facts.cache.as_ref()?;
-            Some(GroupMembers::read(cache, self.outside()))
+            Some(GroupMembers::read(cache, self.excluded_hosts()))
         });
         members
             .as_ref()
-            .map_or_else(Vec::new, |members| members.joined(group, host))
+            .map_or_else(Vec::new, |members| members.record_join(group, host))
     }
 
     pub(super) fn remember_members(&self) {
@@ -121,21 +121,21 @@ mod tests {
         let none = BTreeSet::new();
         let all = GroupMembers::read(dir.path(), none);
         for host in ["a", "b", "c"] {
-            assert!(all.joined("k8s_cluster", host).is_empty());
+            assert!(all.record_join("k8s_cluster", host).is_empty());
         }
         all.save().expect("saved");
         // Only `a` is inside; `gone` was never a member.
         let outside = ["b", "c", "gone"].map(str::to_owned).into();
         let limited = GroupMembers::read(dir.path(), outside);
         let others: Vec<String> = limited
-            .joined("k8s_cluster", "a")
+            .record_join("k8s_cluster", "a")
             .iter()
             .map(ToString::to_string)
             .collect();
         assert_eq!(others, ["b", "c"]);
         assert!(
-            limited.joined("k8s_cluster", "a").is_empty()
-                && limited.joined("other", "a").is_empty()
+            limited.record_join("k8s_cluster", "a").is_empty()
+                && limited.record_join("other", "a").is_empty()
         );
         limited.save().expect("saved");
         let again = GroupMembers::read(dir.path(), BTreeSet::new());

@@ -36,7 +36,7 @@ pub struct CachedFacts {
 
 impl FactCache {
     /// The cache of a request, when it has one.
-    pub fn of(settings: &FactSettings) -> Option<Self> {
+    pub fn from_settings(settings: &FactSettings) -> Option<Self> {
         settings.cache.as_ref().map(|dir| Self {
             dir: dir.clone(),
             prefix: settings.prefix.clone(),
@@ -101,7 +101,7 @@ impl FactCache {
     }
 
     /// When the facts of a host were written; none: there are none.
-    pub fn written(&self, host: &str) -> io::Result<Option<SystemTime>> {
+    pub fn modified_at(&self, host: &str) -> io::Result<Option<SystemTime>> {
         match fs::metadata(self.file(host)) {
             Ok(meta) => meta.modified().map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -192,7 +192,7 @@ impl PlaybookRun {
                     let facts = facts
                         .iter()
                         .map(|(name, value)| (name.clone(), Value::from_json(value)));
-                    self.store.learned(&host).add_facts(facts);
+                    self.store.learned_vars(&host).add_facts(facts);
                 }
                 Ok(None) => {}
                 Err(error) => self.warn(&format!(

@@ -1,6 +1,6 @@
 //! The strategies `free` and `host_pinned`: hosts don't wait for each other.
 
-use super::batch::{PlayBatch, started};
+use super::batch::{PlayBatch, task_started_event};
 use super::host_task::HostTask;
 use super::run::StopReason;
 use super::run_state::lock;
@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 impl PlayBatch {
     /// Every host goes through the play on its own; with `host_pinned`, no more hosts at a time than there are forks.
-    pub(super) async fn freely(self: &Arc<Self>) -> Result<(), StopReason> {
+    pub(super) async fn run_free_strategy(self: &Arc<Self>) -> Result<(), StopReason> {
         let permits = match self.play.strategy {
             PlayStrategy::HostPinned => self.run.width,
             PlayStrategy::Free | PlayStrategy::Linear => Semaphore::MAX_PERMITS,
@@ -91,7 +91,7 @@ impl HostTask {
         if *last != Some(self.task.id) {
             *last = Some(self.task.id);
             let request = &self.batch.run.request;
-            sink.emit(started(
+            sink.emit(task_started_event(
                 &self.task,
                 &self.name,
                 1,

@@ -26,7 +26,7 @@ impl TransportHostAccess {
         slurp.check = false;
         Ok(Self {
             connect: Arc::clone(&call.attempt.batch.run.connect),
-            at: call.whereabouts()?,
+            at: call.host_target()?,
             slurp,
         })
     }

@@ -58,7 +58,7 @@ impl HostStates {
 
     /// Those that still run tasks.
     pub(super) fn active(&self, hosts: &[HostName]) -> Vec<HostName> {
-        self.those(hosts, |standing| matches!(standing, HostState::Active))
+        self.filter_hosts(hosts, |standing| matches!(standing, HostState::Active))
     }
 
     /// From here on a shared failure is one as any other.
@@ -72,8 +72,8 @@ impl HostStates {
     }
 
     /// Those that a rescue takes over.
-    pub(super) fn failed(&self, hosts: &[HostName]) -> Vec<HostName> {
-        self.those(
+    pub(super) fn failed_hosts(&self, hosts: &[HostName]) -> Vec<HostName> {
+        self.filter_hosts(
             hosts,
             |standing| matches!(standing, HostState::Failed(failure) if !failure.shared),
         )
@@ -81,26 +81,26 @@ impl HostStates {
 
     /// Those for which `always` runs: failed ones too.
     pub(super) fn present(&self, hosts: &[HostName]) -> Vec<HostName> {
-        self.those(hosts, |standing| {
+        self.filter_hosts(hosts, |standing| {
             matches!(standing, HostState::Active | HostState::Failed(_))
         })
     }
 
     /// Those that `ansible_play_hosts` names: neither failed nor unreachable nor ended.
-    pub(super) fn remaining(&self, hosts: &[HostName]) -> Vec<HostName> {
-        self.those(hosts, |standing| {
+    pub(super) fn remaining_hosts(&self, hosts: &[HostName]) -> Vec<HostName> {
+        self.filter_hosts(hosts, |standing| {
             matches!(standing, HostState::Active | HostState::RoleEnded(_))
         })
     }
 
     /// Those that are not unreachable.
     pub(super) fn reachable(&self, hosts: &[HostName]) -> Vec<HostName> {
-        self.those(hosts, |standing| {
+        self.filter_hosts(hosts, |standing| {
             !matches!(standing, HostState::Unreachable)
         })
     }
 
-    fn those(&self, hosts: &[HostName], is: impl Fn(&HostState) -> bool) -> Vec<HostName> {
+    fn filter_hosts(&self, hosts: &[HostName], is: impl Fn(&HostState) -> bool) -> Vec<HostName> {
         let standings = lock(&self.standings);
         hosts
             .iter()
@@ -146,7 +146,7 @@ impl RunRecap {
     }
 
     /// Hosts that are out for the rest of the run.
-    pub(super) fn out(&self) -> usize {
+    pub(super) fn count_removed(&self) -> usize {
         lock(&self.failed).len() + lock(&self.unreachable).len()
     }
 

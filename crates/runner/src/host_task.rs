@@ -7,8 +7,8 @@ use super::keywords::{RenderedKeywords, as_text, condition, number, render};
 use super::module_call::ModuleCall;
 use super::pipelining::CallTurn;
 use super::report::ItemReport;
-use super::task_result::{HostDone, TaskEffect, TaskProblem, TaskResult};
-use super::task_variables::{TaskView, text_of};
+use super::task_result::{HostTaskResult, TaskEffect, TaskProblem, TaskResult};
+use super::task_variables::{TaskVariables, text_of};
 use indexmap::IndexMap;
 use kopsrun_journal::{ResultDetail, RunEvent};
 use kopsrun_language::inventory::{HostName, InventoryVar};
@@ -29,7 +29,7 @@ const DELAY: f64 = 5.0;
 pub(super) struct HostTask {
     pub batch: Arc<PlayBatch>,
     pub task: Arc<Task>,
-    pub view: Arc<TaskView>,
+    pub view: Arc<TaskVariables>,
     pub host: HostName,
     /// The task's name as it is shown.
     pub name: Arc<str>,
@@ -54,7 +54,7 @@ impl HostTask {
     }
 
     /// Runs the task. Never fails as a whole: whatever happens is the host's result.
-    pub(super) async fn run(self) -> HostDone {
+    pub(super) async fn run(self) -> HostTaskResult {
         let templar = self.batch.templar(&self.view, &self.host);
         let started = Instant::now();
         let request = &self.batch.run.request;
@@ -68,7 +68,7 @@ impl HostTask {
                 handler: self.task.handler,
             });
         }
-        let mut host_done = HostDone::of(&self.host);
+        let mut host_done = HostTaskResult::for_host(&self.host);
         match &self.task.looping {
             None => {
                 let done = self.run_with_retries(&templar, &IndexMap::new()).await;
@@ -84,7 +84,7 @@ impl HostTask {
     /// Takes over a result, decides whether a failure matters, and tells it.
     pub(super) fn finish(
         &self,
-        host_done: &mut HostDone,
+        host_done: &mut HostTaskResult,
         mut done: TaskResult,
         templar: &Templar,
         item: Option<String>,
@@ -110,7 +110,7 @@ impl HostTask {
                 .flatten()
                 == Some(true);
         }
-        done.no_log |= self.hides(templar);
+        done.no_log |= self.is_no_log(templar);
         // A loop notifies for all of its items when one of them changed something.
         let may_notify = done.is_changed() || item.is_some() && !done.is_skipped();
         if may_notify && !done.is_failed() && !done.unreachable {
@@ -119,7 +119,7 @@ impl HostTask {
         if let Some(fault) = done
             .notify
             .iter()
-            .find_map(|name| self.batch.unheard(name, &self.task))
+            .find_map(|name| self.batch.missing_handler(name, &self.task))
         {
             // The run ends here, before the result is told.
             self.batch.run.broken_file(fault);
@@ -158,7 +158,7 @@ impl HostTask {
     }
 
     /// True for `no_log`; what can't be decided is hidden.
-    pub(super) fn hides(&self, templar: &Templar) -> bool {
+    pub(super) fn is_no_log(&self, templar: &Templar) -> bool {
         let keep = RenderedKeywords {
             frame: &self.task.frame,
             templar,
@@ -235,17 +235,17 @@ impl HostTask {
             .map(|to| to.filter(|name| !name.is_empty()));
         let name = to.as_ref().ok().and_then(Option::as_deref);
         let templar = &match name {
-            Some(name) => self.delegated(templar, name),
+            Some(name) => self.delegated_templar(templar, name),
             None => templar.clone(),
         };
         match self.skip(templar) {
             Ok(Some(skipped)) => return skipped,
             Ok(None) => {}
-            Err(fault) => return TaskResult::of(TaskProblem::Unready(fault)),
+            Err(fault) => return TaskResult::from_problem(TaskProblem::Unready(fault)),
         }
         let to = match to {
             Ok(to) => to,
-            Err(fault) => return TaskResult::of(TaskProblem::Unready(fault)),
+            Err(fault) => return TaskResult::from_problem(TaskProblem::Unready(fault)),
         };
         let verified = RenderedKeywords {
             frame: &self.task.frame,
@@ -253,13 +253,13 @@ impl HostTask {
         }
         .verify();
         if let Err(fault) = verified {
-            return TaskResult::of(TaskProblem::Unready(fault));
+            return TaskResult::from_problem(TaskProblem::Unready(fault));
         }
         // Apart: it is large, and would be copied with each task, also with those that are skipped.
-        let tries = Box::pin(self.tries(templar, locals, to.as_deref()));
+        let tries = Box::pin(self.retry_until_done(templar, locals, to.as_deref()));
         let mut done = match tries.await {
             Ok(done) => done,
-            Err(problem) => TaskResult::of(problem),
+            Err(problem) => TaskResult::from_problem(problem),
         };
         if done.delegate.is_none() && !done.is_skipped() {
             done.delegate.name = to;
@@ -269,7 +269,7 @@ impl HostTask {
 
     /// Templates that know the host that the task is delegated to: `ansible_delegated_vars`, and how it is reached where
     /// the own host's variables don't say that of itself.
-    fn delegated(&self, templar: &Templar, name: &str) -> Templar {
+    fn delegated_templar(&self, templar: &Templar, name: &str) -> Templar {
         let to = HostName::from(name);
         let there = self.batch.templar(&self.view, &to);
         let own = self.batch.run.store.vars(&self.host);
@@ -294,10 +294,10 @@ impl HostTask {
         }));
         let vars = Value::dict(IndexMap::from([(Key(Value::name(name)), vars)]));
         locals.insert("ansible_delegated_vars".to_owned(), vars);
-        templar.with(locals)
+        templar.with_locals(locals)
     }
 
-    async fn tries(
+    async fn retry_until_done(
         &self,
         templar: &Templar,
         locals: &IndexMap<String, Value>,
@@ -326,7 +326,7 @@ impl HostTask {
         let delay = Duration::from_secs_f64(if delay < 0.0 { 1.0 } else { delay });
         let mut attempt = 1;
         loop {
-            let mut done = self.limited(templar, locals, to).await?;
+            let mut done = self.run_with_timeout(templar, locals, to).await?;
             if done.unreachable {
                 return Ok(done);
             }
@@ -334,14 +334,14 @@ impl HostTask {
             if attempts > 1 {
                 done.result.insert("attempts".to_owned(), attempt.into());
             }
-            let after = self.after(templar, &done);
+            let after = self.templar_with_result(templar, &done);
             if !done.is_skipped() {
                 self.decide(&after, &mut done);
             }
             if attempts <= 1 {
                 return Ok(done);
             }
-            if self.until_holds(&self.after(templar, &done), &done)? {
+            if self.until_holds(&self.templar_with_result(templar, &done), &done)? {
                 return Ok(done);
             }
             if attempt == attempts {
@@ -353,14 +353,14 @@ impl HostTask {
                     .or_insert_with(|| "the condition of `until` never came true".into());
                 return Ok(done);
             }
-            self.tell_retry(self.hides(templar), &done, attempts - attempt, attempts);
+            self.emit_retry(self.is_no_log(templar), &done, attempts - attempt, attempts);
             tokio::time::sleep(delay).await;
             attempt += 1;
         }
     }
 
     /// Tells that the task failed and is tried again.
-    fn tell_retry(&self, no_log: bool, done: &TaskResult, left: u32, retries: u32) {
+    fn emit_retry(&self, no_log: bool, done: &TaskResult, left: u32, retries: u32) {
         let named = self.task.name.is_some();
         let role = self.task.frame.role().filter(|_| !named);
         let mut delegate = done.delegate.clone();
@@ -392,7 +392,7 @@ impl HostTask {
     }
 
     /// One call within the time that `timeout` gives.
-    async fn limited(
+    async fn run_with_timeout(
         &self,
         templar: &Templar,
         locals: &IndexMap<String, Value>,
@@ -429,7 +429,7 @@ impl HostTask {
     }
 
     /// Templates that see the result under the name of `register`, and the variables that the call sets.
-    fn after(&self, templar: &Templar, done: &TaskResult) -> Templar {
+    fn templar_with_result(&self, templar: &Templar, done: &TaskResult) -> Templar {
         let mut carried = CarriedVars::default();
         for effect in &done.effects {
             carried.add(effect);
@@ -437,7 +437,7 @@ impl HostTask {
         if let Some(name) = &self.task.register {
             carried
                 .vars
-                .insert(name.to_string(), registered(&done.result));
+                .insert(name.to_string(), registered_value(&done.result));
         }
         carried.above(templar)
     }
@@ -547,7 +547,7 @@ fn complete(done: &mut TaskResult) {
 }
 
 /// A result as templates see it: data, never a template.
-pub(super) fn registered(result: &serde_json::Map<String, Json>) -> Value {
+pub(super) fn registered_value(result: &serde_json::Map<String, Json>) -> Value {
     Value::from_json(&Json::Object(result.clone()))
 }
 

@@ -18,7 +18,7 @@ use std::sync::{Arc, PoisonError};
 const DEPTH: usize = 64;
 
 /// `include_tasks` and `include_role`, as far as one host is concerned.
-pub(super) fn ask(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+pub(super) fn resolve_include(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let task = &call.attempt.task;
     let what = if &*task.module == "include_tasks" {
         let name = call.free.clone().or_else(|| call.text("file"));
@@ -72,7 +72,7 @@ pub(super) fn ask(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             what,
             locals: call.locals.clone(),
             label: None,
-            hidden: call.attempt.hides(call.templar),
+            hidden: call.attempt.is_no_log(call.templar),
         })))
 }
 
@@ -150,7 +150,7 @@ impl PlayBatch {
                     for host in &members {
                         self.run.recap.count(host, |counts| counts.ok += 1);
                     }
-                    self.run.sink.emit(included(&include, &members));
+                    self.run.sink.emit(included_event(&include, &members));
                     ready.push((items, members));
                 }
                 Err(faults) => {
@@ -210,7 +210,7 @@ impl PlayBatch {
         match &include.what {
             IncludeWhat::Missing(fault) => Err(vec![fault.clone()]),
             IncludeWhat::Tasks(path) => {
-                circle(path, &task.frame, task)?;
+                check_recursion(path, &task.frame, task)?;
                 let inside = inside(params, Arc::clone(&task.frame.includes));
                 let included = run.loader.include_tasks(
                     path,
@@ -230,7 +230,7 @@ impl PlayBatch {
                         .map(|from| format!(" ({from})"))
                         .unwrap_or_default()
                 ));
-                circle(&step, &task.frame, task)?;
+                check_recursion(&step, &task.frame, task)?;
                 let includes = task.frame.includes.iter().cloned().chain([step]).collect();
                 let inside = inside(params, includes);
                 let loaded = run
@@ -312,7 +312,7 @@ impl PlayBatch {
 }
 
 /// The event that an include happens.
-fn included(include: &DynamicInclude, hosts: &[HostName]) -> RunEvent {
+fn included_event(include: &DynamicInclude, hosts: &[HostName]) -> RunEvent {
     RunEvent::Included {
         path: match &include.what {
             IncludeWhat::Missing(_) => String::new(),
@@ -350,7 +350,7 @@ fn absolute(path: &std::path::Path, nested: bool) -> PathBuf {
 }
 
 /// A file inside itself for the nth time, with no end in sight.
-fn circle(
+fn check_recursion(
     step: &std::path::Path,
     frame: &InheritanceFrame,
     task: &Task,

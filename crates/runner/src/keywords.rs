@@ -2,7 +2,9 @@
 
 use super::task_variables::{fault, text_of};
 use kopsrun_language::inventory::InventoryVar;
-use kopsrun_language::playbook::{InheritanceFrame, InheritedKeyword, KeywordType, holds, word_of};
+use kopsrun_language::playbook::{
+    InheritanceFrame, InheritedKeyword, KeywordType, keyword_type, word_of,
+};
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::Templar;
 use kopsrun_language::value::Value;
@@ -54,7 +56,7 @@ impl RenderedKeywords<'_> {
         for (keyword, var) in set {
             let plain = matches!(&var.value, Value::Bool(_) | Value::Int(_));
             let templated = matches!(&var.value, Value::Str(text) if text.text.contains("{{"));
-            match holds(*keyword) {
+            match keyword_type(*keyword) {
                 KeywordType::Switch if !plain => drop(self.flag(*keyword)?),
                 KeywordType::Number if !plain => drop(self.number(*keyword)?),
                 KeywordType::Text if templated => drop(self.value(*keyword)?),

@@ -2,7 +2,7 @@
 
 use super::keywords::{as_text, render};
 use super::prepare::{extra_vars, reader};
-use super::prompt::unanswered;
+use super::prompt::with_prompt_defaults;
 use super::request::{PlayError, PlaySource, PlaybookRequest};
 use super::run_state::groups;
 use super::tags::{self, TagSelection};
@@ -108,7 +108,7 @@ fn play_listing(
     warnings: &mut Vec<Diagnostic>,
 ) -> Result<PlayListing, Diagnostic> {
     let extra = extra_vars(request);
-    let play = &unanswered(play, &extra);
+    let play = &with_prompt_defaults(play, &extra);
     let inventory = &request.inventory;
     let magic = magic(request, inventory, groups(inventory), &play.dir());
     let templar = play_templar(request, magic, extra, loader, play);
@@ -131,7 +131,7 @@ fn play_listing(
     let wanted = TagSelection::new(&request.tags, &request.skip_tags);
     let mut tasks = Vec::new();
     let mut visit = |task: &Task| {
-        let has = tags::of(&task.frame, |var| {
+        let has = tags::collect_tags(&task.frame, |var| {
             Ok(render(&templar, var).unwrap_or_else(|_| var.value.clone()))
         })
         .unwrap_or_default();
@@ -157,7 +157,7 @@ fn play_listing(
     ] {
         walk(items, &mut visit);
     }
-    let own = tags::of(&play.frame, |var| render(&templar, var)).unwrap_or_default();
+    let own = tags::collect_tags(&play.frame, |var| render(&templar, var)).unwrap_or_default();
     Ok(PlayListing {
         name: text(&play.name),
         patterns,
@@ -168,7 +168,7 @@ fn play_listing(
 }
 
 /// What stands for the name of a task that has none: its module, and which role an `include_role` includes.
-pub(super) fn unnamed(task: &Task) -> Arc<str> {
+pub(super) fn default_task_name(task: &Task) -> Arc<str> {
     let role = task.args.get("name").or_else(|| task.args.get("role"));
     match role {
         Some(role) if &*task.module == "include_role" => {

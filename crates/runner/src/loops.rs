@@ -1,10 +1,10 @@
 //! Loops: the items of a task, one turn for each, and what came of them together.
 
 use super::carried_vars::CarriedVars;
-use super::host_task::{HostTask, registered};
+use super::host_task::{HostTask, registered_value};
 use super::keywords::{as_text, boolean, condition, number, render};
 use super::report::LoopReport;
-use super::task_result::{HostDone, TaskEffect, TaskProblem, TaskResult};
+use super::task_result::{HostTaskResult, TaskEffect, TaskProblem, TaskResult};
 use super::task_variables::fault;
 use futures::StreamExt;
 use indexmap::IndexMap;
@@ -24,7 +24,7 @@ impl HostTask {
         &self,
         looping: &TaskLoop,
         templar: &Templar,
-        host_done: &mut HostDone,
+        host_done: &mut HostTaskResult,
         started: Instant,
     ) {
         let prepared = self
@@ -39,7 +39,7 @@ impl HostTask {
                 // A condition that doesn't need the item may say that the loop doesn't matter.
                 let done = match self.skip(templar) {
                     Ok(Some(skipped)) => skipped,
-                    _ => TaskResult::of(TaskProblem::Unready(fault)),
+                    _ => TaskResult::from_problem(TaskProblem::Unready(fault)),
                 };
                 return self.finish(host_done, done, templar, None, started);
             }
@@ -60,7 +60,7 @@ impl HostTask {
         let mut turns = Vec::new();
         // What items set and register is seen by the items after them.
         let mut carried = CarriedVars::default();
-        let mut queued = self.queued(looping, templar, &items);
+        let mut queued = self.pipeline_items(looping, templar, &items);
         for index in 0..items.len() {
             if index > 0
                 && let Some(pause) = pause
@@ -76,12 +76,12 @@ impl HostTask {
                 // This item, and so perhaps those after it, may depend on the result of the one before.
                 queued = None;
             }
-            let mut turn = match self.turn(looping, &known, &items, index, done).await {
+            let mut turn = match self.run_item(looping, &known, &items, index, done).await {
                 Ok(turn) => turn,
                 // The task as a whole fails, as in Ansible: what earlier items gave is lost.
                 Err(done) => return self.finish(host_done, done, templar, None, started),
             };
-            self.carry(&turn, &mut carried);
+            self.carry_over_vars(&turn, &mut carried);
             let over = self.is_over(looping, templar, &carried, &items, index, &mut turn);
             turns.push(turn);
             if over {
@@ -109,7 +109,7 @@ impl HostTask {
         }
         let name = |name: &Arc<str>| {
             let var = InventoryVar {
-                value: Value::written(&**name, TextOrigin::File(&self.task.place)),
+                value: Value::from_operator(&**name, TextOrigin::File(&self.task.place)),
                 place: self.task.place.clone(),
             };
             Ok::<_, Diagnostic>(Arc::from(as_text(&render(templar, &var)?)))
@@ -121,17 +121,17 @@ impl HostTask {
     }
 
     /// One turn of a loop, of a call that was `done` or is made here; the error is that the task can't begin with this item.
-    async fn turn(
+    async fn run_item(
         &self,
         looping: &TaskLoop,
         templar: &Templar,
         items: &[Value],
         index: usize,
         done: Option<TaskResult>,
-    ) -> Result<HostDone, TaskResult> {
+    ) -> Result<HostTaskResult, TaskResult> {
         let item = &items[index];
         let locals = locals(looping, items, index, templar);
-        let local = templar.with(locals.clone());
+        let local = templar.with_locals(locals.clone());
         let started = Instant::now();
         let mut done = match done {
             Some(done) => done,
@@ -151,7 +151,7 @@ impl HostTask {
             add("ansible_loop", extended.to_json());
         }
         let label = match looping.label.as_ref().map(|label| {
-            let seen = self.labelled(&local, &done);
+            let seen = self.label_templar(&local, &done);
             render(&seen, label)
         }) {
             None => Ok(item.clone()),
@@ -179,31 +179,31 @@ impl HostTask {
                 include.label = Some(label.clone());
             }
         }
-        let mut turn = HostDone::of(&self.host);
+        let mut turn = HostTaskResult::for_host(&self.host);
         self.finish(&mut turn, done, &local, Some(label), started);
         Ok(turn)
     }
 
     /// Templates for the label, which may use what this very item registers.
-    fn labelled(&self, templar: &Templar, done: &TaskResult) -> Templar {
+    fn label_templar(&self, templar: &Templar, done: &TaskResult) -> Templar {
         match &self.task.register {
             None => templar.clone(),
-            Some(name) => templar.with(IndexMap::from([(
+            Some(name) => templar.with_locals(IndexMap::from([(
                 name.to_string(),
-                registered(&done.result),
+                registered_value(&done.result),
             )])),
         }
     }
 
     /// Adds what an item set and registered.
-    fn carry(&self, turn: &HostDone, carried: &mut CarriedVars) {
+    fn carry_over_vars(&self, turn: &HostTaskResult, carried: &mut CarriedVars) {
         for (_, effect) in &turn.effects {
             carried.add(effect);
         }
         if let Some(name) = &self.task.register {
             carried
                 .vars
-                .insert(name.to_string(), registered(&turn.done.result));
+                .insert(name.to_string(), registered_value(&turn.done.result));
         }
     }
 
@@ -215,14 +215,14 @@ impl HostTask {
         carried: &CarriedVars,
         items: &[Value],
         index: usize,
-        turn: &mut HostDone,
+        turn: &mut HostTaskResult,
     ) -> bool {
         if looping.break_when.is_empty() {
             return false;
         }
         let local = carried
             .above(templar)
-            .with(locals(looping, items, index, templar));
+            .with_locals(locals(looping, items, index, templar));
         for when in &looping.break_when {
             match condition(&local, when) {
                 Ok(true) => {}
@@ -259,7 +259,7 @@ impl HostTask {
         };
         let short = lookup.rsplit('.').next().unwrap_or(lookup);
         let terms = if short == "first_found" {
-            defined(templar, &looping.terms.value).unwrap_or_else(|| Value::list(Vec::new()))
+            render_defined(templar, &looping.terms.value).unwrap_or_else(|| Value::list(Vec::new()))
         } else {
             render(templar, &looping.terms)?
         };
@@ -281,7 +281,7 @@ impl HostTask {
 }
 
 /// The result of a loop from those of its turns.
-fn collect(host_done: &mut HostDone, turns: Vec<HostDone>) {
+fn collect(host_done: &mut HostTaskResult, turns: Vec<HostTaskResult>) {
     let any = |is: fn(&TaskResult) -> bool| turns.iter().any(|turn| is(&turn.done));
     let (changed, failed) = (any(TaskResult::is_changed), any(TaskResult::is_failed));
     let unreachable = turns.iter().any(|turn| turn.done.unreachable);
@@ -328,17 +328,19 @@ fn collect(host_done: &mut HostDone, turns: Vec<HostDone>) {
 }
 
 /// What of a value can be rendered: names that aren't defined only drop the text that uses them.
-fn defined(templar: &Templar, value: &Value) -> Option<Value> {
+fn render_defined(templar: &Templar, value: &Value) -> Option<Value> {
     match value {
         Value::List(items) => {
             let items = items.read().ok()?.clone();
-            let items = items.iter().filter_map(|item| defined(templar, item));
+            let items = items
+                .iter()
+                .filter_map(|item| render_defined(templar, item));
             Some(Value::list(items.collect()))
         }
         Value::Dict(entries) => {
             let entries = entries.read().ok()?.clone().into_iter();
             let entries =
-                entries.filter_map(|(name, value)| Some((name, defined(templar, &value)?)));
+                entries.filter_map(|(name, value)| Some((name, render_defined(templar, &value)?)));
             Some(Value::dict(entries.collect()))
         }
         other => templar.render(other).ok(),

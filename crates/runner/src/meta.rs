@@ -1,6 +1,6 @@
 //! `meta`, and handlers.
 
-use super::batch::{PlayBatch, TaskSection, started};
+use super::batch::{PlayBatch, TaskSection, task_started_event};
 use super::host_states::{HostFailure, HostState};
 use super::keywords::{RenderedKeywords, as_text, condition, render};
 use super::run::StopReason;
@@ -44,7 +44,7 @@ impl PlayBatch {
                 let check = self.run.request.check;
                 self.run
                     .sink
-                    .emit(started(task, name, hosts.len(), check, false));
+                    .emit(task_started_event(task, name, hosts.len(), check, false));
             }
             let templar = self.templar(&view, host);
             let mut holds = true;
@@ -57,9 +57,11 @@ impl PlayBatch {
                 if let Some(last) = &self.free {
                     *lock(last) = Some(task.id);
                     let check = self.run.request.check;
-                    self.run.sink.emit(started(task, name, 1, check, false));
+                    self.run
+                        .sink
+                        .emit(task_started_event(task, name, 1, check, false));
                 }
-                self.run.sink.emit(skipped(host, name, &what));
+                self.run.sink.emit(skipped_event(host, name, &what));
             }
         }
         if chosen.is_empty() {
@@ -105,7 +107,7 @@ impl PlayBatch {
             }
             "clear_facts" => {
                 for host in &self.hosts {
-                    self.run.store.learned(host).clear_facts();
+                    self.run.store.learned_vars(host).clear_facts();
                     if let Some(cache) = &self.run.cache
                         && let Err(error) = cache.clear(host)
                     {
@@ -167,7 +169,7 @@ impl PlayBatch {
         let to = to.filter(|name| !name.is_empty());
         let call = super::module_call::ModuleCall::new(&attempt, &templar, &locals, to.as_deref())
             .map_err(StopReason::Fault)?;
-        let at = call.whereabouts().map_err(StopReason::Fault)?;
+        let at = call.host_target().map_err(StopReason::Fault)?;
         self.run.connect.reset(&at).await;
         Ok(())
     }
@@ -181,7 +183,7 @@ impl PlayBatch {
         host: &HostName,
     ) -> Result<(), StopReason> {
         for name in &done.notify {
-            if let Some(fault) = self.unheard(name, task) {
+            if let Some(fault) = self.missing_handler(name, task) {
                 return Err(StopReason::Fault(fault));
             }
             if task.handler {
@@ -198,11 +200,11 @@ impl PlayBatch {
     }
 
     /// The fault when nobody hears a notification.
-    pub(super) fn unheard(self: &Arc<Self>, name: &str, task: &Task) -> Option<Diagnostic> {
+    pub(super) fn missing_handler(self: &Arc<Self>, name: &str, task: &Task) -> Option<Diagnostic> {
         if !self.handlers_named(name).is_empty() {
             return None;
         }
-        if self.run.request.configured("ERROR_ON_MISSING_HANDLER") == Some(false) {
+        if self.run.request.config_flag("ERROR_ON_MISSING_HANDLER") == Some(false) {
             self.run.warn(&format!(
                 "The requested handler '{name}' was not found in either the main handlers list nor in the listening \
                  handlers list"
@@ -407,7 +409,7 @@ impl PlayBatch {
 }
 
 /// The event that a host doesn't do what `meta` says.
-fn skipped(host: &HostName, name: &str, what: &str) -> RunEvent {
+fn skipped_event(host: &HostName, name: &str, what: &str) -> RunEvent {
     let reason = format!("{what} conditional evaluated to False");
     RunEvent::HostResult {
         host: host.to_string(),

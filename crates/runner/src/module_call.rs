@@ -110,7 +110,7 @@ impl<'a> ModuleCall<'a> {
             return Ok(());
         }
         let name = InventoryVar {
-            value: Value::written(&*task.action, TextOrigin::File(&task.place)),
+            value: Value::from_operator(&*task.action, TextOrigin::File(&task.place)),
             place: task.place.clone(),
         };
         let name = as_text(&render(self.templar, &name)?);
@@ -325,13 +325,13 @@ impl<'a> ModuleCall<'a> {
             Some(name) => {
                 let batch = &self.attempt.batch;
                 let templar = batch.templar(&self.attempt.view, name);
-                (name.clone(), templar.with(self.locals.clone()))
+                (name.clone(), templar.with_locals(self.locals.clone()))
             }
         }
     }
 
     /// How the host that is worked on is reached.
-    pub(super) fn whereabouts(&self) -> Result<HostTarget, Diagnostic> {
+    pub(super) fn host_target(&self) -> Result<HostTarget, Diagnostic> {
         let (name, templar) = self.target();
         let keep = RenderedKeywords {
             frame: &self.attempt.task.frame,
@@ -484,7 +484,7 @@ impl<'a> ModuleCall<'a> {
         }))
     }
 
-    fn gathers(&self) -> bool {
+    fn gathers_facts(&self) -> bool {
         matches!(&*self.does, "setup" | "gather_facts")
     }
 
@@ -512,7 +512,7 @@ impl<'a> ModuleCall<'a> {
             let value = match render(self.templar, var) {
                 Ok(value) => value,
                 // As in Ansible: a play's environment that needs facts is left out where they are gathered.
-                Err(fault) if self.gathers() && fault.message.contains("ansible_env") => {
+                Err(fault) if self.gathers_facts() && fault.message.contains("ansible_env") => {
                     self.without_facts(var)
                 }
                 Err(fault) => return Err(fault),
@@ -561,7 +561,7 @@ impl<'a> ModuleCall<'a> {
     }
 
     /// Arguments that are wrong: a failure in Ansible's words, with ours beside it.
-    pub(super) fn refused(&self, error: host::ArgError) -> TaskResult {
+    pub(super) fn argument_failure(&self, error: host::ArgError) -> TaskResult {
         let at = error
             .arg
             .as_deref()
@@ -610,7 +610,7 @@ impl<'a> ModuleCall<'a> {
                 ));
             }
             if let Err(error) = host::normalise(spec, &args) {
-                return Ok(self.refused(error));
+                return Ok(self.argument_failure(error));
             }
         }
         let args = self.with_shell(module, args)?;
@@ -627,7 +627,7 @@ impl<'a> ModuleCall<'a> {
                 self.fault(format!("{what} can't be read: {error}"))
             })?);
         }
-        let at = self.whereabouts()?;
+        let at = self.host_target()?;
         let connect = &self.attempt.batch.run.connect;
         let outcome = match self.attempt.take_turn(self.templar)? {
             Some(turn) if at.connection != "local" => {
@@ -637,14 +637,14 @@ impl<'a> ModuleCall<'a> {
             // On this machine, templates may read what the task writes: the next one waits for its end.
             _turn => connect.run(&at, task, blobs).await?,
         };
-        Ok(self.learn(module, TaskResult::from_outcome(outcome)))
+        Ok(self.store_facts(module, TaskResult::from_outcome(outcome)))
     }
 
     /// Runs a module on the controller, as the user of kopsrun: what it is given doesn't reach the host.
     pub(super) async fn on_controller(&self, module: &str) -> Result<TaskResult, TaskProblem> {
         let args = self.json_args();
         if let Some(Err(error)) = host::spec(module).map(|spec| host::normalise(spec, &args)) {
-            return Ok(self.refused(error));
+            return Ok(self.argument_failure(error));
         }
         let mut task = self.task(module, args)?;
         task.escalate = None;
@@ -654,7 +654,7 @@ impl<'a> ModuleCall<'a> {
     }
 
     /// Facts that modules return become facts of the host.
-    fn learn(&self, module: &str, mut done: TaskResult) -> TaskResult {
+    fn store_facts(&self, module: &str, mut done: TaskResult) -> TaskResult {
         if let Some(Json::Object(facts)) = done.result.get("ansible_facts") {
             let facts = facts
                 .iter()

@@ -46,7 +46,7 @@ impl CallQueue {
     }
 
     /// Waits until the calls before this one are on their way; None when it has to wait for their answers too.
-    pub(super) async fn turn(self: &Arc<Self>, index: usize) -> Option<CallTurn> {
+    pub(super) async fn wait_for_turn(self: &Arc<Self>, index: usize) -> Option<CallTurn> {
         let mut turn = self.turn.subscribe();
         let now = turn.wait_for(|now| *now == index || *now == CLOSED).await;
         now.is_ok_and(|now| *now == index).then(|| CallTurn {
@@ -84,7 +84,7 @@ impl Drop for CallTurn {
 impl HostTask {
     /// The calls of a loop's items, each sent right after the one before it. None from an item on that may depend on the
     /// result before it; as a whole where the task doesn't allow it.
-    pub(super) fn queued<'a>(
+    pub(super) fn pipeline_items<'a>(
         &'a self,
         looping: &'a TaskLoop,
         templar: &'a Templar,
@@ -110,16 +110,16 @@ impl HostTask {
         let calls = (0..items.len()).map(move |index| {
             let queue = Arc::clone(&queue);
             async move {
-                let turn = queue.turn(index).await?;
+                let turn = queue.wait_for_turn(index).await?;
                 let locals = locals(looping, items, index, templar);
-                let templar = templar.with(locals.clone()).watched();
+                let templar = templar.with_locals(locals.clone()).with_usage_tracking();
                 let attempt = self.with_turn(turn);
                 let done = attempt.run_with_retries(&templar, &locals).await;
                 // Still there: nothing was sent.
                 let Some(turn) = lock(&attempt.turn).take() else {
                     return Some(done);
                 };
-                let depends = self.depends(&templar) && !turn.is_first();
+                let depends = self.uses_own_result(&templar) && !turn.is_first();
                 if depends || done.unready {
                     turn.close();
                 }
@@ -132,7 +132,7 @@ impl HostTask {
     /// Takes the turn of the call that is about to be sent.
     pub(super) fn take_turn(&self, templar: &Templar) -> Result<Option<CallTurn>, TaskProblem> {
         let mut place = lock(&self.turn);
-        let depends = self.depends(templar);
+        let depends = self.uses_own_result(templar);
         match place.as_ref().map(CallTurn::is_first) {
             // Rendered without the result that it asks for. The turn stays where it is, by which the loop knows.
             Some(false) if depends => {
@@ -149,7 +149,7 @@ impl HostTask {
     }
 
     /// What was rendered may have used a result of the task itself: in a loop that is the one before.
-    fn depends(&self, templar: &Templar) -> bool {
+    fn uses_own_result(&self, templar: &Templar) -> bool {
         let own = self.task.register.as_ref();
         own.is_some_and(|name| templar.has_used(name))
     }
@@ -162,8 +162,8 @@ mod tests {
     #[tokio::test]
     async fn turns_come_in_their_order_until_the_queue_is_closed() {
         let queue = CallQueue::new();
-        let first = queue.turn(0).await.expect("nobody is before it");
-        let (second, third) = (queue.turn(1), queue.turn(2));
+        let first = queue.wait_for_turn(0).await.expect("nobody is before it");
+        let (second, third) = (queue.wait_for_turn(1), queue.wait_for_turn(2));
         tokio::pin!(second, third);
         assert!(futures::poll!(second.as_mut()).is_pending());
         drop(first);

@@ -167,13 +167,13 @@ pub(super) async fn run(
     };
     let result = run_all(request, ready, extra, together.clone(), connect, sink).await;
     if let Some(together) = together {
-        together.leave(&how(&result)).await;
+        together.leave(&describe_end(&result)).await;
     }
     result
 }
 
 /// How a run ended, for the other shards.
-fn how(result: &Result<PlaybookSummary, PlayError>) -> String {
+fn describe_end(result: &Result<PlaybookSummary, PlayError>) -> String {
     match result {
         Ok(summary) if summary.interrupted => "interrupted".to_owned(),
         Ok(_) => "it has ended".to_owned(),
@@ -214,7 +214,7 @@ async fn run_all(
             tags: TagSelection::new(&request.tags, &request.skip_tags),
             forks: Arc::new(Semaphore::new(width)),
             width,
-            cache: FactCache::of(&request.facts),
+            cache: FactCache::from_settings(&request.facts),
             members: OnceLock::new(),
             sums: Arc::clone(&sums),
             stats: Arc::clone(&stats),

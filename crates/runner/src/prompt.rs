@@ -32,7 +32,7 @@ struct PromptHash {
 }
 
 impl PromptQuestion {
-    fn of(value: &Value) -> Option<Self> {
+    fn from_value(value: &Value) -> Option<Self> {
         let Value::Dict(entries) = value else {
             return None;
         };
@@ -63,7 +63,7 @@ impl PromptQuestion {
 
 impl PromptQuestion {
     /// What becomes of the answer.
-    fn kept(
+    fn process_answer(
         &self,
         answer: Value,
         templar: &Templar,
@@ -80,22 +80,22 @@ impl PromptQuestion {
         ];
         let known = known.map(|(name, value)| (name.to_owned(), value));
         let hashed = InventoryVar {
-            value: Value::written(
+            value: Value::from_operator(
                 "{{ answer | password_hash(kind, salt, size) }}",
                 TextOrigin::Program,
             ),
             place: place.clone(),
         };
-        render(&templar.with(known.into_iter().collect()), &hashed)
+        render(&templar.with_locals(known.into_iter().collect()), &hashed)
     }
 }
 
 /// The play with the defaults of its questions: listings ask nobody.
-pub(super) fn unanswered(play: &Play, extra: &InventoryVars) -> Play {
+pub(super) fn with_prompt_defaults(play: &Play, extra: &InventoryVars) -> Play {
     let mut play = play.clone();
     let mut frame = of_answers(&play);
     for var in &play.prompts {
-        let Some(question) = PromptQuestion::of(&var.value) else {
+        let Some(question) = PromptQuestion::from_value(&var.value) else {
             continue;
         };
         if !extra.contains_key(&question.name) {
@@ -123,7 +123,10 @@ fn of_answers(play: &Play) -> InheritanceFrame {
 impl PlaybookRun {
     /// The play with the variables that the operator was asked for. Extra variables need no question; where nobody can
     /// answer, the default counts.
-    pub(super) async fn answered(&self, play: &Arc<Play>) -> Result<Arc<Play>, StopReason> {
+    pub(super) async fn with_prompt_answers(
+        &self,
+        play: &Arc<Play>,
+    ) -> Result<Arc<Play>, StopReason> {
         if play.prompts.is_empty() {
             return Ok(Arc::clone(play));
         }
@@ -131,7 +134,7 @@ impl PlaybookRun {
         let mut frame = of_answers(play);
         for var in &play.prompts {
             let value = render(&templar, var).map_err(StopReason::Refused)?;
-            let question = PromptQuestion::of(&value).ok_or_else(|| {
+            let question = PromptQuestion::from_value(&value).ok_or_else(|| {
                 StopReason::Refused(
                     Diagnostic::new("a question of `vars_prompt` is a mapping with a `name`")
                         .at(&var.place),
@@ -140,7 +143,7 @@ impl PlaybookRun {
             if self.extra.contains_key(&question.name) {
                 continue;
             }
-            let answer = self.ask(&question).await.map_err(|error| {
+            let answer = self.prompt_operator(&question).await.map_err(|error| {
                 StopReason::Refused(
                     Diagnostic::new(format!(
                         "the answer to `{}` can't be read: {error}",
@@ -151,7 +154,7 @@ impl PlaybookRun {
             })?;
             let place = var.place.clone();
             let value = question
-                .kept(answer, &templar, &place)
+                .process_answer(answer, &templar, &place)
                 .map_err(StopReason::Refused)?;
             frame
                 .keywords
@@ -164,7 +167,7 @@ impl PlaybookRun {
         Ok(Arc::new(answered))
     }
 
-    async fn ask(&self, question: &PromptQuestion) -> std::io::Result<Value> {
+    async fn prompt_operator(&self, question: &PromptQuestion) -> std::io::Result<Value> {
         let Some(asker) = self.request.asker.clone() else {
             self.warn("Not prompting as we are not in interactive mode");
             // What Ansible makes of no answer.
@@ -182,13 +185,15 @@ impl PlaybookRun {
         let echo = !question.private;
         let typed = tokio::task::spawn_blocking(move || {
             loop {
-                let typed = asker.ask(&text, echo)?;
+                let typed = asker.read_answer(&text, echo)?;
                 match &again {
-                    Some(again) if asker.ask(again, echo)? != typed => sink.emit(RunEvent::Note {
-                        level: MessageLevel::Info,
-                        text: "***** VALUES ENTERED DO NOT MATCH ****".to_owned(),
-                        host: None,
-                    }),
+                    Some(again) if asker.read_answer(again, echo)? != typed => {
+                        sink.emit(RunEvent::Note {
+                            level: MessageLevel::Info,
+                            text: "***** VALUES ENTERED DO NOT MATCH ****".to_owned(),
+                            host: None,
+                        });
+                    }
                     _ => return Ok::<_, std::io::Error>(typed),
                 }
             }
@@ -198,7 +203,7 @@ impl PlaybookRun {
             Some(default) if typed.is_empty() => default.clone(),
             _ if question.raw => Value::from_json(&typed.into()),
             // As in Ansible, the operator may answer with a template.
-            _ => Value::written(typed, TextOrigin::CommandLine),
+            _ => Value::from_operator(typed, TextOrigin::CommandLine),
         })
     }
 }

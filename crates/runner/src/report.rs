@@ -1,7 +1,7 @@
 //! Results as events, without what must not be seen.
 
 use super::host_task::HostTask;
-use super::task_result::HostDone;
+use super::task_result::HostTaskResult;
 use super::task_result::TaskResult;
 use kopsrun_journal::{ResultDetail, RunEvent, TaskStatus};
 use serde_json::{Map, Value as Json};
@@ -49,7 +49,7 @@ impl ItemReport<'_> {
             hints = fault.map(|fault| fault.hints.clone()).unwrap_or_default();
         }
         let result = if hidden {
-            censored(done)
+            censor_result(done)
         } else {
             display_result(&done.result, bad || done.detail == ResultDetail::Always)
         };
@@ -118,11 +118,11 @@ pub(super) struct LoopReport<'a> {
 }
 
 impl LoopReport<'_> {
-    pub(super) fn report_result(self, whole: &HostDone) {
+    pub(super) fn report_result(self, whole: &HostTaskResult) {
         let (attempt, done) = (self.attempt, &whole.done);
         let hidden = done.no_log && !attempt.batch.run.request.show_no_log;
         let result = if hidden {
-            censored(done)
+            censor_result(done)
         } else {
             let mut result = done.result.clone();
             result.shift_remove("results");
@@ -139,7 +139,7 @@ impl LoopReport<'_> {
     }
 }
 
-fn censored(done: &TaskResult) -> Json {
+fn censor_result(done: &TaskResult) -> Json {
     let mut result = Map::new();
     result.insert("censored".to_owned(), CENSORED.into());
     for name in ["attempts", "changed", "retries"] {

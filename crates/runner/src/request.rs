@@ -88,7 +88,7 @@ pub struct PlaybookRequest {
 /// A person at a terminal. Called on a blocking thread.
 pub trait PromptAnswerer: Send + Sync {
     /// Shows the question and reads one line; `echo`: what is typed shows.
-    fn ask(&self, question: &str, echo: bool) -> std::io::Result<String>;
+    fn read_answer(&self, question: &str, echo: bool) -> std::io::Result<String>;
 }
 
 /// Where the plays come from.
@@ -184,7 +184,7 @@ impl PlaybookRequest {
     }
 
     /// A switch of ansible.cfg.
-    pub(super) fn configured(&self, name: &str) -> Option<bool> {
+    pub(super) fn config_flag(&self, name: &str) -> Option<bool> {
         self.config.get(name).map(Value::truthy)
     }
 

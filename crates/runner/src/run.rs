@@ -76,7 +76,7 @@ impl PlaybookRun {
     /// Runs all plays of one playbook.
     pub(super) async fn plays(self: &Arc<Self>, plays: &[Arc<Play>]) -> Result<bool, PlayError> {
         for play in plays {
-            match self.everywhere(self.play(play).await).await {
+            match self.sync_play_end(self.play(play).await).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(StopReason::Cancelled) => {
@@ -94,7 +94,7 @@ impl PlaybookRun {
     }
 
     /// How a play ended here becomes how it ended in all shards.
-    async fn everywhere(&self, here: Result<bool, StopReason>) -> Result<bool, StopReason> {
+    async fn sync_play_end(&self, here: Result<bool, StopReason>) -> Result<bool, StopReason> {
         let goes_on = match (&here, &self.together) {
             (_, None)
             | (Err(StopReason::Cancelled | StopReason::Fault(_) | StopReason::Refused(_)), _) => {
@@ -117,7 +117,11 @@ impl PlaybookRun {
     }
 
     /// Parts of a pattern that match nothing, as `host_pattern_mismatch` has them.
-    fn mismatched(&self, warnings: Vec<String>, place: &SourceLocation) -> Result<(), StopReason> {
+    fn report_pattern_mismatch(
+        &self,
+        warnings: Vec<String>,
+        place: &SourceLocation,
+    ) -> Result<(), StopReason> {
         let meant = self.request.config.get("HOST_PATTERN_MISMATCH");
         let meant = meant.map(Value::to_text).unwrap_or_default();
         for text in warnings {
@@ -133,7 +137,7 @@ impl PlaybookRun {
     /// False: the playbook ends here.
     async fn play(self: &Arc<Self>, play: &Arc<Play>) -> Result<bool, StopReason> {
         self.enter(&play.dir()).map_err(StopReason::Refused)?;
-        let play = &self.answered(play).await?;
+        let play = &self.with_prompt_answers(play).await?;
         let templar = self.play_templar(play);
         let at = |var: &InventoryVar| render(&templar, var).map_err(StopReason::Refused);
         self.readable(play, &templar)?;
@@ -154,7 +158,7 @@ impl PlaybookRun {
                 UnknownNamePolicy::Warn,
             )
             .map_err(|fault| StopReason::Fault(fault.at(&play.hosts.place)))?;
-        self.mismatched(selection.warnings, &play.hosts.place)?;
+        self.report_pattern_mismatch(selection.warnings, &play.hosts.place)?;
         // `order:` changes who goes first, not what `ansible_play_hosts` names.
         let all = selection.hosts.clone();
         let mut hosts = selection.hosts;
@@ -208,7 +212,7 @@ impl PlaybookRun {
         let timeout = ("gather_timeout", play.gather_timeout.as_ref());
         self.of_play(timeout, &templar, "int", number)?;
         for (number, hosts_of_batch) in batches.into_iter().enumerate() {
-            let before = self.recap.out();
+            let before = self.recap.count_removed();
             let hosts_of_batch = match &self.together {
                 Some(together) => together.own_hosts(&hosts_of_batch),
                 None => hosts_of_batch,
@@ -226,7 +230,7 @@ impl PlaybookRun {
                     Err(other) => return Err(other),
                 }
             }
-            let mut out = self.recap.out().saturating_sub(before);
+            let mut out = self.recap.count_removed().saturating_sub(before);
             if let Some(together) = &self.together {
                 (count, out) = together.after_batch(number, count, out).await?;
             }
@@ -329,7 +333,7 @@ impl PlaybookRun {
 
     pub(super) fn save_facts(&self, host: &HostName) {
         let Some(cache) = &self.cache else { return };
-        if let Err(error) = cache.save(host, &self.store.learned(host).facts()) {
+        if let Err(error) = cache.save(host, &self.store.learned_vars(host).facts()) {
             self.warn(&format!("facts of {host} can't be kept: {error}"));
         }
     }
@@ -339,7 +343,7 @@ impl PlayBatch {
     /// Facts, then the sections of the play, with handlers after each.
     async fn run_all(self: &Arc<Self>) -> Result<(), StopReason> {
         if self.free.is_some() {
-            return self.freely().await;
+            return self.run_free_strategy().await;
         }
         self.sections(&self.hosts).await
     }
@@ -351,7 +355,7 @@ impl PlayBatch {
         let body: Vec<_> = play.role_tasks.iter().chain(&play.tasks).cloned().collect();
         for section in [&play.pre_tasks, &body, &play.post_tasks] {
             // Forced handlers run once more for a host that fails here, not for one that failed before.
-            let here = self.roster.remaining(hosts);
+            let here = self.roster.remaining_hosts(hosts);
             self.items(section, hosts, TaskSection::default()).await?;
             self.flush(&here, TaskSection::default()).await?;
         }
@@ -370,7 +374,7 @@ impl PlayBatch {
         match (policy, asked) {
             (_, Some(false)) | (GatheringPolicy::Explicit, None) => return Ok(()),
             (GatheringPolicy::Smart, None | Some(true)) => {
-                hosts.retain(|host| !self.run.store.learned(host).has_facts());
+                hosts.retain(|host| !self.run.store.learned_vars(host).has_facts());
             }
             _ => {}
         }
@@ -387,7 +391,7 @@ impl PlayBatch {
                 args.map.insert(name.to_owned(), var.clone());
             }
         }
-        let task = gathering(&self.play, args);
+        let task = gather_facts_task(&self.play, args);
         self.task(&Arc::new(task), &hosts, TaskSection::default())
             .await
     }
@@ -417,7 +421,7 @@ fn invalid(field: &str, value: &Value, kind: &str, place: &SourceLocation) -> St
 }
 
 /// The task that gathers facts; tagged `always`, as in Ansible.
-fn gathering(play: &Play, args: TaskArgs) -> Task {
+fn gather_facts_task(play: &Play, args: TaskArgs) -> Task {
     let place = play
         .gather_facts
         .as_ref()
@@ -443,5 +447,5 @@ fn gathering(play: &Play, args: TaskArgs) -> Task {
         ..InheritanceFrame::empty()
     };
     let name = text("Gathering Facts");
-    Task::implied(0, name, ("setup", "gather_facts"), args, frame)
+    Task::implicit_task(0, name, ("setup", "gather_facts"), args, frame)
 }

@@ -105,7 +105,7 @@ impl SharedRunState {
         vars
     }
 
-    pub(super) fn learned(&self, host: &HostName) -> Arc<LearnedVars> {
+    pub(super) fn learned_vars(&self, host: &HostName) -> Arc<LearnedVars> {
         Arc::clone(lock(&self.learned).entry(Arc::clone(host)).or_default())
     }
 
@@ -156,7 +156,8 @@ impl SharedRunState {
         let mut inventory = self.inventory().reload()?;
         for added in lock(&self.added).iter() {
             // A host that the sources no longer name is in no group either.
-            if !matches!(added, AddedHost::Group { host, .. } if !inventory.knows(host)) {
+            if !matches!(added, AddedHost::Group { host, .. } if !inventory.is_host_or_localhost(host))
+            {
                 added.apply(&mut inventory)?;
             }
         }

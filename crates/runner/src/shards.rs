@@ -51,14 +51,14 @@ struct ShardTally {
 
 impl ShardOptions {
     /// The number of the shard that has the host; the same for all versions of kopsrun.
-    fn of(&self, host: &str) -> u32 {
+    fn shard_of(&self, host: &str) -> u32 {
         let hash = Sha256::digest(host);
         let number = hash.iter().take(8).fold(0, |n, b| n << 8 | u64::from(*b));
         u32::try_from(number % u64::from(self.count)).expect("less than the count")
     }
 
-    pub(super) fn takes(&self, host: &str) -> bool {
-        self.of(host) == self.index
+    pub(super) fn owns_host(&self, host: &str) -> bool {
+        self.shard_of(host) == self.index
     }
 }
 
@@ -102,13 +102,13 @@ impl ShardGroup {
             sink: Arc::clone(sink),
             cancel: cancel.clone(),
         };
-        together.meet(0, &ShardTally::default()).await?;
+        together.wait_at_barrier(0, &ShardTally::default()).await?;
         Ok(together)
     }
 
     /// Those of the hosts that are for this process.
     pub(super) fn own_hosts(&self, hosts: &[HostName]) -> Vec<HostName> {
-        let own = hosts.iter().filter(|host| self.shard.takes(host));
+        let own = hosts.iter().filter(|host| self.shard.owns_host(host));
         own.cloned().collect()
     }
 
@@ -126,7 +126,7 @@ impl ShardGroup {
         };
         // 0 is the beginning of the run.
         let point = u32::try_from(batch).unwrap_or(END - 1) + 1;
-        let all = self.meet(point, &tally).await?;
+        let all = self.wait_at_barrier(point, &tally).await?;
         Ok(all.iter().fold((0, 0), |(hosts, out), tally| {
             (hosts + tally.hosts, out + tally.out)
         }))
@@ -138,7 +138,7 @@ impl ShardGroup {
             stop: !goes_on,
             ..ShardTally::default()
         };
-        let all = self.meet(END, &tally).await?;
+        let all = self.wait_at_barrier(END, &tally).await?;
         self.play.fetch_add(1, Ordering::Relaxed);
         Ok(!all.iter().any(|tally| tally.stop))
     }
@@ -159,7 +159,7 @@ impl ShardGroup {
             recap: recap.collect(),
             ..ShardTally::default()
         };
-        let all = self.meet(END, &tally).await?;
+        let all = self.wait_at_barrier(END, &tally).await?;
         self.play.fetch_add(1, Ordering::Relaxed);
         // Ansible's: 4 unreachable counts more than 2 failed.
         let code = all.iter().map(|tally| tally.code).max().unwrap_or(code);
@@ -178,7 +178,11 @@ impl ShardGroup {
         Ok((code, table))
     }
 
-    async fn meet(&self, point: u32, tally: &ShardTally) -> Result<Vec<ShardTally>, StopReason> {
+    async fn wait_at_barrier(
+        &self,
+        point: u32,
+        tally: &ShardTally,
+    ) -> Result<Vec<ShardTally>, StopReason> {
         let Some(meeting) = lock(&self.meeting).clone() else {
             return Ok(Vec::new());
         };
@@ -238,9 +242,9 @@ fn unpack([ok, changed, unreachable, failed, skipped, rescued, ignored]: [u32; 7
 fn stop(error: MeetingError) -> StopReason {
     let fault = match &error {
         MeetingError::Locked(held) => {
-            locked(LockHolder::describe_holder(held)).hint("a run that died lets go after half a minute")
+            lock_error(LockHolder::describe_holder(held)).hint("a run that died lets go after half a minute")
         }
-        MeetingError::Taken { .. } => locked(error.to_string()),
+        MeetingError::Taken { .. } => lock_error(error.to_string()),
         MeetingError::Missing(..) => Diagnostic::new(error.to_string())
             .hint("Shards find each other by what they run: the same playbooks, inventory, limit and tags, and the same N.")
             .hint("Run the same command for all shards again; what is done already is found done."),
@@ -251,7 +255,7 @@ fn stop(error: MeetingError) -> StopReason {
     StopReason::Fault(fault)
 }
 
-fn locked(message: String) -> Diagnostic {
+fn lock_error(message: String) -> Diagnostic {
     Diagnostic {
         cause: DiagnosticCause::Locked,
         ..Diagnostic::new(message)
@@ -269,7 +273,7 @@ mod tests {
             count,
             way: EtcdEndpoint::default(),
             patience: Duration::ZERO,
-            holder: LockHolder::of(&RunMeta::new("play", &[], Vec::new())),
+            holder: LockHolder::from_run(&RunMeta::new("play", &[], Vec::new())),
         }
     }
 
@@ -278,13 +282,13 @@ mod tests {
         let hosts: Vec<String> = (0..10_000).map(|n| format!("node{n}")).collect();
         let mut sizes = vec![0; 7];
         for host in &hosts {
-            let takers: Vec<u32> = (0..7).filter(|i| shard(*i, 7).takes(host)).collect();
+            let takers: Vec<u32> = (0..7).filter(|i| shard(*i, 7).owns_host(host)).collect();
             assert_eq!(takers.len(), 1, "{host}");
             sizes[takers[0] as usize] += 1;
         }
         assert!(sizes.iter().all(|n| (1300..1560).contains(n)), "{sizes:?}");
         // Written down: another version must not move hosts in the middle of a run.
-        let three = ["node1", "node2", "node3", "node4"].map(|host| shard(0, 3).of(host));
+        let three = ["node1", "node2", "node3", "node4"].map(|host| shard(0, 3).shard_of(host));
         assert_eq!(three, [0, 2, 1, 2]);
     }
 }

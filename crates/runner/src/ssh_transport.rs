@@ -30,7 +30,7 @@ impl SshTransport {
 
     /// Notes there how long hosts took to be reached, to start their agents, and to do what they were told.
     #[must_use]
-    pub fn profiled(self, profile: Option<Arc<RunProfile>>) -> Self {
+    pub fn with_profile(self, profile: Option<Arc<RunProfile>>) -> Self {
         Self { profile, ..self }
     }
 

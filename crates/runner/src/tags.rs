@@ -15,7 +15,7 @@ pub(super) struct TagSelection {
 }
 
 /// The tags of a task, those around it included.
-pub(super) fn of(
+pub(super) fn collect_tags(
     frame: &InheritanceFrame,
     render: impl Fn(&InventoryVar) -> Result<Value, Diagnostic>,
 ) -> Result<BTreeSet<String>, Diagnostic> {

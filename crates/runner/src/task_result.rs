@@ -157,7 +157,7 @@ impl TaskResult {
     }
 
     /// A problem as a result.
-    pub(super) fn of(problem: TaskProblem) -> Self {
+    pub(super) fn from_problem(problem: TaskProblem) -> Self {
         match problem {
             TaskProblem::Failed(fault) => {
                 let mut done = Self::failed(fault.message.clone());
@@ -176,7 +176,7 @@ impl TaskResult {
             TaskProblem::Lost(lost) if lost.reachable => {
                 let mut fault = Diagnostic::new(lost.message);
                 fault.hints = lost.hints;
-                Self::of(TaskProblem::Failed(fault))
+                Self::from_problem(TaskProblem::Failed(fault))
             }
             TaskProblem::Lost(lost) => {
                 let mut done = Self::default()
@@ -210,7 +210,7 @@ impl TaskResult {
 }
 
 /// The result of a task on one host, loop and all.
-pub(super) struct HostDone {
+pub(super) struct HostTaskResult {
     pub host: HostName,
     pub done: TaskResult,
     /// The task has a loop that ran.
@@ -222,9 +222,9 @@ pub(super) struct HostDone {
     pub stays: bool,
 }
 
-impl HostDone {
+impl HostTaskResult {
     /// Nothing yet.
-    pub(super) fn of(host: &HostName) -> Self {
+    pub(super) fn for_host(host: &HostName) -> Self {
         Self {
             host: host.clone(),
             done: TaskResult::ok(),

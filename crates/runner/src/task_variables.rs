@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 const FOLLOWS: (i64, i64, i64) = (2, 18, 19);
 
 /// What is the same for all hosts of one task.
-pub(super) struct TaskView {
+pub(super) struct TaskVariables {
     magic: Arc<IndexMap<String, Value>>,
     own: Arc<IndexMap<String, Value>>,
     frame: Option<Arc<InheritanceFrame>>,
@@ -30,7 +30,7 @@ pub(super) struct TaskView {
 
 impl PlayBatch {
     /// The view of a task; none: of the play itself.
-    pub(super) fn view(self: &Arc<Self>, task: Option<&Task>) -> TaskView {
+    pub(super) fn view(self: &Arc<Self>, task: Option<&Task>) -> TaskVariables {
         let mut own = IndexMap::new();
         let frame = task.map(|task| Arc::clone(&task.frame));
         if let Some(role) = frame.as_ref().and_then(|frame| frame.role()) {
@@ -69,7 +69,7 @@ impl PlayBatch {
         let listed = search.iter().map(|dir| own_path(dir)).collect();
         own.insert("ansible_search_path".to_owned(), Value::list(listed));
         let settings = self.run.template_settings(search, &self.dir);
-        TaskView {
+        TaskVariables {
             magic: self.magic(),
             own: Arc::new(own),
             frame,
@@ -91,19 +91,19 @@ impl PlayBatch {
     }
 
     /// Templates of a host as the task sees it.
-    pub(super) fn templar(self: &Arc<Self>, view: &TaskView, host: &HostName) -> Templar {
+    pub(super) fn templar(self: &Arc<Self>, view: &TaskVariables, host: &HostName) -> Templar {
         Templar::new(Arc::new(self.scope(view, host)), Arc::clone(&view.settings))
     }
 
     /// Templates of a task that know no host.
-    pub(super) fn hostless(self: &Arc<Self>, view: &TaskView) -> Templar {
+    pub(super) fn hostless(self: &Arc<Self>, view: &TaskVariables) -> Templar {
         let mut scope = self.scope(view, &HostName::from(""));
         scope.learned = Arc::default();
         scope.inventory = Arc::default();
         Templar::new(Arc::new(scope), Arc::clone(&view.settings))
     }
 
-    fn scope(self: &Arc<Self>, view: &TaskView, host: &HostName) -> HostScope {
+    fn scope(self: &Arc<Self>, view: &TaskVariables, host: &HostName) -> HostScope {
         let run = &self.run;
         let mut scope = HostScope {
             magic: vec![Arc::clone(&view.magic), Arc::clone(&view.own)],
@@ -112,7 +112,7 @@ impl PlayBatch {
             play: Some(Arc::clone(&self.play.frame)),
             files: VariableLayers::new(),
             roles: self.roles(),
-            learned: run.store.learned(host),
+            learned: run.store.learned_vars(host),
             inventory: run.store.vars(host),
             connection: Some(Arc::from(
                 run.request.connection.as_deref().unwrap_or("ssh"),
@@ -187,7 +187,7 @@ impl PlayBatch {
         let mut magic = IndexMap::clone(&of_run);
         let names =
             |hosts: &[HostName]| Value::list(hosts.iter().map(|host| Value::name(host)).collect());
-        let batch = self.roster.remaining(&self.hosts);
+        let batch = self.roster.remaining_hosts(&self.hosts);
         let here = names(&batch);
         // Hosts of other batches are gone when they are out for the whole run.
         let every = self
@@ -211,7 +211,7 @@ impl PlayBatch {
         magic.insert("ansible_play_batch".into(), here.clone());
         magic.insert("play_hosts".into(), here.clone());
         magic.insert("ansible_current_hosts".into(), here);
-        let failed = names(&self.roster.failed(&self.hosts));
+        let failed = names(&self.roster.failed_hosts(&self.hosts));
         magic.insert("ansible_failed_hosts".into(), failed);
         magic.insert("ansible_play_name".into(), Value::name(&self.name));
         let included = lock(&self.included).clone();
@@ -298,7 +298,7 @@ pub(super) fn magic(
     set("ansible_run_tags", texts(&run_tags(&request.tags)));
     set("ansible_skip_tags", texts(&request.skip_tags));
     if let Some(limit) = &request.limit {
-        set("ansible_limit", typed(limit));
+        set("ansible_limit", operator_value(limit));
     }
     magic
 }
@@ -350,8 +350,8 @@ pub(super) fn template_settings(
         command: request.command.clone(),
         native: request.native,
         merge_hashes: request.merge_hashes,
-        facts_apart: request.configured("INJECT_FACTS_AS_VARS") == Some(false),
-        trust_lookups: request.configured("DEFAULT_ALLOW_UNSAFE_LOOKUPS") == Some(true),
+        facts_apart: request.config_flag("INJECT_FACTS_AS_VARS") == Some(false),
+        trust_lookups: request.config_flag("DEFAULT_ALLOW_UNSAFE_LOOKUPS") == Some(true),
         config: Arc::clone(&request.config),
         stop: request.cancel.clone(),
     })
@@ -379,28 +379,28 @@ fn run_tags(tags: &[String]) -> Vec<String> {
 }
 
 fn texts(words: &[String]) -> Value {
-    Value::list(words.iter().map(|word| typed(word)).collect())
+    Value::list(words.iter().map(|word| operator_value(word)).collect())
 }
 
 /// What the operator has typed.
-fn typed(text: &str) -> Value {
-    Value::written(text, TextOrigin::CommandLine)
+fn operator_value(text: &str) -> Value {
+    Value::from_operator(text, TextOrigin::CommandLine)
 }
 
 /// A path of the controller that the operator chose.
 fn own_path(path: &Path) -> Value {
-    typed(&path.to_string_lossy())
+    operator_value(&path.to_string_lossy())
 }
 
 /// The version of Ansible whose language this is, as text.
-pub(super) fn followed() -> String {
+pub(super) fn ansible_version() -> String {
     let (major, minor, revision) = FOLLOWS;
     format!("{major}.{minor}.{revision}")
 }
 
 pub(super) fn version() -> Value {
     let (major, minor, revision) = FOLLOWS;
-    let text = followed();
+    let text = ansible_version();
     let entries = [
         ("string", Value::name(&text)),
         ("full", Value::name(&text)),
@@ -480,7 +480,7 @@ impl HostVars {
             play: None,
             files: VariableLayers::new(),
             roles: Arc::from([]),
-            learned: self.run.store.learned(&host),
+            learned: self.run.store.learned_vars(&host),
             inventory: self.run.store.vars(&host),
             connection: None,
             settings: Arc::clone(&self.settings),

@@ -86,14 +86,14 @@ impl ChecksumCache {
                 host::BlobRef {
                     name,
                     size: version.size,
-                    sha1: self.of(version).await?,
+                    sha1: self.checksum_of(version).await?,
                     inline: None,
                 }
             }
         })
     }
 
-    async fn of(&self, version: FileVersion) -> io::Result<String> {
+    async fn checksum_of(&self, version: FileVersion) -> io::Result<String> {
         let (path, size) = (version.path.clone(), version.size);
         let sum = Arc::clone(lock(&self.0).entry(version).or_default());
         let reckon = || async move {

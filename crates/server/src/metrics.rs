@@ -1,7 +1,7 @@
 //! Numbers for Prometheus. docs/monitoring has a dashboard and alerts that use them.
 
 use super::cluster_cache::ClusterSnapshot;
-use super::scheduler::{JobResult, took};
+use super::scheduler::{JobResult, job_duration};
 use super::service::ScheduleStatus;
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::{family::Family, gauge::Gauge};
@@ -80,7 +80,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
         "When it last ended well",
         schedules,
         |one| {
-            let last = one.history.iter().rev().find(|done| done.succeeded());
+            let last = one.history.iter().rev().find(|done| done.has_succeeded());
             last.map_or(0.0, |done| seconds(done.ended))
         },
     );
@@ -92,7 +92,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
             one.history
                 .iter()
                 .rev()
-                .take_while(|done| !done.succeeded())
+                .take_while(|done| !done.has_succeeded())
                 .count() as f64
         },
     );
@@ -103,7 +103,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
         |one| {
             one.history
                 .last()
-                .map_or(0.0, |done: &JobResult| took(done).as_secs_f64())
+                .map_or(0.0, |done: &JobResult| job_duration(done).as_secs_f64())
         },
     );
     page.by_schedule("schedule_running", "1 while it runs", schedules, |one| {

@@ -30,7 +30,7 @@ pub async fn prune_records(runs: PathBuf, cancel: CancellationToken) {
 /// An operation that waits for somebody to go on with it stays, however old it is.
 fn remove(runs: &Path, now: Timestamp) -> Result<(), RunError> {
     let mut old = kopsrun_journal::list_old(runs, now - KEPT)?;
-    old.retain(|run| !run.waits() || run.meta.is_repeated());
+    old.retain(|run| !run.is_unfinished() || run.meta.is_repeated());
     old.iter()
         .try_for_each(|run| kopsrun_journal::remove(runs, &run.meta.id))
 }

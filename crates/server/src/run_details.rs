@@ -28,15 +28,15 @@ pub struct RunRow {
 
 impl RunRow {
     pub fn from_local_run(run: &RunSummary) -> Self {
-        Self::of(&run.meta, run.last, run.state.name(), false)
+        Self::from_meta(&run.meta, run.last, run.state.name(), false)
     }
 
     pub fn from_shared_run(told: &run_registry::SharedRun, now: Timestamp) -> Self {
         let state = if told.is_lost(now) { "lost" } else { "running" };
-        Self::of(&told.meta, told.seen, state, true)
+        Self::from_meta(&told.meta, told.seen, state, true)
     }
 
-    fn of(meta: &RunMeta, last: Timestamp, state: &'static str, elsewhere: bool) -> Self {
+    fn from_meta(meta: &RunMeta, last: Timestamp, state: &'static str, elsewhere: bool) -> Self {
         Self {
             id: meta.id.clone(),
             line: meta.line(),
@@ -125,7 +125,7 @@ pub struct RunNote {
 pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
     let mut details = RunDetails {
         run: RunRow::from_local_run(run),
-        resumable: run.waits(),
+        resumable: run.is_unfinished(),
         exit_code: None,
         message: None,
         next: Vec::new(),
@@ -323,7 +323,7 @@ impl TaskDetails {
 
 /// A run that has ended, from the lines of its record.
 #[cfg(test)]
-pub(super) fn recorded(
+pub(super) fn read_finished_run(
     meta: kopsrun_journal::RunMeta,
     lines: &str,
     end: kopsrun_journal::RunEnd,
@@ -360,7 +360,7 @@ mod tests {
             {"event":"step_started","step":"delete","title":"Delete"}
             {"event":"step_failed","step":"delete","message":"it came back","hints":["stop it"],"duration":1.5}
             {"event":"run_finished","end":"stuck","exit_code":3,"message":"stuck","next":["kopsrun resume"]}"#;
-        let (run, records) = recorded(meta, lines, RunEnd::Stuck);
+        let (run, records) = read_finished_run(meta, lines, RunEnd::Stuck);
         let details = from_events(&run, &records);
         assert!(details.resumable);
         let plan = details.plan.expect("a plan");

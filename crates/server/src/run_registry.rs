@@ -156,7 +156,7 @@ pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Resu
     // Each machine has an inventory of its own.
     let meta = RunMeta {
         inventory: Vec::new(),
-        options: travelled(&told.meta.options).map_err(|name| {
+        options: localize_options(&told.meta.options).map_err(|name| {
             format!(
                 "{id} was begun with a setting that holds on {} only ({name}): type its command again, there or on another machine",
                 told.meta.host
@@ -168,7 +168,7 @@ pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Resu
 }
 
 /// An operation's settings for this controller, or the name of one that another controller can't bring.
-fn travelled(options: &Value) -> Result<Value, String> {
+fn localize_options(options: &Value) -> Result<Value, String> {
     let mut options = options.as_object().cloned().unwrap_or_default();
     // Where the other one has programs. Without any here, those of a node are used there.
     if let Some(path) = options.get_mut("path") {
@@ -246,7 +246,7 @@ mod tests {
             assert!(!three.exists());
         }
         let theirs = serde_json::json!({ "set": "one", "programs": null, "path": ["/tmp/theirs"], "hooks": { "before": null } });
-        let own = travelled(&theirs).expect("it may");
+        let own = localize_options(&theirs).expect("it may");
         assert!(!own.to_string().contains("theirs") && own["path"].is_array());
     }
 }

@@ -40,7 +40,7 @@ pub struct JobResult {
 }
 
 impl JobResult {
-    pub fn succeeded(&self) -> bool {
+    pub fn has_succeeded(&self) -> bool {
         self.code == Some(0)
     }
 }
@@ -50,10 +50,10 @@ pub trait JobRunner: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 
     /// Whether this daemon leads now.
-    fn leads(&self) -> bool;
+    fn is_leader(&self) -> bool;
 
     /// Returns when it leads no more.
-    fn lost(&self) -> BoxFuture<'static, ()>;
+    fn leadership_lost(&self) -> BoxFuture<'static, ()>;
 
     /// Carry a command line out, for a person if one has asked for it. Once `stop` is cancelled it ends after the step that it is in.
     fn carry_out(
@@ -108,8 +108,8 @@ impl<H: JobRunner> JobScheduler<H> {
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let mut working = JoinSet::new();
         while !cancel.is_cancelled() {
-            let pause = match self.job_runner.leads() {
-                true => self.round(&mut working, &cancel).await,
+            let pause = match self.job_runner.is_leader() {
+                true => self.run_due_jobs(&mut working, &cancel).await,
                 // Whoever leads next begins soon.
                 false => LOOK / 10,
             };
@@ -123,7 +123,7 @@ impl<H: JobRunner> JobScheduler<H> {
         while working.join_next().await.is_some() {}
     }
 
-    async fn round(
+    async fn run_due_jobs(
         self: &Arc<Self>,
         working: &mut JoinSet<()>,
         cancel: &CancellationToken,
@@ -230,7 +230,7 @@ impl<H: JobRunner> JobScheduler<H> {
                     .carry_out(&schedule.run, turn.asked.as_deref(), stop.clone());
             let outcome = tokio::select! {
                 outcome = &mut work => outcome,
-                () = self.job_runner.lost() => {
+                () = self.job_runner.leadership_lost() => {
                     // Another one may do it now. Ours is waited for, so that it never runs twice from here.
                     stop.cancel();
                     let outcome = work.await;
@@ -245,7 +245,7 @@ impl<H: JobRunner> JobScheduler<H> {
             }
             tokio::select! {
                 () = tokio::time::sleep(LOCKED) => {}
-                () = self.job_runner.lost() => return,
+                () = self.job_runner.leadership_lost() => return,
                 () = cancel.cancelled() => return,
             }
         };
@@ -263,7 +263,7 @@ impl<H: JobRunner> JobScheduler<H> {
             by: self.who.clone(),
             said: outcome.said,
         };
-        match done.succeeded() {
+        match done.has_succeeded() {
             true => tracing::info!("the schedule {} is done", schedule.name),
             false => tracing::error!(
                 "the schedule {} failed: {}",
@@ -296,7 +296,7 @@ impl<H: JobRunner> JobScheduler<H> {
         };
         loop {
             let written = async {
-                match store::amend(self.store.as_ref(), &key, settle).await? {
+                match store::update_value(self.store.as_ref(), &key, settle).await? {
                     true => self.note(&schedule.name, done.clone()).await,
                     // Another daemon does it again.
                     false => Ok(()),
@@ -321,12 +321,12 @@ impl<H: JobRunner> JobScheduler<H> {
                 all.drain(..over);
             }
         };
-        store::amend(self.store.as_ref(), &history(name), add).await
+        store::update_value(self.store.as_ref(), &history(name), add).await
     }
 }
 
 /// How long it took.
-pub fn took(done: &JobResult) -> SignedDuration {
+pub fn job_duration(done: &JobResult) -> SignedDuration {
     done.ended.duration_since(done.began)
 }
 

@@ -149,11 +149,11 @@ impl JobRunner for SimulatedScheduler {
         self.world.now()
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.world.leads(&self.who)
     }
 
-    fn lost(&self) -> BoxFuture<'static, ()> {
+    fn leadership_lost(&self) -> BoxFuture<'static, ()> {
         let (world, who) = (Arc::clone(&self.world), self.who.clone());
         Box::pin(async move {
             while world.leads(&who) {

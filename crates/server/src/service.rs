@@ -55,11 +55,11 @@ pub struct ClusterService {
 pub struct ApiError(pub StatusCode, pub String);
 
 impl ApiError {
-    fn missing(what: impl Into<String>) -> Self {
+    fn not_found(what: impl Into<String>) -> Self {
         Self(StatusCode::NOT_FOUND, what.into())
     }
 
-    fn wrong(what: impl Into<String>) -> Self {
+    fn invalid_request(what: impl Into<String>) -> Self {
         Self(StatusCode::UNPROCESSABLE_ENTITY, what.into())
     }
 
@@ -111,7 +111,7 @@ impl ClusterService {
             read.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
         read.map_err(|error| match error {
             kopsrun_journal::RunError::Load(kopsrun_journal::LoadError::NoSuchRun { .. }) => {
-                ApiError::missing(error.to_string())
+                ApiError::not_found(error.to_string())
             }
             _ => ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         })
@@ -126,7 +126,7 @@ impl ClusterService {
     }
 
     /// Runs of this controller, and operations of the others, the latest first.
-    pub async fn runs(&self, most: usize) -> Result<Vec<RunRow>, ApiError> {
+    pub async fn list_runs(&self, most: usize) -> Result<Vec<RunRow>, ApiError> {
         let latest = move |root: &std::path::Path| {
             let recent = kopsrun_journal::list_since(root, Timestamp::now() - RECENT)?;
             match recent.len() < most {
@@ -151,7 +151,7 @@ impl ClusterService {
         let wanted = id.to_owned();
         let run = self.records(move |root| Ok(kopsrun_journal::summary(root, &wanted)));
         run.await?
-            .ok_or_else(|| ApiError::missing(format!("there is no run {id} on this controller")))
+            .ok_or_else(|| ApiError::not_found(format!("there is no run {id} on this controller")))
     }
 
     pub async fn run(&self, id: &str) -> Result<RunDetails, ApiError> {
@@ -180,9 +180,10 @@ impl ClusterService {
         by: &AuthenticatedUser,
     ) -> Result<StartedRun, ApiError> {
         let offer = self.offers.iter().find(|one| one.name == offer);
-        let offer = offer.ok_or_else(|| ApiError::missing("there is no such operation"))?;
+        let offer = offer.ok_or_else(|| ApiError::not_found("there is no such operation"))?;
         let line = offer.command_line(values, plan_only, |host| self.site.inventory.has_host(host));
-        self.begin(&line.map_err(ApiError::wrong)?, by).await
+        self.begin(&line.map_err(ApiError::invalid_request)?, by)
+            .await
     }
 
     async fn begin(&self, line: &[String], by: &AuthenticatedUser) -> Result<StartedRun, ApiError> {
@@ -239,14 +240,14 @@ impl ClusterService {
     /// Go on with a run that was killed, got stuck, or lost its controller.
     pub async fn resume(&self, id: &str, by: &AuthenticatedUser) -> Result<StartedRun, ApiError> {
         if !kopsrun_journal::is_name(id) {
-            return Err(ApiError::missing("this is no run"));
+            return Err(ApiError::not_found("this is no run"));
         }
         let line = ["resume", id, "--yes"].map(str::to_owned);
         match self.summary(id).await {
             Ok(run) if run.state == RunState::Running => {
                 return Err(ApiError::conflict(format!("the run {id} goes on already")));
             }
-            Ok(run) if !run.waits() => {
+            Ok(run) if !run.is_unfinished() => {
                 return Err(ApiError::conflict(format!(
                     "the run {id} has come to its end: start the operation anew"
                 )));
@@ -288,7 +289,11 @@ impl ClusterService {
     pub async fn schedules(&self) -> Result<Vec<ScheduleStatus>, ApiError> {
         let mut all = Vec::new();
         for schedule in &self.schedules {
-            all.push(self.standing(schedule).await.map_err(ApiError::upstream)?);
+            all.push(
+                self.schedule_status(schedule)
+                    .await
+                    .map_err(ApiError::upstream)?,
+            );
         }
         Ok(all)
     }
@@ -296,15 +301,16 @@ impl ClusterService {
     /// What the settings alone say of the schedules.
     pub fn plans(&self) -> Vec<ScheduleStatus> {
         let schedules = self.schedules.iter();
-        let unknown = |schedule| standing(schedule, ScheduleState::default(), Vec::new());
+        let unknown =
+            |schedule| build_schedule_status(schedule, ScheduleState::default(), Vec::new());
         schedules.map(unknown).collect()
     }
 
-    async fn standing(&self, schedule: &JobSchedule) -> Result<ScheduleStatus, String> {
+    async fn schedule_status(&self, schedule: &JobSchedule) -> Result<ScheduleStatus, String> {
         let (name, store) = (&schedule.name, self.store.as_ref());
         let (kept, _): (ScheduleState, _) = store::read(store, &memory(name)).await?;
         let (history, _): (Vec<JobResult>, _) = store::read(store, &history(name)).await?;
-        Ok(standing(schedule, kept, history))
+        Ok(build_schedule_status(schedule, kept, history))
     }
 
     /// Change what is remembered of a schedule.
@@ -314,9 +320,9 @@ impl ClusterService {
         change: impl Fn(&mut ScheduleState) + Send,
     ) -> Result<(), ApiError> {
         if !self.schedules.iter().any(|schedule| schedule.name == name) {
-            return Err(ApiError::missing(format!("there is no schedule {name}")));
+            return Err(ApiError::not_found(format!("there is no schedule {name}")));
         }
-        let changed = store::amend(self.store.as_ref(), &memory(name), change).await;
+        let changed = store::update_value(self.store.as_ref(), &memory(name), change).await;
         changed.map_err(ApiError::upstream)?;
         self.wake.notify_one();
         Ok(())
@@ -337,7 +343,7 @@ impl ClusterService {
                 .as_ref()
                 .and_then(|seen| seen.overview.kubernetes.as_ref());
             if nodes.is_some_and(|k| !k.nodes.iter().any(|one| one.name == *node)) {
-                return Err(ApiError::missing(format!("there is no node {node}")));
+                return Err(ApiError::not_found(format!("there is no node {node}")));
             }
         }
         let healing_store = self.healing().await?;
@@ -358,7 +364,7 @@ impl ClusterService {
     }
 }
 
-fn standing(
+fn build_schedule_status(
     schedule: &JobSchedule,
     kept: ScheduleState,
     history: Vec<JobResult>,

@@ -104,7 +104,7 @@ impl ServerSettings {
         let mut names = BTreeSet::new();
         for (index, person) in self.people.iter().enumerate() {
             let index = index.to_string();
-            if let Some(why) = person.wrong() {
+            if let Some(why) = person.find_problem() {
                 wrong(&["people", &index], why);
             }
             if person.certificate && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {

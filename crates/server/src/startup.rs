@@ -4,7 +4,7 @@ use super::cluster_cache::ClusterCache;
 use super::http::auth::{self, Authenticator};
 use super::http::listener::{self, ConnectionLimits};
 use super::http::tls;
-use super::http::users::{ConfiguredUser, UserDirectory, UserRole, hashed, new_token};
+use super::http::users::{ConfiguredUser, UserDirectory, UserRole, hash_token, new_token};
 use super::run_processes::{RunProcesses, SpawnKopsrun};
 use super::scheduler::{CommandOutcome, JobRunner, JobScheduler};
 use super::service::ClusterService;
@@ -81,7 +81,7 @@ pub async fn start(
     } = parts;
     let at = |path: &Path, why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let files = FileStore::new(state.join("state")).map_err(|error| at(&state, &error))?;
-    let (people, token) = people(settings.people, &state)?;
+    let (people, token) = load_users(settings.people, &state)?;
     let shown = settings.tls.as_ref();
     let shown = shown.map(|tls| tls::config(tls, settings.listen, &holder.host, &state));
     let (config, fingerprint) = match shown.transpose()? {
@@ -190,7 +190,7 @@ impl RunningServer {
 }
 
 /// Who may come in: those who are named, or whoever can read a file of the daemon's user.
-fn people(
+fn load_users(
     named: Vec<ConfiguredUser>,
     state: &Path,
 ) -> Result<(Vec<ConfiguredUser>, Option<PathBuf>), String> {
@@ -201,7 +201,7 @@ fn people(
     let kept = fs::read_to_string(&file).unwrap_or_default();
     let (token, hash) = match kept.trim() {
         "" => new_token(),
-        token => (token.to_owned(), hashed(token)),
+        token => (token.to_owned(), hash_token(token)),
     };
     put(&file, format!("{token}\n").as_bytes(), 0o600)
         .map_err(|error| format!("{}: {error}", file.display()))?;
@@ -222,14 +222,17 @@ fn router(cluster_service: &Arc<ClusterService>, gate: Arc<Authenticator>) -> Ro
         .route("/metrics", get(numbers))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
-        .fallback(|| async { api::refused(StatusCode::NOT_FOUND, "there is nothing here") })
+        .fallback(|| async { api::error_response(StatusCode::NOT_FOUND, "there is nothing here") })
         .with_state(Arc::clone(cluster_service))
         .layer(middleware::from_fn_with_state(gate, auth::authorize))
 }
 
 async fn numbers(Given(cluster_service): Given<Arc<ClusterService>>) -> Response {
     let schedules = cluster_service.schedules().await.unwrap_or_default();
-    let leads = cluster_service.leader_status.leads().is_some();
+    let leads = cluster_service
+        .leader_status
+        .leadership_deadline()
+        .is_some();
     let text = metrics::text(
         cluster_service.cluster_cache.latest().as_deref(),
         &schedules,
@@ -258,7 +261,7 @@ fn election(state: StateLocation, site: &ClusterSite, holder: &LockHolder) -> Pe
         }
         StateLocation::Etcd => {
             let (site, who) = (site.clone(), format!("{}@{}", holder.user, holder.host));
-            let open = move || status::shared(site.clone()).boxed();
+            let open = move || status::connect_shared(site.clone()).boxed();
             PendingElection::etcd(Arc::new(open), LEADER, &who, LeaseTiming::default())
         }
     }
@@ -294,11 +297,11 @@ impl JobRunner for ProcessJobRunner {
         Timestamp::now()
     }
 
-    fn leads(&self) -> bool {
-        self.leader_status.leads().is_some()
+    fn is_leader(&self) -> bool {
+        self.leader_status.leadership_deadline().is_some()
     }
 
-    fn lost(&self) -> BoxFuture<'static, ()> {
+    fn leadership_lost(&self) -> BoxFuture<'static, ()> {
         let leader_status = self.leader_status.clone();
         Box::pin(async move { leader_status.wait_deposed().await })
     }

@@ -180,7 +180,7 @@ impl AnsibleConfig {
             }
             let wrong = match setting.kind {
                 Type::Integer => given.text.trim().parse::<i64>().is_err(),
-                Type::OneOf(choices) => !choices.contains(&unquoted(&given.text)),
+                Type::OneOf(choices) => !choices.contains(&strip_quotes(&given.text)),
                 _ => false,
             };
             if wrong {
@@ -203,7 +203,7 @@ impl AnsibleConfig {
     /// A value that somebody set; None where the default holds.
     pub(crate) fn given_value(&self, name: &str) -> Option<String> {
         let given = self.given.get(name)?;
-        Some(unquoted(&given.text).to_owned())
+        Some(strip_quotes(&given.text).to_owned())
     }
 
     pub(crate) fn origin(&self, name: &str) -> SettingOrigin {
@@ -240,7 +240,9 @@ impl AnsibleConfig {
     /// Words between commas.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name);
-        let words = text.split(',').map(|word| unquoted(word.trim()).to_owned());
+        let words = text
+            .split(',')
+            .map(|word| strip_quotes(word.trim()).to_owned());
         words.filter(|word| !word.is_empty()).collect()
     }
 
@@ -303,7 +305,7 @@ impl AnsibleConfig {
 
     /// A path as it was written, from a directory.
     fn resolve(&self, text: &str, base: &Path) -> PathBuf {
-        let text = unquoted(text).replace("{{CWD}}", &self.directory.to_string_lossy());
+        let text = strip_quotes(text).replace("{{CWD}}", &self.directory.to_string_lossy());
         let text = expand(&text, &self.environment);
         let text = match strip_home(&text) {
             Some(rest) => {
@@ -329,7 +331,7 @@ fn strip_home(text: &str) -> Option<&str> {
 }
 
 /// Text without the quotation marks around it, which Ansible takes off too.
-fn unquoted(text: &str) -> &str {
+fn strip_quotes(text: &str) -> &str {
     let text = text.trim();
     for mark in ['\'', '"'] {
         if let Some(inner) = text

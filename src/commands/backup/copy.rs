@@ -1,6 +1,6 @@
 //! `kopsrun backup copy`: sets into the stores, for a store that failed when they were taken.
 
-use super::{begin, describe_copies, nowhere};
+use super::{begin, describe_copies, set_not_found};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -39,7 +39,7 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         let (mut lines, mut failed) = (Vec::new(), false);
         for name in &args.sets {
             let set = backup_locations::find_set(&places, name, &record).await?;
-            let set = set.ok_or_else(|| nowhere(name))?;
+            let set = set.ok_or_else(|| set_not_found(name))?;
             let copies = backup_locations::copy(&places, &set, &record).await;
             let (line, well) = describe_copies(&copies);
             failed |= !well;

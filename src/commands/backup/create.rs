@@ -5,7 +5,7 @@ use crate::backup::{BackupSet, PublicKey, SetEncryption, encryption};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::operations::backup;
 use clap::Args;
 use std::path::PathBuf;
@@ -77,11 +77,11 @@ fn seal(args: &CreateBackupArgs, context: &CommandContext) -> Result<SetEncrypti
     }
     if let Some(file) = &args.recipients_file {
         let path = context.path(file);
-        let text =
-            std::fs::read_to_string(&path).map_err(|error| wrong(&path, &error.to_string()))?;
-        recipients.extend(encryption::recipients(&text).map_err(|why| wrong(&path, &why))?);
+        let text = std::fs::read_to_string(&path)
+            .map_err(|error| file_failure(&path, &error.to_string()))?;
+        recipients.extend(encryption::recipients(&text).map_err(|why| file_failure(&path, &why))?);
         if recipients.is_empty() {
-            return Err(wrong(&path, "there is no public key in it"));
+            return Err(file_failure(&path, "there is no public key in it"));
         }
     }
     let passphrase = args.operation.backup_keys(context)?.passphrase;

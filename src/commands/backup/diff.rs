@@ -151,7 +151,7 @@ fn document(entry: &LatestEntry) -> Json {
         }
         return document;
     }
-    if let Some(how) = encrypted(&entry.value) {
+    if let Some(how) = encryption_provider(&entry.value) {
         document["encrypted"] = json!(how);
         document["raw"] = json!(STANDARD.encode(&entry.value));
         return document;
@@ -173,7 +173,7 @@ fn text(bytes: &[u8]) -> Json {
 }
 
 /// `aescbc v1 key1` of `k8s:enc:aescbc:v1:key1:…`.
-fn encrypted(value: &[u8]) -> Option<String> {
+fn encryption_provider(value: &[u8]) -> Option<String> {
     let rest = value.strip_prefix(b"k8s:enc:")?;
     let words: Vec<String> = rest
         .split(|byte| *byte == b':')

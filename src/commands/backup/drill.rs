@@ -1,6 +1,6 @@
 //! `kopsrun backup drill`: proves that a set can be restored.
 
-use super::{begin, nowhere};
+use super::{begin, set_not_found};
 use crate::backup::DrillVerification;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -46,7 +46,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         Ok(found)
     })?;
     let set = set.ok_or_else(|| match &args.set {
-        Some(name) => nowhere(name),
+        Some(name) => set_not_found(name),
         None => CliFailure::new(
             ExitKind::Input,
             "there is no backup set of this cluster with a snapshot of etcd",

@@ -1,6 +1,6 @@
 //! `kopsrun backup list`, `show` and `fetch`: what there is, what is in it, and out with it.
 
-use super::{find_set, nowhere, open, report_damaged};
+use super::{find_set, open, report_damaged, set_not_found};
 use crate::backup::manifest::{SetRecipients, SnapshotManifest};
 use crate::backup::{BackupSet, DrillVerification};
 use crate::cli::block_on;
@@ -50,7 +50,7 @@ pub(super) struct FetchBackupArgs {
     operation: OperationArgs,
 }
 
-fn broken(error: impl ToString) -> CliFailure {
+fn internal_failure(error: impl ToString) -> CliFailure {
     CliFailure::new(ExitKind::Broken, error.to_string())
 }
 
@@ -86,9 +86,9 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
 
 /// The manifest, with the proof of the set and where it lies.
 fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure> {
-    let mut document = serde_json::to_value(&entry.set.manifest).map_err(broken)?;
-    document["verified"] = serde_json::to_value(&entry.mark).map_err(broken)?;
-    document["places"] = serde_json::to_value(&entry.places).map_err(broken)?;
+    let mut document = serde_json::to_value(&entry.set.manifest).map_err(internal_failure)?;
+    document["verified"] = serde_json::to_value(&entry.mark).map_err(internal_failure)?;
+    document["places"] = serde_json::to_value(&entry.places).map_err(internal_failure)?;
     Ok(document)
 }
 
@@ -162,11 +162,13 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
             .flat_map(|location_listing| location_listing.found.damaged);
         report_damaged(damaged.filter(|(name, _)| *name == args.set).collect())?;
         open(closed)?;
-        return Err(nowhere(&args.set));
+        return Err(set_not_found(&args.set));
     };
     match context.format {
         OutputFormat::Json => context.print_json(&document(entry)?)?,
-        OutputFormat::Text => context.print(&text(entry, &places.here).map_err(broken)?)?,
+        OutputFormat::Text => {
+            context.print(&text(entry, &places.here).map_err(internal_failure)?)?;
+        }
     }
     Ok(0)
 }

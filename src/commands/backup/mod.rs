@@ -231,10 +231,10 @@ fn find_set(
     let found = block_on(context, async {
         Ok(backup_locations::find_set(&places, name, &StderrProgress).await?)
     });
-    found?.ok_or_else(|| nowhere(name))
+    found?.ok_or_else(|| set_not_found(name))
 }
 
-fn nowhere(name: &str) -> CliFailure {
+fn set_not_found(name: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("there is no backup set {name}"))
         .hint("list them: kopsrun backup list")
         .hint("a snapshot file becomes a set first: kopsrun backup import FILE")

@@ -64,12 +64,14 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
     block_on(context, async {
         let (all, closed) = prune::plan_prune(&site, &policy).await?;
         show(&all, context)?;
-        let nothing = all.iter().all(|pruning| pruning.going().next().is_none());
+        let nothing = all
+            .iter()
+            .all(|pruning| pruning.sets_to_remove().next().is_none());
         if args.dry_run || nothing {
             return open(closed);
         }
         let record = begin("backup prune", &args.operation, context)?;
-        let removed = prune::remove(&site, &all, &LockHolder::of(record.meta())).await;
+        let removed = prune::remove(&site, &all, &LockHolder::from_run(record.meta())).await;
         let (end, exit_code, message) = match &removed {
             Ok(places) => {
                 let (well, lines) = describe_removed(places);
@@ -171,7 +173,10 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
             ));
         }
     }
-    if all.iter().all(|pruning| pruning.going().next().is_none()) {
+    if all
+        .iter()
+        .all(|pruning| pruning.sets_to_remove().next().is_none())
+    {
         text.push_str("nothing goes\n");
     }
     context.print(&text)

@@ -1,6 +1,6 @@
 //! `kopsrun backup trust`: whose sets are taken from stores.
 
-use super::nowhere;
+use super::set_not_found;
 use crate::backup::manifest::SetManifest;
 use crate::backup::store;
 use crate::backup::{BackupError, is_fingerprint};
@@ -38,7 +38,7 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
     let signer = context.signer();
     match args.whom.as_deref() {
         None => {}
-        Some(key) if is_fingerprint(key) => signer.trust_key(key).map_err(failed)?,
+        Some(key) if is_fingerprint(key) => signer.trust_key(key).map_err(backup_failure)?,
         Some(key) if key.starts_with("SHA256:") => {
             let wrong = format!("'{key}' is no fingerprint of a key");
             return Err(CliFailure::new(ExitKind::Usage, wrong)
@@ -48,22 +48,27 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
             let places = args.operation.places(context)?;
             let text = block_on(context, async {
                 for store in &places.stores {
-                    if store::contains(store.as_ref(), set).await.map_err(failed)? {
+                    if store::contains(store.as_ref(), set)
+                        .await
+                        .map_err(backup_failure)?
+                    {
                         return Ok(Some(
-                            store::manifest(store.as_ref(), set).await.map_err(failed)?,
+                            store::manifest(store.as_ref(), set)
+                                .await
+                                .map_err(backup_failure)?,
                         ));
                     }
                 }
                 Ok(None)
             })?;
-            let text = text.ok_or_else(|| nowhere(set))?;
+            let text = text.ok_or_else(|| set_not_found(set))?;
             let manifest: SetManifest = serde_json::from_slice(&text).map_err(|error| {
                 CliFailure::new(
                     ExitKind::Failed,
                     format!("{set} has no manifest that can be read: {error}"),
                 )
             })?;
-            signer.trust_set(set, &text).map_err(failed)?;
+            signer.trust_set(set, &text).map_err(backup_failure)?;
             if context.format == OutputFormat::Text {
                 let nodes: Vec<&str> = manifest.nodes.iter().map(|n| n.node.as_str()).collect();
                 context.print(&format!(
@@ -75,8 +80,8 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
         }
     }
     let (own, trusted) = (
-        signer.fingerprint().map_err(failed)?,
-        signer.trusted().map_err(failed)?,
+        signer.fingerprint().map_err(backup_failure)?,
+        signer.list_trusted().map_err(backup_failure)?,
     );
     match context.format {
         OutputFormat::Json => context.print_json(&json!({ "key": own, "trusted": trusted }))?,
@@ -90,6 +95,6 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
     Ok(0)
 }
 
-fn failed(error: BackupError) -> CliFailure {
+fn backup_failure(error: BackupError) -> CliFailure {
     engine::StepFailure::from(error).into()
 }

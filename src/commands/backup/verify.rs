@@ -1,6 +1,6 @@
 //! `kopsrun backup verify`: is every file of a set still what was written down, here and in stores?
 
-use super::{nowhere, open, report_damaged};
+use super::{open, report_damaged, set_not_found};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -79,7 +79,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     };
     if let Some(name) = args.sets.iter().find(|name| !known(name)) {
         open(closed)?;
-        return Err(nowhere(name));
+        return Err(set_not_found(name));
     }
     show(&lines, context)?;
     let bad = lines.iter().any(|line| !line.verdict.wrong.is_empty());

@@ -63,7 +63,7 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
                 context.print(&text)?;
             }
         }
-        Ok(if checked.bad() {
+        Ok(if checked.has_problems() {
             ExitKind::Failed.code()
         } else {
             0

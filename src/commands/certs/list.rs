@@ -57,7 +57,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
     };
     block_on(context, async {
         let mut listing = list_certs::list(&site, &hosts, &args.paths, limits).await;
-        let code = if listing.bad() {
+        let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {
             0

@@ -114,7 +114,7 @@ pub(super) struct QuorumArgs {
     operation: OperationArgs,
 }
 
-fn unreached(error: crate::operations::engine::StepFailure) -> CliFailure {
+fn unreachable_failure(error: crate::operations::engine::StepFailure) -> CliFailure {
     CliFailure {
         kind: ExitKind::Input,
         ..CliFailure::from(error)
@@ -171,7 +171,11 @@ pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, 
     }
     let site = args.common.operation.site(context)?;
     block_on(context, async {
-        let alarms = status::etcd(&site).await.map_err(unreached)?.view.alarms;
+        let alarms = status::etcd(&site)
+            .await
+            .map_err(unreachable_failure)?
+            .view
+            .alarms;
         match context.format {
             OutputFormat::Json => context.print_json(&serde_json::json!(alarms))?,
             OutputFormat::Text => context.print(&match alarms.as_slice() {
@@ -212,7 +216,10 @@ pub(crate) fn change(
             Ok(prepared) => {
                 let plan = prepared.plan.clone();
                 if common.yes || site.confirm("Go on?".to_owned(), plan.clone()).await {
-                    match prepared.run(&site, &LockHolder::of(run.meta()), &run).await {
+                    match prepared
+                        .run(&site, &LockHolder::from_run(run.meta()), &run)
+                        .await
+                    {
                         Ok(done) => (RunEnd::Done, 0, done, Vec::new()),
                         Err(why) => (
                             RunEnd::Failed,
@@ -241,7 +248,7 @@ pub(crate) fn change(
 pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let view = status::etcd(&site).await.map_err(unreached)?.view;
+        let view = status::etcd(&site).await.map_err(unreachable_failure)?.view;
         let members: Vec<_> = view.members.iter().map(|s| &s.member).collect();
         if context.format == OutputFormat::Json {
             let document = serde_json::to_value(&members)
@@ -272,7 +279,7 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
 pub(super) fn hashkv(args: &HashKvArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let (revision, same, lines) = members::same_data(&site).await?;
+        let (revision, same, lines) = members::compare_hashes(&site).await?;
         let verdict = match same {
             true => "the same data",
             false => "DIFFERENT DATA",
@@ -293,7 +300,7 @@ pub(super) fn hashkv(args: &HashKvArgs, context: &CommandContext) -> Result<u8, 
 pub(super) fn quorum(args: &QuorumArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let view = status::etcd(&site).await.map_err(unreached)?.view;
+        let view = status::etcd(&site).await.map_err(unreachable_failure)?.view;
         let voters = view.voters();
         let healthy: Vec<&str> = view
             .members

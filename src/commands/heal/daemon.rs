@@ -133,7 +133,7 @@ async fn heal(
     let mut has_run = false;
     loop {
         let (settings, own) = (settings.clone(), own.clone());
-        let mut started = match patiently(settings, site, operation, own, context).await {
+        let mut started = match start_with_retries(settings, site, operation, own, context).await {
             Ok(Some(started)) => started,
             Ok(None) => return Ok(()),
             // What was right once will be again: a port is in use for a moment, or a disk is full.
@@ -175,7 +175,7 @@ pub(crate) fn log(context: &CommandContext) {
 }
 
 /// The cluster may be what is sick: a daemon waits for it.
-async fn patiently(
+async fn start_with_retries(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
@@ -193,7 +193,7 @@ async fn patiently(
         match kube {
             Ok(kube) => {
                 let parts = parts(site, kube, operation, own, false, &settings, context)?;
-                return started(settings, parts).await.map(Some);
+                return start_healer(settings, parts).await.map(Some);
             }
             Err(why) => {
                 let told = why.faults.first().map(|fault| fault.message.clone());
@@ -217,10 +217,10 @@ async fn open(
 ) -> Result<StartedHealer, CliFailure> {
     let kube = kube(site).await?;
     let parts = parts(site, kube, operation, own, plan_only, &settings, context)?;
-    started(settings, parts).await
+    start_healer(settings, parts).await
 }
 
-async fn started(
+async fn start_healer(
     settings: HealSettings,
     parts: HealerDependencies,
 ) -> Result<StartedHealer, CliFailure> {
@@ -233,7 +233,7 @@ pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
     if site.kubeconfig.is_some() || !node::planes(site).is_empty() {
         return Ok(node::open(site).await?);
     }
-    KubeClient::inside().await.map_err(|error| {
+    KubeClient::in_cluster().await.map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
             format!("this is no pod of a cluster: {error}"),
@@ -265,7 +265,7 @@ fn parts(
         site: site.clone(),
         kube,
         launch: launch(operation, context)?,
-        holder: LockHolder::of(&meta),
+        holder: LockHolder::from_run(&meta),
         tokens: tokens.collect(),
         own,
         plan_only,

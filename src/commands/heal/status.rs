@@ -128,11 +128,11 @@ pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, Cl
     change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
         fleet_state.pause(&pause);
     })?;
-    context.print(&format!("{}\n", paused(&pause)))?;
+    context.print(&format!("{}\n", describe_pause(&pause)))?;
     Ok(0)
 }
 
-fn paused(pause: &Written) -> String {
+fn describe_pause(pause: &Written) -> String {
     let until = match &pause.until {
         Some(until) => format!("until {}", until.strftime("%F %T UTC")),
         None => "until somebody resumes it".to_owned(),
@@ -200,7 +200,7 @@ fn text(found: &Found, now: Timestamp) -> String {
         None => "leader        none by a lease of Kubernetes\n".to_owned(),
     };
     for pause in found.pauses.iter().filter(|pause| pause.is_valid(now)) {
-        text.push_str(&format!("PAUSED        {}\n", paused(pause)));
+        text.push_str(&format!("PAUSED        {}\n", describe_pause(pause)));
     }
     if let Some(storm) = found.storm {
         let at = storm.strftime("%F %T UTC");

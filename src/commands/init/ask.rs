@@ -23,7 +23,7 @@ pub(super) fn find_installer_files(dir: &Path) -> Option<(InstallerKind, PathBuf
 }
 
 /// Which machines there are, from who sits at the terminal.
-pub(super) fn ask(context: &CommandContext) -> Result<ImportedInventory, CliFailure> {
+pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInventory, CliFailure> {
     if !context.interactive {
         return Err(CliFailure::new(
             ExitKind::Usage,
@@ -69,8 +69,8 @@ pub(super) fn ask(context: &CommandContext) -> Result<ImportedInventory, CliFail
         };
         machines.push(
             machine
-                .with("ansible_host", Some(address.to_owned()))
-                .with("ansible_user", Some(user.clone())),
+                .with_variable("ansible_host", Some(address.to_owned()))
+                .with_variable("ansible_user", Some(user.clone())),
         );
     }
     Ok(ImportedInventory {

@@ -5,7 +5,7 @@ mod ask;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::{OperationArgs, wrong};
+use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{self, ImportedInventory};
 use crate::language::value::{TextOrigin, Value};
@@ -72,7 +72,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     }
     let path = path.as_deref().unwrap_or(Path::new(""));
     let (draft, from) = match tool {
-        None => (ask::ask(context)?, "your own words".to_owned()),
+        None => (ask::prompt_for_hosts(context)?, "your own words".to_owned()),
         Some(InstallerKind::Kubespray) => return kubespray(path, context),
         Some(InstallerKind::Kubeadm) => {
             let host = args.host.as_deref().unwrap_or_default();
@@ -105,12 +105,12 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     // To read a cluster takes its time.
     must_be_free()?;
     host::files::write(&to, draft.text(&from).as_bytes(), FileAttributes::default())
-        .map_err(|error| wrong(&to, &error.to_string()))?;
+        .map_err(|error| file_failure(&to, &error.to_string()))?;
     let read_back = Inventory::load(std::slice::from_ref(&to));
     if !read_back.is_ok_and(|read| {
         read.hosts().len() == names.len() && names.iter().all(|name| read.has_host(name))
     }) {
-        fs::remove_file(&to).map_err(|error| wrong(&to, &error.to_string()))?;
+        fs::remove_file(&to).map_err(|error| file_failure(&to, &error.to_string()))?;
         let why = format!("{from}: these machines give no usable inventory; nothing was written");
         return Err(CliFailure::new(ExitKind::Input, why).hint(
             "host names have letters, digits, dots and dashes; the file's name ends in .yml",
@@ -130,9 +130,9 @@ fn read(
     tool: fn(&YamlNode) -> Option<ImportedInventory>,
     key: &str,
 ) -> Result<ImportedInventory, CliFailure> {
-    let text = fs::read_to_string(path).map_err(|error| wrong(path, &error.to_string()))?;
+    let text = fs::read_to_string(path).map_err(|error| file_failure(path, &error.to_string()))?;
     let root = yaml::parse_one(&text, &Arc::from(path), &mut Vec::new())?;
-    tool(&root).ok_or_else(|| wrong(path, &format!("there is no `{key}` in it")))
+    tool(&root).ok_or_else(|| file_failure(path, &format!("there is no `{key}` in it")))
 }
 
 /// What the cluster itself says.
@@ -142,7 +142,7 @@ fn live(
     context: &CommandContext,
 ) -> Result<ImportedInventory, CliFailure> {
     let mut inventory = Inventory::default();
-    let text = |text: &str| Value::written(text, TextOrigin::CommandLine);
+    let text = |text: &str| Value::from_operator(text, TextOrigin::CommandLine);
     let vars = IndexMap::from([("ansible_host".to_owned(), text(host))]);
     inventory.add_host(host, vars)?;
     for group in [PLANES[0], replace::GROUP] {
@@ -161,12 +161,12 @@ fn live(
     let key = way.private_key.as_deref().map(|key| context.path(key));
     for machine in &mut draft.machines {
         *machine = std::mem::take(machine)
-            .with("ansible_user", way.user.clone())
-            .with(
+            .with_variable("ansible_user", way.user.clone())
+            .with_variable(
                 "ansible_ssh_private_key_file",
                 key.as_ref().map(|key| key.display().to_string()),
             )
-            .with("ansible_ssh_common_args", way.ssh_common_args.clone());
+            .with_variable("ansible_ssh_common_args", way.ssh_common_args.clone());
     }
     Ok(draft)
 }
@@ -191,9 +191,11 @@ fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
     found.retain(|file| !file.parent().is_some_and(|dir| dir.ends_with("sample")));
     found.sort();
     if found.is_empty() {
-        return Err(wrong(path, "no inventory of kubespray is here").hint(
-            "name the checkout, or the directory that holds its hosts.yaml or inventory.ini",
-        ));
+        return Err(
+            file_failure(path, "no inventory of kubespray is here").hint(
+                "name the checkout, or the directory that holds its hosts.yaml or inventory.ini",
+            ),
+        );
     }
     for file in &found {
         let hosts = Inventory::load(std::slice::from_ref(file))?.hosts().len();

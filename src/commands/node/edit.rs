@@ -57,7 +57,7 @@ pub(super) fn cordon(
     );
     block_on(context, async {
         let kube = node::open(&site).await?;
-        let all = kube.nodes().await.map_err(unreached)?;
+        let all = kube.nodes().await.map_err(kube_failure)?;
         let chosen: Result<Vec<&str>, _> = args
             .nodes
             .iter()
@@ -65,11 +65,11 @@ pub(super) fn cordon(
             .collect();
         for node in chosen? {
             if on {
-                kube.cordon(node, &by).await.map_err(unreached)?;
+                kube.cordon(node, &by).await.map_err(kube_failure)?;
             } else {
                 // With all that a run has left on it which nobody goes on with.
                 maintenance_cordon::release(&kube, node).await?;
-                kube.uncordon(node).await.map_err(unreached)?;
+                kube.uncordon(node).await.map_err(kube_failure)?;
             }
             let what = if on {
                 "takes no new pods"
@@ -87,9 +87,9 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site(context)?;
     block_on(context, async {
         let kube = node::open(&site).await?;
-        let all = kube.nodes().await.map_err(unreached)?;
+        let all = kube.nodes().await.map_err(kube_failure)?;
         let node = node::name(node::require_node(&site, &all, &args.node)?);
-        kube.label(node, &labels).await.map_err(unreached)?;
+        kube.label(node, &labels).await.map_err(kube_failure)?;
         context.print(&format!("{node} is labelled\n"))?;
         Ok(0)
     })
@@ -101,7 +101,7 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site(context)?;
     block_on(context, async {
         let kube = node::open(&site).await?;
-        let all = kube.nodes().await.map_err(unreached)?;
+        let all = kube.nodes().await.map_err(kube_failure)?;
         let node = node::require_node(&site, &all, &args.node)?;
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);
         let taints = node::retaint(&kube, node::name(node), change).await?;
@@ -115,6 +115,6 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
     })
 }
 
-fn unreached(error: crate::cluster::kube::KubeError) -> CliFailure {
+fn kube_failure(error: crate::cluster::kube::KubeError) -> CliFailure {
     crate::operations::engine::StepFailure::from(error).into()
 }

@@ -94,7 +94,7 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
     let site = args.operation.site(context)?;
     let sources = context.sources(&args.operation.hosts)?;
     block_on(context, async {
-        let asides = restore_etcd::asides(&site).await?;
+        let asides = restore_etcd::find_old_data(&site).await?;
         if asides.is_empty() {
             context.print("no old data lie aside\n")?;
             return Ok(0);
@@ -115,7 +115,7 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
         let operation = &args.operation;
         let verb = "restore commit";
         let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
-        let removed = restore_etcd::commit(&site, &asides, &LockHolder::of(run.meta())).await;
+        let removed = restore_etcd::commit(&site, &asides, &LockHolder::from_run(run.meta())).await;
         let (end, exit_code, message) = match &removed {
             Ok(()) => (RunEnd::Done, 0, format!("removed {}", lines.join("; "))),
             Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),

@@ -98,8 +98,13 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         yes: args.yes,
     };
     block_on(context, async {
-        let restored =
-            backup_certs::restore(&site, &wanted, &LockHolder::of(record.meta()), &record).await;
+        let restored = backup_certs::restore(
+            &site,
+            &wanted,
+            &LockHolder::from_run(record.meta()),
+            &record,
+        )
+        .await;
         let (end, exit_code, message) = match &restored {
             Ok(done) if done.declined => (
                 RunEnd::Refused,

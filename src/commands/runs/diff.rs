@@ -28,7 +28,7 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
     let root = run_record::root(&args.records, context);
     let (one, records) = journal::open(&root, &args.one)?;
     let (other, others) = journal::open(&root, &args.other)?;
-    let rows = differences(&ends(&records), &ends(&others));
+    let rows = differences(&run_endings(&records), &run_endings(&others));
     if context.format == OutputFormat::Json {
         let row = |[what, place, one, other]: &[String; 4]| serde_json::json!({ "what": what, "where": place, "one": one, "other": other });
         context.print_json(&rows.iter().map(row).collect::<Vec<_>>().into())?;
@@ -46,7 +46,7 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
     Ok(0)
 }
 
-fn ends(records: &[EventRecord]) -> RunEndings {
+fn run_endings(records: &[EventRecord]) -> RunEndings {
     let (mut ends, mut task) = (RunEndings::new(), String::new());
     let mut times: BTreeMap<String, usize> = BTreeMap::new();
     for record in records {

@@ -134,7 +134,7 @@ fn jobs(context: &CommandContext) -> JobDirectory {
     JobDirectory(context.state().join("schedules"))
 }
 
-fn broken(error: impl ToString) -> CliFailure {
+fn internal_failure(error: impl ToString) -> CliFailure {
     CliFailure::new(ExitKind::Broken, error.to_string())
 }
 
@@ -148,10 +148,10 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     }
     // What is wrong with the inventory or a key is told now, not at night.
     let stores = args.operation.site(context)?.stores;
-    alone(&stores, context)?;
+    check_self_contained(&stores, context)?;
     let job = describe(args, context)?;
-    job.fits(&jobs(context).list().map_err(broken)?)?;
-    let program = std::env::current_exe().map_err(broken)?;
+    job.check_conflicts(&jobs(context).list().map_err(internal_failure)?)?;
+    let program = std::env::current_exe().map_err(internal_failure)?;
     let writable = writable(args, &stores, context);
     let units = schedule::units(&job, &program, &state_directory(context)?, &writable);
     match args.print {
@@ -159,7 +159,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             let pod = PodOptions {
                 image: args.image.as_deref().unwrap_or_default(),
                 home: &state_directory(context)?,
-                files: &used(context),
+                files: &implicit_files(context),
                 state: &context.state(),
             };
             let manifest = cronjob(&job, &pod);
@@ -183,15 +183,15 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             // A store's directory may be on a disk that isn't mounted now.
             let own = |path: &&PathBuf| !stores.iter().any(|store| store.directory() == Some(path));
             for path in writable.iter().filter(own) {
-                std::fs::create_dir_all(path).map_err(|e| wrong(path, &e))?;
+                std::fs::create_dir_all(path).map_err(|e| file_failure(path, &e))?;
             }
             for unit in &units {
                 let path = Path::new(UNITS).join(&unit.name);
-                put(&path, unit.text.as_bytes(), 0o644).map_err(|e| wrong(&path, &e))?;
+                put(&path, unit.text.as_bytes(), 0o644).map_err(|e| file_failure(&path, &e))?;
             }
         }
     }
-    jobs(context).write(&job).map_err(broken)?;
+    jobs(context).write(&job).map_err(internal_failure)?;
     if args.print.is_none() {
         systemctl(&["daemon-reload"])?;
         systemctl(&["enable", "--now", &units[1].name])?;
@@ -203,7 +203,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     Ok(0)
 }
 
-fn wrong(path: &Path, error: &std::io::Error) -> CliFailure {
+fn file_failure(path: &Path, error: &std::io::Error) -> CliFailure {
     CliFailure::new(ExitKind::Broken, format!("{}: {error}", path.display()))
 }
 
@@ -227,7 +227,10 @@ const AWS: [&str; 10] = [
 ];
 
 /// A job has none of the environment in which it is set up.
-fn alone(stores: &[Arc<dyn BackupStore>], context: &CommandContext) -> Result<(), CliFailure> {
+fn check_self_contained(
+    stores: &[Arc<dyn BackupStore>],
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
     let bucket = stores.iter().any(|store| store.name().starts_with("s3://"));
     let mut names = AWS.iter().filter(|_| bucket);
     match names.find(|name| context.variable(name).is_some()) {
@@ -242,7 +245,7 @@ fn alone(stores: &[Arc<dyn BackupStore>], context: &CommandContext) -> Result<()
 }
 
 /// Files that every command reads without being told: of these, those that are there.
-fn used(context: &CommandContext) -> Vec<PathBuf> {
+fn implicit_files(context: &CommandContext) -> Vec<PathBuf> {
     let usual = [
         ".ssh/id_ed25519",
         ".ssh/id_ecdsa",
@@ -272,7 +275,7 @@ fn writable(
 
 fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<ScheduledJob, CliFailure> {
     let timing = match (&args.every, &args.cron, &args.on_calendar) {
-        (Some(every), ..) => CalendarTiming::every(every),
+        (Some(every), ..) => CalendarTiming::parse_interval(every),
         (_, Some(fields), _) => CalendarTiming::cron(fields),
         (.., Some(spec)) => Ok(CalendarTiming::calendar(spec)),
         _ => Err("--every, --cron or --on-calendar is missing".to_owned()),
@@ -334,7 +337,7 @@ fn systemctl(words: &[&str]) -> Result<(), CliFailure> {
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = jobs(context);
-    let all = jobs.list().map_err(broken)?;
+    let all = jobs.list().map_err(internal_failure)?;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = all
             .iter()
@@ -376,11 +379,11 @@ fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
         systemctl(&["disable", "--now", &timer])?;
         for kind in ["service", "timer"] {
             let path = Path::new(UNITS).join(format!("kopsrun-{name}.{kind}"));
-            std::fs::remove_file(&path).map_err(|e| wrong(&path, &e))?;
+            std::fs::remove_file(&path).map_err(|e| file_failure(&path, &e))?;
         }
         systemctl(&["daemon-reload"])?;
     }
-    jobs.remove(name).map_err(broken)?;
+    jobs.remove(name).map_err(internal_failure)?;
     context.print(&format!("{name} is removed; its sets stay\n"))?;
     Ok(0)
 }

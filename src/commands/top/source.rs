@@ -3,7 +3,7 @@
 use super::TopArgs;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::wrong;
+use crate::cli::operation_args::file_failure;
 use crate::operations::checks::cluster_status::{self, ClusterOverview};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::secret::Secret;
@@ -68,5 +68,5 @@ impl TopSource {
 
 fn read(path: &Path, context: &CommandContext) -> Result<String, CliFailure> {
     let path = context.path(path);
-    fs::read_to_string(&path).map_err(|error| wrong(&path, &error.to_string()))
+    fs::read_to_string(&path).map_err(|error| file_failure(&path, &error.to_string()))
 }

@@ -1,7 +1,7 @@
 //! Editing what a vault holds.
 
 use super::files::{self, PrivateFile};
-use super::{OneFileArgs, broken, choose, error, open, secrets};
+use super::{OneFileArgs, choose, error, open, secrets, vault_failure};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use std::path::Path;
@@ -18,8 +18,11 @@ pub(super) fn create(args: &OneFileArgs, context: &CommandContext) -> Result<(),
     }
     let ring = secrets::for_encryption(&args.secrets, context)?;
     let (key, id) = choose(&ring, args.encrypting.encrypt_vault_id.as_deref(), context)?;
-    let plain = edited(&args.file, b"", context)?;
-    let text = key.seal(&plain, id.as_deref()).map_err(broken)?.to_text();
+    let plain = run_editor(&args.file, b"", context)?;
+    let text = key
+        .seal(&plain, id.as_deref())
+        .map_err(vault_failure)?
+        .to_text();
     files::write(&args.file, text.as_bytes(), context)
 }
 
@@ -27,22 +30,25 @@ pub(super) fn create(args: &OneFileArgs, context: &CommandContext) -> Result<(),
 pub(super) fn edit(args: &OneFileArgs, context: &CommandContext) -> Result<(), CliFailure> {
     let ring = secrets::load(&args.secrets, secrets::WhenNoSecret::IfNone, context)?;
     let (before, named) = open(&ring, &args.file, context)?;
-    let after = edited(&args.file, &before, context)?;
+    let after = run_editor(&args.file, &before, context)?;
     if *after == *before && args.encrypting.encrypt_vault_id.is_none() {
         return Ok(());
     }
     let sealed = files::read(&args.file, context)?;
-    let (_, same) = ring.open_with(&sealed).map_err(broken)?;
+    let (_, same) = ring.open_with(&sealed).map_err(vault_failure)?;
     let (key, id) = match args.encrypting.encrypt_vault_id.as_deref() {
         Some(id) => choose(&ring, Some(id), context)?,
         None => (same, named),
     };
-    let text = key.seal(&after, id.as_deref()).map_err(broken)?.to_text();
+    let text = key
+        .seal(&after, id.as_deref())
+        .map_err(vault_failure)?
+        .to_text();
     files::write(&args.file, text.as_bytes(), context)
 }
 
 /// What an editor made of a text.
-fn edited(
+fn run_editor(
     name: &Path,
     before: &[u8],
     context: &CommandContext,

@@ -152,7 +152,10 @@ fn encrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFail
         if is_encrypted(&plain) {
             return Err(error("input is already encrypted".to_owned()));
         }
-        let text = key.seal(&plain, id.as_deref()).map_err(broken)?.to_text();
+        let text = key
+            .seal(&plain, id.as_deref())
+            .map_err(vault_failure)?
+            .to_text();
         let target = args.writing.output_file.as_deref().unwrap_or(file);
         files::write(target, text.as_bytes(), context)?;
     }
@@ -199,7 +202,10 @@ fn rekey(args: &RekeyArgs, context: &CommandContext) -> Result<(), CliFailure> {
     let mut sealed = Vec::new();
     for file in &args.files {
         let (plain, _) = open(&ring, file, context)?;
-        sealed.push((file, key.seal(&plain, id.as_deref()).map_err(broken)?));
+        sealed.push((
+            file,
+            key.seal(&plain, id.as_deref()).map_err(vault_failure)?,
+        ));
     }
     for (file, envelope) in sealed {
         files::write(file, envelope.to_text().as_bytes(), context)?;
@@ -242,7 +248,7 @@ fn choose<'a>(
             ))
         })?,
         (None, [key]) => key,
-        (None, []) => return Err(broken(VaultError::NoSecrets)),
+        (None, []) => return Err(vault_failure(VaultError::NoSecrets)),
         (None, _) => {
             return Err(CliFailure::new(
                 ExitKind::Usage,
@@ -267,6 +273,6 @@ fn error(message: String) -> CliFailure {
     CliFailure::new(ExitKind::Error, message)
 }
 
-fn broken(failed: VaultError) -> CliFailure {
+fn vault_failure(failed: VaultError) -> CliFailure {
     error(failed.to_string())
 }

@@ -1,6 +1,6 @@
 //! `encrypt-string`: values to be pasted into YAML.
 
-use super::{WriteArgs, broken, choose, error, files, secrets};
+use super::{WriteArgs, choose, error, files, secrets, vault_failure};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::language::vault::VaultSecret;
@@ -77,7 +77,7 @@ pub(super) fn run(args: &EncryptString, context: &CommandContext) -> Result<(), 
 }
 
 fn yaml(one: &NamedValue, key: &VaultSecret, id: Option<&str>) -> Result<String, CliFailure> {
-    let sealed = key.seal(&one.plain, id).map_err(broken)?.to_text();
+    let sealed = key.seal(&one.plain, id).map_err(vault_failure)?.to_text();
     let mut text = match &one.name {
         Some(name) => format!("{name}: !vault |\n"),
         None => "!vault |\n".to_owned(),
@@ -96,7 +96,7 @@ fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedVa
     let dash = args.strings.iter().any(|text| text == "-");
     if args.prompt {
         let name = args.names.first().cloned();
-        wanted.push(asked(name, args.show_input, context)?);
+        wanted.push(prompt_for_value(name, args.show_input, context)?);
     } else if args.strings.is_empty() || dash || args.stdin_name.is_some() {
         let mut plain = Zeroizing::new(Vec::new());
         if context.terminal {
@@ -139,7 +139,7 @@ fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedVa
     Ok(wanted)
 }
 
-fn asked(
+fn prompt_for_value(
     name: Option<String>,
     show: bool,
     context: &CommandContext,

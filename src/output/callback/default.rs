@@ -77,7 +77,7 @@ impl DefaultCallback {
                 screen.line(LineTone::Good, &line)
             }
             RunEvent::HostResult { .. } => self.result(event, task, settings, screen),
-            RunEvent::LoopFinished { .. } => self.looped(event, task, settings, screen),
+            RunEvent::LoopFinished { .. } => self.show_loop_end(event, task, settings, screen),
             RunEvent::Included { path, hosts, item } => {
                 let item = item.as_ref().map(|item| format!(" => (item={item})"));
                 let line = format!(
@@ -88,7 +88,7 @@ impl DefaultCallback {
                 screen.line(LineTone::Skipped, &line)
             }
             RunEvent::Stats { hosts, custom } => self.recap(hosts, custom, settings, screen),
-            other => aside(other, settings, screen),
+            other => stderr_lines(other, settings, screen),
         }
     }
 
@@ -224,7 +224,7 @@ impl DefaultCallback {
         if shown.status != TaskStatus::Skipped {
             warn(&mut result, screen)?;
         }
-        if task.is("debug") {
+        if task.is_module("debug") {
             result = results::of_debug(&result);
         }
         let dumped = |result: &Value| {
@@ -277,7 +277,7 @@ impl DefaultCallback {
     }
 
     /// The end of a loop: its items have told nearly all.
-    fn looped<W: Write>(
+    fn show_loop_end<W: Write>(
         &mut self,
         event: &RunEvent,
         task: &TaskUnderWay,
@@ -317,7 +317,7 @@ impl DefaultCallback {
             }
             // A debug task shows its message alone, and so not that there were items.
             TaskStatus::Failed | TaskStatus::Rescued | TaskStatus::Ignored
-                if task.is("debug") && !lost =>
+                if task.is_module("debug") && !lost =>
             {
                 self.line(whole(result.clone()), task, settings, screen)?;
             }
@@ -376,7 +376,7 @@ fn is_bad(status: TaskStatus) -> bool {
 }
 
 /// Lines that are no result.
-fn aside<W: Write>(
+fn stderr_lines<W: Write>(
     event: &RunEvent,
     settings: &CallbackSettings,
     screen: &mut TerminalOutput<W>,
@@ -488,7 +488,7 @@ fn custom_stats<W: Write>(
 ) -> io::Result<()> {
     const RUN: &str = "_run";
     let dumped = |value: &Value| {
-        let text = settings.format.plain(value, false, Some(1));
+        let text = settings.format.format_value(value, false, Some(1));
         text.replace('\n', "")
     };
     screen.banner("CUSTOM STATS: ")?;

@@ -58,7 +58,10 @@ impl JsonDocument {
                 let document = json!({
                     "plays": self.plays, "stats": stats, "custom_stats": custom, "global_custom_stats": run,
                 });
-                return screen.line(LineTone::Plain, &results::dumped(&document, Some(4), true));
+                return screen.line(
+                    LineTone::Plain,
+                    &results::dump_json(&document, Some(4), true),
+                );
             }
             _ => {}
         }

@@ -124,7 +124,7 @@ impl JunitCallback {
         }
         let started = self.started.unwrap_or(now);
         self.cases.push(JunitCase {
-            gathers: task.is("setup") || task.is("gather_facts"),
+            gathers: task.is_module("setup") || task.is_module("gather_facts"),
             name: format!("[{host}] {}: {title}", self.play),
             class: task.path().map(|path| self.class(path)),
             took: now.duration_since(started).as_secs_f64(),
@@ -187,7 +187,7 @@ fn document(playbook: &str, cases: &[JunitCase]) -> String {
     let mut out = format!(
         "<?xml version=\"1.0\" ?>\n<testsuites {head} {tests}>\n\t<testsuite {head} name=\"{}\" skipped=\"{skipped}\" \
          {tests}>\n",
-        escaped(playbook)
+        escape_xml(playbook)
     );
     for case in cases {
         write_case(&mut out, case);
@@ -198,33 +198,33 @@ fn document(playbook: &str, cases: &[JunitCase]) -> String {
 
 fn write_case(out: &mut String, case: &JunitCase) {
     let class = case.class.as_ref();
-    let class = class.map(|class| format!("classname=\"{}\" ", escaped(class)));
+    let class = class.map(|class| format!("classname=\"{}\" ", escape_xml(class)));
     let _ = writeln!(
         out,
         "\t\t<testcase {}name=\"{}\" time=\"{}\">",
         class.unwrap_or_default(),
-        escaped(&case.name),
+        escape_xml(&case.name),
         case.took
     );
     let _ = match &case.end {
         JunitCaseEnd::Ok(output) => {
-            writeln!(out, "\t\t\t<system-out>{}</system-out>", escaped(output))
+            writeln!(out, "\t\t\t<system-out>{}</system-out>", escape_xml(output))
         }
         JunitCaseEnd::Skipped(reason) => {
-            writeln!(out, "\t\t\t<skipped>{}</skipped>", escaped(reason))
+            writeln!(out, "\t\t\t<skipped>{}</skipped>", escape_xml(reason))
         }
         JunitCaseEnd::Failed { message, output } => writeln!(
             out,
             "\t\t\t<failure message=\"{}\" type=\"failure\">{}</failure>",
-            escaped(message),
-            escaped(output)
+            escape_xml(message),
+            escape_xml(output)
         ),
     };
     out.push_str("\t\t</testcase>\n");
 }
 
 /// Text as XML holds it; characters that it can't hold are replaced.
-fn escaped(text: &str) -> String {
+fn escape_xml(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
         match c {
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn markup_in_names_is_text() {
         assert_eq!(
-            escaped("a<b> & \"c\"\u{1}"),
+            escape_xml("a<b> & \"c\"\u{1}"),
             "a&lt;b&gt; &amp; &quot;c&quot;\u{fffd}"
         );
     }

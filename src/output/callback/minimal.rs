@@ -28,10 +28,11 @@ pub(super) fn draw<W: Write>(
             screen.line(LineTone::Plain, &text)?;
         }
     }
-    let result = match task.is("debug") && matches!(status, TaskStatus::Ok | TaskStatus::Changed) {
-        true => results::of_debug(result),
-        false => result.clone(),
-    };
+    let result =
+        match task.is_module("debug") && matches!(status, TaskStatus::Ok | TaskStatus::Changed) {
+            true => results::of_debug(result),
+            false => result.clone(),
+        };
     let (word, tone) = match status {
         TaskStatus::Ok => ("SUCCESS", LineTone::Good),
         TaskStatus::Changed => ("CHANGED", LineTone::Changed),
@@ -41,7 +42,10 @@ pub(super) fn draw<W: Write>(
     };
     let started = result.get("ansible_job_id").is_some();
     if task.is_command() && !started && !is_lost(&result) {
-        return screen.line(tone, &format!("{host} | {word} | {}", printed(&result)));
+        return screen.line(
+            tone,
+            &format!("{host} | {word} | {}", command_output(&result)),
+        );
     }
     let mark = if word == "FAILED" { "!" } else { "" };
     let dumped = settings.format.result(&result, whole.always, Some(4));
@@ -53,7 +57,7 @@ pub(super) fn is_lost(result: &Value) -> bool {
 }
 
 /// The exit status of a command, and all that it wrote.
-fn printed(result: &Value) -> String {
+fn command_output(result: &Value) -> String {
     let part = |name: &str| result.get(name).and_then(Value::as_str).unwrap_or_default();
     let rc = result
         .get("rc")

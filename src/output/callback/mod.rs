@@ -150,19 +150,19 @@ impl TaskUnderWay {
         }
     }
 
-    fn is(&self, module: &str) -> bool {
+    fn is_module(&self, module: &str) -> bool {
         self.module.as_deref() == Some(module)
     }
 
     fn is_include(&self) -> bool {
-        self.is("include_tasks") || self.is("include_role")
+        self.is_module("include_tasks") || self.is_module("include_role")
     }
 
     /// Modules whose output matters, not the result.
     fn is_command(&self) -> bool {
         ["command", "shell", "raw", "script"]
             .iter()
-            .any(|name| self.is(name))
+            .any(|name| self.is_module(name))
     }
 
     /// `file:line`.

@@ -34,7 +34,10 @@ pub(super) fn draw<W: Write>(
     };
     let started = result.get("ansible_job_id").is_some();
     if task.is_command() && !started && word != "FAILED!" {
-        return screen.line(tone, &format!("{host} | {word} | {}", printed(result)));
+        return screen.line(
+            tone,
+            &format!("{host} | {word} | {}", command_output(result)),
+        );
     }
     let dumped = settings.format.result(result, whole.always, Some(0));
     screen.line(
@@ -44,7 +47,7 @@ pub(super) fn draw<W: Write>(
 }
 
 /// The exit status and both outputs of a command, on one line.
-fn printed(result: &Value) -> String {
+fn command_output(result: &Value) -> String {
     let part = |name: &str| {
         let text = result.get(name).and_then(Value::as_str).unwrap_or_default();
         text.replace('\n', "\\n").replace('\r', "\\r")

@@ -3,7 +3,7 @@
 
 use crate::oracle;
 use host::{ArgKind, ArgSpec, ModuleSpec};
-use kopsrun::language::playbook::documented;
+use kopsrun::language::playbook::documented_specs;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::fs;
@@ -68,7 +68,7 @@ const OTHERS: &[&str] = &["package"];
 
 #[test]
 fn modules_take_what_ansibles_take() {
-    let specs: Vec<&ModuleSpec> = documented()
+    let specs: Vec<&ModuleSpec> = documented_specs()
         .into_iter()
         .filter(|spec| !OTHERS.contains(&spec.name) && !is_statement(spec.name))
         .collect();

@@ -40,20 +40,20 @@ pub fn value(json: &Json) -> Value {
         };
     };
     match (entries.len(), entries.iter().next()) {
-        (1, Some((mark, inner))) if mark == "__unsafe" => value(inner).distrusted(),
+        (1, Some((mark, inner))) if mark == "__unsafe" => value(inner).to_untrusted(),
         (1, Some((mark, inner))) if mark == "__int" => integer(inner),
         (1, Some((mark, inner))) if mark == "__tuple" => Value::tuple(all(inner)),
         (1, Some((mark, inner))) if mark == "__pairs" => {
             let pairs = inner.as_array().into_iter().flatten();
             let pairs = pairs.map(|pair| {
-                let key = Key::of(&value(&pair[0])).expect("keys of probes can be hashed");
+                let key = Key::from_value(&value(&pair[0])).expect("keys of probes can be hashed");
                 (key, value(&pair[1]))
             });
             Value::dict(pairs.collect())
         }
         _ => {
             let entries = entries.iter().map(|(name, inner)| {
-                let name = Value::written(name.as_str(), TextOrigin::Program);
+                let name = Value::from_operator(name.as_str(), TextOrigin::Program);
                 (Key(name), value(inner))
             });
             Value::dict(entries.collect())

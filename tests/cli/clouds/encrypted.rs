@@ -68,9 +68,12 @@ async fn an_authority_can_be_added() {
             .expect("it opens")
     };
     assert_eq!(
-        open(Some(authority.as_bytes())).closed().await.unwrap(),
+        open(Some(authority.as_bytes()))
+            .blocking_reason()
+            .await
+            .unwrap(),
         None
     );
-    let error = open(None).closed().await.unwrap_err().to_string();
+    let error = open(None).blocking_reason().await.unwrap_err().to_string();
     assert!(error.contains("certificate"), "{error}");
 }

@@ -33,7 +33,7 @@ async fn a_node_is_replaced_once() {
     let api = start(3).await;
     let cloud = open(&api.url);
     let machine = api.with(|cloud| cloud.machine(1));
-    assert_eq!(cloud.closed().await.unwrap(), None);
+    assert_eq!(cloud.blocking_reason().await.unwrap(), None);
 
     let first = cloud.replace(&machine, None).await.unwrap();
     assert!(matches!(first.state, ReplacementStage::Going(_)));
@@ -193,7 +193,7 @@ async fn questions_outlast_faults_and_deeds_are_not_repeated() {
     assert!(!error.contains("replace=1"), "{error}");
     assert_eq!(api.changes().len(), 1);
     api.fault(Method::GET, "", ApiFault::Hang);
-    let error = cloud.closed().await.unwrap_err().to_string();
+    let error = cloud.blocking_reason().await.unwrap_err().to_string();
     assert!(error.ends_with("no answer in time"), "{error}");
 }
 
@@ -286,7 +286,7 @@ async fn a_cluster_that_is_being_changed_is_closed() {
     let api = start(1).await;
     let cloud = open(&api.url);
     api.with(|cloud| cloud.cluster_state = "upgrading");
-    let closed = cloud.closed().await.unwrap();
+    let closed = cloud.blocking_reason().await.unwrap();
     assert_eq!(
         closed.as_deref(),
         Some("DigitalOcean says that the cluster is upgrading")

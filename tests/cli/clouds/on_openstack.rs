@@ -51,7 +51,7 @@ async fn a_worker_is_replaced_in_its_own_group() {
         let cloud = open(&api.url);
         let machine = api.with(|cloud| cloud.machine(at));
         let id = api.with(|cloud| cloud.servers[at].id.clone());
-        assert_eq!(cloud.closed().await.unwrap(), None);
+        assert_eq!(cloud.blocking_reason().await.unwrap(), None);
         let first = cloud.replace(&machine, None).await.unwrap();
         assert!(
             cloud_actions(api.changes()).is_empty(),
@@ -385,7 +385,7 @@ async fn healing_can_be_switched_off_in_the_cloud() {
     let cloud = open(&api.url);
     for off in [json!("false"), json!("no idea"), Value::Null] {
         api.with(|cloud| cloud.healing = off);
-        let closed = cloud.closed().await.unwrap().unwrap();
+        let closed = cloud.blocking_reason().await.unwrap().unwrap();
         assert!(closed.contains("auto_healing_enabled"), "{closed}");
     }
     api.with(|cloud| {
@@ -393,12 +393,12 @@ async fn healing_can_be_switched_off_in_the_cloud() {
         cloud.stacks[0].status = "UPDATE_FAILED";
     });
     assert_eq!(
-        cloud.closed().await.unwrap().as_deref(),
+        cloud.blocking_reason().await.unwrap().as_deref(),
         Some("Heat says UPDATE_FAILED")
     );
     api.with(|cloud| cloud.status = "UPDATE_IN_PROGRESS");
     assert_eq!(
-        cloud.closed().await.unwrap().as_deref(),
+        cloud.blocking_reason().await.unwrap().as_deref(),
         Some("Magnum says UPDATE_IN_PROGRESS")
     );
 }
@@ -430,7 +430,7 @@ async fn a_wrong_password_and_a_wrong_region_are_told() {
         &api.url,
         json!({ "username": "nobody", "project_name": "prod" }),
     );
-    let error = cloud.closed().await.unwrap_err().to_string();
+    let error = cloud.blocking_reason().await.unwrap_err().to_string();
     assert!(
         error.starts_with("POST 127.0.0.1/v3/auth/tokens: 401"),
         "{error}"

@@ -34,7 +34,10 @@ async fn answers_are_understood() {
             *) exit 9 ;;
         esac"#,
     );
-    assert_eq!(cloud.closed().await.unwrap().as_deref(), Some("a holiday"));
+    assert_eq!(
+        cloud.blocking_reason().await.unwrap().as_deref(),
+        Some("a holiday")
+    );
     assert_eq!(cloud.power(&machine()).await.unwrap(), PowerState::Stopped);
     cloud.reboot(&machine()).await.unwrap();
 }
@@ -58,17 +61,21 @@ async fn the_program_gets_its_ticket_back() {
 #[tokio::test]
 async fn a_failure_is_told_with_what_was_written() {
     let error = open("echo no   credit >&2; exit 3")
-        .closed()
+        .blocking_reason()
         .await
         .unwrap_err();
     assert_eq!(error.to_string(), "sh: exit status: 3: no credit");
-    let error = open("echo hello").closed().await.unwrap_err().to_string();
+    let error = open("echo hello")
+        .blocking_reason()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains("can't be understood") && error.ends_with(": hello"),
         "{error}"
     );
     let error = open("head -c 2000000 /dev/zero")
-        .closed()
+        .blocking_reason()
         .await
         .unwrap_err()
         .to_string();
@@ -81,7 +88,7 @@ async fn a_program_that_hangs_is_killed_with_its_children() {
     let alive = dir.path().join("alive");
     let script = format!("(sleep 2; touch {}) & sleep 100", alive.display());
     let began = Instant::now();
-    let error = open(&script).closed().await.unwrap_err();
+    let error = open(&script).blocking_reason().await.unwrap_err();
     assert_eq!(error.to_string(), "sh: killed after 1 s");
     assert!(began.elapsed() < Duration::from_millis(1900));
     tokio::time::sleep(Duration::from_millis(1500)).await;

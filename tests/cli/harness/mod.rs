@@ -47,7 +47,7 @@ async fn run_here(
         }
         let mut outcome = host::modules::run(&task, &context);
         outcome.add_lines();
-        (outcome, context.sent())
+        (outcome, context.sent_bytes())
     });
     Ok(ran.await.expect("modules don't panic"))
 }

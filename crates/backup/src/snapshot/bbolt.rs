@@ -112,7 +112,7 @@ impl BoltFile {
         }
         let page = BoltPage::parse(inline, 0)?;
         let mut last: Option<Vec<u8>> = None;
-        for leaf in page.leaves()? {
+        for leaf in page.leaf_elements()? {
             ascending(&mut last, leaf.key, 0)?;
             show(&leaf, visit)?;
         }
@@ -132,7 +132,7 @@ impl BoltFile {
         let bytes = self.read(id)?;
         let page = BoltPage::parse(&bytes, id)?;
         if page.is_leaf() {
-            for leaf in page.leaves()? {
+            for leaf in page.leaf_elements()? {
                 ascending(last, leaf.key, id)?;
                 show(self, &leaf)?;
             }
@@ -154,7 +154,7 @@ impl BoltFile {
     fn read(&mut self, id: u64) -> Result<Vec<u8>, BoltError> {
         let size = u64::from(self.meta.page_size);
         let mut header = [0; pages::HEADER];
-        self.within(id, 1)?;
+        self.check_page_range(id, 1)?;
         self.get(&mut header, id * size)?;
         let (named, overflow) = pages::span(&header);
         if named != id {
@@ -179,7 +179,7 @@ impl BoltFile {
             .map_err(|e| BoltError::Reading(e.to_string()))
     }
 
-    fn within(&self, id: u64, count: u64) -> Result<(), BoltError> {
+    fn check_page_range(&self, id: u64, count: u64) -> Result<(), BoltError> {
         match id.checked_add(count) {
             Some(end) if end <= self.meta.pages => Ok(()),
             _ => Err(BoltError::new(format!(
@@ -191,7 +191,7 @@ impl BoltFile {
 
     /// Mark pages; each may be reached once.
     fn reach(&mut self, id: u64, count: u64) -> Result<(), BoltError> {
-        self.within(id, count)?;
+        self.check_page_range(id, count)?;
         for page in id..id + count {
             let (word, bit) = (usize::try_from(page / 64).unwrap_or_default(), page % 64);
             if self.seen[word] & (1 << bit) != 0 {

@@ -42,7 +42,7 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     let walk = File::open(path).map_err(reading)?;
     let mut reader = KeyspaceReader::default();
     let (sha256, walked) = std::thread::scope(|scope| {
-        let sealed = scope.spawn(move || sealed(&mut file, size));
+        let sealed = scope.spawn(move || verify_trailing_hash(&mut file, size));
         let walked =
             BoltFile::open(walk, size - SEAL).and_then(|mut store| store.walk(&mut reader));
         let sealed = sealed.join();
@@ -86,7 +86,7 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
 }
 
 /// The hash of the whole file, after the one at its end was compared with what comes before it.
-fn sealed(file: &mut File, size: u64) -> Result<String, BoltError> {
+fn verify_trailing_hash(file: &mut File, size: u64) -> Result<String, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let mut sum = Sha256::new();
     let mut buffer = vec![0; 1 << 20];

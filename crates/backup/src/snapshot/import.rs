@@ -27,7 +27,7 @@ pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupS
         .unwrap_or_default()
         .min(Timestamp::now());
     // Copying gives a file a new time, and an old snapshot would pass for a fresh backup.
-    let taken = kube_object::renewed(&value(file, kube_object::LEADER_LEASE))
+    let taken = kube_object::lease_renew_time(&value(file, kube_object::LEADER_LEASE))
         .map_or(taken, |renewed| renewed.min(taken));
     let damaged = |why: super::BoltError| BackupError::Damaged {
         path: file.to_owned(),

@@ -167,7 +167,7 @@ impl<'a> BoltPage<'a> {
         self.bytes.get(begin..end)
     }
 
-    pub fn leaves(self) -> Result<impl Iterator<Item = LeafElement<'a>>, BoltError> {
+    pub fn leaf_elements(self) -> Result<impl Iterator<Item = LeafElement<'a>>, BoltError> {
         self.expect(LEAF, "a leaf")?;
         let one = move |index: u16| {
             let at = HEADER + usize::from(index) * 16;

@@ -71,7 +71,7 @@ pub async fn copy(
                 .iter()
                 .any(|object| object.file == sign::signature_file(MANIFEST))
             {
-                signed(store, name, MANIFEST, &text, signer).await?;
+                upload_signature(store, name, MANIFEST, &text, signer).await?;
             }
             remote_sets::sync_verification(set, store, signer).await?;
             return Ok(CopyOutcome::There);
@@ -116,7 +116,7 @@ async fn send(
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
         .await?;
-    signed(store, name, MANIFEST, manifest, signer).await?;
+    upload_signature(store, name, MANIFEST, manifest, signer).await?;
     put(store, name, MANIFEST, manifest)
         .await
         .map_err(&failed)?;
@@ -124,7 +124,7 @@ async fn send(
 }
 
 /// Put the signature of a file beside it.
-pub(super) async fn signed(
+pub(super) async fn upload_signature(
     store: &dyn BackupStore,
     set: &str,
     file: &str,
@@ -155,11 +155,11 @@ pub(super) async fn put(
         .await?;
     match read_small_file(store, set, file).await? == text {
         true => Ok(()),
-        false => Err(changed(file)),
+        false => Err(read_back_error(file)),
     }
 }
 
-fn changed(file: &str) -> io::Error {
+fn read_back_error(file: &str) -> io::Error {
     io::Error::other(format!(
         "what was read back of {file} isn't what was sent: the store, or the way to it, is not to be trusted"
     ))
@@ -182,13 +182,13 @@ async fn copy_file(
     let sent = store.write(name, &file.name, &mut from, size, &begun).await;
     sent.map_err(&failed)?;
     let sent = from.finish();
-    if let Some(why) = file.differs(&sent, &set.manifest) {
+    if let Some(why) = file.describe_mismatch(&sent, &set.manifest) {
         return Err(BackupError::Damaged { path, reason: why });
     }
     let back = store.read(name, &file.name).await.map_err(&failed)?;
     match drain(back, Some(watch)).await.map_err(&failed)? == sent {
         true => Ok(()),
-        false => Err(failed(changed(&file.name))),
+        false => Err(failed(read_back_error(&file.name))),
     }
 }
 
@@ -271,7 +271,11 @@ impl OnDisk {
     }
 
     /// Why these bytes aren't those of the manifest.
-    pub(super) fn differs(&self, found: &StreamDigest, manifest: &SetManifest) -> Option<String> {
+    pub(super) fn describe_mismatch(
+        &self,
+        found: &StreamDigest,
+        manifest: &SetManifest,
+    ) -> Option<String> {
         let told = self.told.as_ref().filter(|told| *told != found)?;
         Some(manifest.difference(&found.sha256, &told.sha256, found.size, told.size))
     }
@@ -285,7 +289,7 @@ impl SetManifest {
         let mut files: Vec<OnDisk> = snapshot
             .chain(nodes)
             .map(|(name, size, sha256)| {
-                let (name, size, sha256) = match self.stored(name) {
+                let (name, size, sha256) = match self.stored_file(name) {
                     Some(stored) => (&stored.file, stored.size, &stored.sha256),
                     None => (name, size, sha256),
                 };

@@ -46,7 +46,7 @@ impl DirectoryStore {
     }
 }
 
-fn plain(file: &str) -> PathBuf {
+fn relative_path(file: &str) -> PathBuf {
     Path::new("").entry(file)
 }
 
@@ -54,7 +54,7 @@ fn plain(file: &str) -> PathBuf {
 fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let opened: fs::File =
-        rustix::fs::openat(folder, plain(file), flags, Mode::RUSR | Mode::WUSR)?.into();
+        rustix::fs::openat(folder, relative_path(file), flags, Mode::RUSR | Mode::WUSR)?.into();
     match opened.metadata()?.is_file() {
         true => Ok(opened),
         false => Err(io::Error::other(format!("{file} is not a regular file"))),
@@ -62,7 +62,11 @@ fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File>
 }
 
 fn remove_in(folder: &fs::File, file: &str) -> io::Result<()> {
-    Ok(rustix::fs::unlinkat(folder, plain(file), AtFlags::empty())?)
+    Ok(rustix::fs::unlinkat(
+        folder,
+        relative_path(file),
+        AtFlags::empty(),
+    )?)
 }
 
 /// Entries of a directory; none where there is no directory.
@@ -142,7 +146,7 @@ impl BackupStore for DirectoryStore {
             let mut into = tokio::fs::File::from_std(open_in(&folder, &part, new)?);
             tokio::io::copy(from, &mut into).await?;
             into.sync_all().await?;
-            rustix::fs::renameat(&folder, plain(&part), &folder, plain(file))?;
+            rustix::fs::renameat(&folder, relative_path(&part), &folder, relative_path(file))?;
             folder.sync_all()?;
             fs::File::open(&self.root)?.sync_all()
         })

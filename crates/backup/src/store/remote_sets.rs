@@ -1,6 +1,6 @@
 //! Sets in a store: what there is, is it still whole, back from there, away with it.
 
-use super::copy::{CopyProgress, UploadReader, drain, put, signed};
+use super::copy::{CopyProgress, UploadReader, drain, put, upload_signature};
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
@@ -78,9 +78,9 @@ pub async fn list_sets(
     }
     for set in std::mem::take(&mut found.sets) {
         let name = &set.manifest.set;
-        match doubt(signer, &set.dir, name, MANIFEST)? {
+        match check_signature(signer, &set.dir, name, MANIFEST)? {
             None => {
-                if doubt(signer, &set.dir, name, verification::FILE)?.is_some() {
+                if check_signature(signer, &set.dir, name, verification::FILE)?.is_some() {
                     set.revoke()?;
                 }
                 found.sets.push(set);
@@ -94,7 +94,7 @@ pub async fn list_sets(
 }
 
 /// Why a file that came from a store, with its signature beside it, isn't trusted.
-fn doubt(
+fn check_signature(
     signer: &SetSigner,
     dir: &Path,
     set: &str,
@@ -105,7 +105,7 @@ fn doubt(
         text => text.map_err(BackupError::io(dir))?,
     };
     let signature = fs::read(dir.entry(sign::signature_file(file))).ok();
-    signer.doubt(set, &text, signature.as_deref())
+    signer.check_signature(set, &text, signature.as_deref())
 }
 
 /// The manifest of a set as the store has it, whoever has made it: for somebody who decides whether to trust it.
@@ -144,7 +144,7 @@ pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<S
                 Ok(reader) => {
                     let found = drain(reader, None).await?;
                     Ok(file
-                        .differs(&found, &set.manifest)
+                        .describe_mismatch(&found, &set.manifest)
                         .and_then(|why| sentence(&why)))
                 }
             }
@@ -167,7 +167,7 @@ pub async fn sync_verification(
     let result = match set.mark() {
         _ if !there(MANIFEST) => Ok(()),
         Some(mark) => {
-            signed(store, name, verification::FILE, &mark.text(), signer).await?;
+            upload_signature(store, name, verification::FILE, &mark.text(), signer).await?;
             put(store, name, verification::FILE, &mark.text()).await
         }
         // Whoever may write needn't be allowed to remove.
@@ -197,7 +197,7 @@ pub async fn download(
         .map_err(&failed)?;
     let signature = if_there(read_small_file(store, name, &sign::signature_file(MANIFEST)).await)
         .map_err(&failed)?;
-    if let Some(doubt) = signer.doubt(name, &manifest, signature.as_deref())? {
+    if let Some(doubt) = signer.check_signature(name, &manifest, signature.as_deref())? {
         return Err(doubt.error(name, store.name()));
     }
     fs::write(made.part.join(MANIFEST), &manifest).map_err(BackupError::io(&made.part))?;
@@ -231,7 +231,7 @@ pub async fn download(
         .await
         .map_err(&failed)?;
         into.sync_all().await.map_err(BackupError::io(&path))?;
-        if let Some(reason) = file.differs(&from.finish(), &set.manifest) {
+        if let Some(reason) = file.describe_mismatch(&from.finish(), &set.manifest) {
             let path = PathBuf::from(store.name()).entry(name).entry(&file.name);
             return Err(BackupError::Damaged { path, reason });
         }
@@ -242,7 +242,9 @@ pub async fn download(
         if_there(read_small_file(store, name, &sign::signature_file(verification::FILE)).await)
             .map_err(&failed)?;
     if let Some(text) = proof
-        && signer.doubt(name, &text, signature.as_deref())?.is_none()
+        && signer
+            .check_signature(name, &text, signature.as_deref())?
+            .is_none()
     {
         let path = made.part.join(verification::FILE);
         let written = private_file(&path)?.write_all(&text);

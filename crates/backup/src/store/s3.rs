@@ -203,7 +203,7 @@ fn server_error(error: object_store::Error) -> io::Error {
 }
 
 impl BucketSettings {
-    fn at(&self, set: &str, file: &str) -> Path {
+    fn object_path(&self, set: &str, file: &str) -> Path {
         let prefix = self.prefix.split('/').filter(|part| !part.is_empty());
         Path::from_iter(prefix.chain([set, file].into_iter().filter(|part| !part.is_empty())))
     }
@@ -217,9 +217,9 @@ impl BackupStore for S3Store {
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;
-            let below = bucket.at(set.unwrap_or_default(), "");
+            let below = bucket.object_path(set.unwrap_or_default(), "");
             let objects = client.list(Some(&below)).map_err(server_error);
-            let root = bucket.at("", "");
+            let root = bucket.object_path("", "");
             objects
                 .try_filter_map(|object| {
                     let parts: Option<Vec<String>> = object
@@ -247,7 +247,7 @@ impl BackupStore for S3Store {
             let (client, bucket) = self.client()?;
             // A connection that breaks is taken up again where it broke.
             let got = client
-                .get(&bucket.at(set, file))
+                .get(&bucket.object_path(set, file))
                 .await
                 .map_err(server_error)?;
             Ok(Box::new(StreamReader::new(got.into_stream().map_err(server_error))) as StoreReader)
@@ -264,14 +264,15 @@ impl BackupStore for S3Store {
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let (_, bucket) = self.client()?;
-            self.put(&bucket.at(set, file), from, size, begun).await
+            self.put(&bucket.object_path(set, file), from, size, begun)
+                .await
         })
     }
 
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;
-            match client.delete(&bucket.at(set, file)).await {
+            match client.delete(&bucket.object_path(set, file)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 result => result.map_err(server_error),
             }
@@ -286,7 +287,7 @@ impl BackupStore for S3Store {
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;
-            let (at, transfer) = (bucket.at(set, file), transfer.to_owned());
+            let (at, transfer) = (bucket.object_path(set, file), transfer.to_owned());
             match client.abort_multipart(&at, &transfer).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 result => result.map_err(server_error),

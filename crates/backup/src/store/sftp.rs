@@ -82,7 +82,7 @@ impl SftpStore {
     async fn sets(&self) -> io::Result<Vec<String>> {
         let path = self.path(&[""]);
         let entries = self.session().await?.read_dir(&path).await;
-        let entries = entries.map_err(|error| failed(&path, error))?;
+        let entries = entries.map_err(|error| to_io_error(&path, error))?;
         let folders = entries.filter(|entry| entry.file_type().is_dir());
         Ok(folders.map(|entry| entry.file_name()).collect())
     }
@@ -104,7 +104,7 @@ impl SftpStore {
                 let root = self.path(&[""]);
                 return Err(
                     match none_if_missing(session.metadata(&root).await, &root)? {
-                        Some(_) => failed(&dir, error),
+                        Some(_) => to_io_error(&dir, error),
                         None => io::Error::new(
                             io::ErrorKind::NotFound,
                             format!("there is no directory {root}: make it once"),
@@ -113,12 +113,12 @@ impl SftpStore {
                 );
             }
             let private = session.set_metadata(&dir, mode(0o700)).await;
-            private.map_err(|error| failed(&dir, error))?;
+            private.map_err(|error| to_io_error(&dir, error))?;
         }
         let part = self.path(&[set, &format!(".{file}.part")]);
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
         let into = session.open_with_flags_and_attributes(&part, flags, mode(0o600));
-        let mut into = into.await.map_err(|error| failed(&part, error))?;
+        let mut into = into.await.map_err(|error| to_io_error(&part, error))?;
         tokio::io::copy(from, &mut into).await?;
         // Waits for every answer, and for the disk where the server can do that.
         into.flush().await?;
@@ -126,7 +126,7 @@ impl SftpStore {
         // SFTP renames onto nothing that is there.
         none_if_missing(session.remove_file(&path).await, &path)?;
         let renamed = session.rename(&part, &path).await;
-        renamed.map_err(|error| failed(&path, error))
+        renamed.map_err(|error| to_io_error(&path, error))
     }
 }
 
@@ -137,7 +137,7 @@ fn mode(permissions: u32) -> Metadata {
     }
 }
 
-fn failed(path: &str, error: Error) -> io::Error {
+fn to_io_error(path: &str, error: Error) -> io::Error {
     let why = match &error {
         Error::Status(status) if status.error_message.is_empty() => status.status_code.to_string(),
         Error::Status(status) => status.error_message.clone(),
@@ -151,7 +151,7 @@ fn none_if_missing<T>(result: Result<T, Error>, path: &str) -> io::Result<Option
     match result {
         Ok(found) => Ok(Some(found)),
         Err(Error::Status(status)) if status.status_code == StatusCode::NoSuchFile => Ok(None),
-        Err(error) => Err(failed(path, error)),
+        Err(error) => Err(to_io_error(path, error)),
     }
 }
 

@@ -149,7 +149,7 @@ impl EtcdCluster {
                     self.last_good.store(index, Ordering::Relaxed);
                     return Ok(value);
                 }
-                Err(error) if error.definite() => return Err(error),
+                Err(error) if error.is_final() => return Err(error),
                 Err(error) => {
                     self.forget(&urls).await;
                     last = Some(error);
@@ -221,14 +221,14 @@ impl EtcdCluster {
 
     /// One member's health and status.
     pub async fn member_health(&self, member: EtcdMember) -> ObservedMember {
-        if !member.started() {
+        if !member.has_started() {
             return ObservedMember {
                 member,
                 health: MemberHealth::Unstarted,
                 status: None,
             };
         }
-        let (health, status) = match self.ask(&member).await {
+        let (health, status) = match self.probe_member(&member).await {
             Ok((took, status)) if member.learner => {
                 let _ = took;
                 (MemberHealth::Learning, Some(status))
@@ -257,7 +257,7 @@ impl EtcdCluster {
     }
 
     /// How long a linearizable read took (none: it failed), and the status.
-    async fn ask(
+    async fn probe_member(
         &self,
         member: &EtcdMember,
     ) -> Result<(Option<Duration>, MemberStatus), EtcdError> {

@@ -52,7 +52,7 @@ where
             Err(_) => Err(EtcdError::timeout(what, CALL)),
         };
         match answer {
-            Err(error) if !error.definite() && begin.elapsed() < CALL => {
+            Err(error) if !error.is_final() && begin.elapsed() < CALL => {
                 sleep(Duration::from_millis(300)).await;
             }
             answer => return answer,

@@ -80,7 +80,7 @@ pub fn uid(value: &[u8]) -> Option<String> {
 pub const LEADER_LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
 
 /// `spec.renewTime` of a stored Lease.
-pub fn renewed(value: &[u8]) -> Option<jiff::Timestamp> {
+pub fn lease_renew_time(value: &[u8]) -> Option<jiff::Timestamp> {
     #[derive(prost::Message)]
     struct SecondField {
         #[prost(bytes, tag = 2)]

@@ -93,7 +93,7 @@ impl LeaderKey {
                 .kvs()
                 .first()
                 .is_some_and(|kv| kv.create_revision() == self.made)),
-            Err(error) if error.says("lease not found") => Ok(false),
+            Err(error) if error.message_contains("lease not found") => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -39,13 +39,13 @@ impl EtcdCluster {
             })
             .await;
         match done {
-            Err(error) if error.says("has been compacted") => Ok(()),
+            Err(error) if error.message_contains("has been compacted") => Ok(()),
             done => done.map(drop),
         }
     }
 
     /// Whether the history at `revision` is forgotten.
-    pub async fn compacted(&self, revision: i64) -> Result<bool, EtcdError> {
+    pub async fn is_compacted(&self, revision: i64) -> Result<bool, EtcdError> {
         let read = self
             .call_any_member("read an old revision", CALL, |mut client| async move {
                 let options = GetOptions::new().with_revision(revision);
@@ -54,7 +54,7 @@ impl EtcdCluster {
             .await;
         match read {
             Ok(_) => Ok(false),
-            Err(error) if error.says("has been compacted") => Ok(true),
+            Err(error) if error.message_contains("has been compacted") => Ok(true),
             Err(error) => Err(error),
         }
     }

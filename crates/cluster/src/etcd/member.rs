@@ -18,7 +18,7 @@ pub struct EtcdMember {
 
 impl EtcdMember {
     /// It has started at least once and told the others its name. Says nothing of its health.
-    pub fn started(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }
 
@@ -125,7 +125,7 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// As many voters as a majority needs say their status, whether or not they have a leader.
-    pub fn enough_run(&self) -> bool {
+    pub fn quorum_is_running(&self) -> bool {
         let voters = self.members.iter().filter(|s| !s.member.learner);
         voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
     }

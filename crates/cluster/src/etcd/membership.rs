@@ -33,7 +33,7 @@ impl EtcdCluster {
                 },
                 Err(error) => error,
             };
-            if let Some(listed) = self.listed(peer_urls).await? {
+            if let Some(listed) = self.find_by_peer_urls(peer_urls).await? {
                 return own_learner(&listed);
             }
             if !not_yet(&error) || Instant::now() > until {
@@ -43,7 +43,10 @@ impl EtcdCluster {
         }
     }
 
-    async fn listed(&self, peer_urls: &[String]) -> Result<Option<EtcdMember>, EtcdError> {
+    async fn find_by_peer_urls(
+        &self,
+        peer_urls: &[String],
+    ) -> Result<Option<EtcdMember>, EtcdError> {
         let members = self.members().await?;
         Ok(members
             .into_iter()
@@ -71,7 +74,7 @@ impl EtcdCluster {
                     )));
                 }
             }
-            let passing = error.says("in sync with leader") || !error.definite();
+            let passing = error.message_contains("in sync with leader") || !error.is_final();
             if !passing || Instant::now() > until {
                 return Err(error);
             }
@@ -103,7 +106,7 @@ impl EtcdCluster {
                 })
                 .await;
             if let Err(error) = removed {
-                if !not_yet(&error) && !error.says("member not found") {
+                if !not_yet(&error) && !error.message_contains("member not found") {
                     return Err(error);
                 }
                 last = Some(error);
@@ -185,11 +188,13 @@ impl EtcdCluster {
 
 /// An answer that time alone may change: etcd's strict reconfiguration check, or no answer at all.
 fn not_yet(error: &EtcdError) -> bool {
-    error.says("unhealthy cluster") || error.says("not enough started members") || !error.definite()
+    error.message_contains("unhealthy cluster")
+        || error.message_contains("not enough started members")
+        || !error.is_final()
 }
 
 fn own_learner(listed: &EtcdMember) -> Result<u64, EtcdError> {
-    if listed.learner && !listed.started() {
+    if listed.learner && !listed.has_started() {
         return Ok(listed.id);
     }
     Err(EtcdError::Refused(format!(

@@ -59,7 +59,7 @@ pub enum MeetingError {
     /// What the lock holds.
     #[error("the cluster is locked: {0}")]
     Locked(String),
-    #[error("{} missing for {} s", missing(.0), .1.as_secs())]
+    #[error("{} missing for {} s", describe_missing(.0), .1.as_secs())]
     Missing(Vec<(u32, Option<String>)>, Duration),
     #[error("shard {0} has stopped: {1}")]
     Left(u32, String),
@@ -69,7 +69,7 @@ pub enum MeetingError {
     Etcd(#[from] EtcdError),
 }
 
-fn missing(them: &[(u32, Option<String>)]) -> String {
+fn describe_missing(them: &[(u32, Option<String>)]) -> String {
     let names: Vec<String> = them
         .iter()
         .map(|(index, who)| match who {
@@ -160,7 +160,7 @@ impl ShardBarrier {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn written(&self) -> String {
+    fn serialize_state(&self) -> String {
         serde_json::to_string(&*self.lock_state()).unwrap_or_default()
     }
 
@@ -176,7 +176,11 @@ impl ShardBarrier {
                     CompareOp::Equal,
                     expected,
                 )])
-                .and_then([TxnOp::put(key.as_str(), self.written(), Some(options))])
+                .and_then([TxnOp::put(
+                    key.as_str(),
+                    self.serialize_state(),
+                    Some(options),
+                )])
                 .or_else([TxnOp::get(key.as_str(), None)]);
             let Some((revision, held)) = self.attempt("take the seat", txn).await? else {
                 return Ok(());
@@ -223,12 +227,12 @@ impl ShardBarrier {
             if let Some(words) = read_point(&shard_states, self.invited.count, point)? {
                 return Ok(words);
             }
-            let missing = self.missing(&shard_states);
+            let missing = self.missing_shards(&shard_states);
             absent = (!missing.is_empty()).then(|| absent.unwrap_or_else(Instant::now));
             if absent.is_some_and(|since| since.elapsed() > self.invited.patience) {
                 return Err(MeetingError::Missing(missing, self.invited.patience));
             }
-            let text = self.waiting(&missing);
+            let text = self.describe_wait(&missing);
             if text != told && (begin.elapsed() > SHORT || missing.iter().any(|(_, w)| w.is_some()))
             {
                 tell(text.clone());
@@ -238,19 +242,22 @@ impl ShardBarrier {
         }
     }
 
-    fn waiting(&self, missing: &[(u32, Option<String>)]) -> String {
+    fn describe_wait(&self, missing: &[(u32, Option<String>)]) -> String {
         match missing {
             [] => "waiting for the other shards, which still work".to_owned(),
             them => format!(
                 "{} missing; waiting up to {} s for it to be started (again)",
-                self::missing(them),
+                self::describe_missing(them),
                 self.invited.patience.as_secs()
             ),
         }
     }
 
     /// Seats without anybody, and who had them.
-    fn missing(&self, shard_states: &BTreeMap<u32, ShardState>) -> Vec<(u32, Option<String>)> {
+    fn missing_shards(
+        &self,
+        shard_states: &BTreeMap<u32, ShardState>,
+    ) -> Vec<(u32, Option<String>)> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         for (index, shard_state) in shard_states {
             seen.insert(*index, shard_state.who.clone());
@@ -267,7 +274,11 @@ impl ShardBarrier {
         let options = PutOptions::new().with_lease(self.lease);
         let txn = Txn::new()
             .when([Compare::lease(key.as_str(), CompareOp::Equal, self.lease)])
-            .and_then([TxnOp::put(key.as_str(), self.written(), Some(options))]);
+            .and_then([TxnOp::put(
+                key.as_str(),
+                self.serialize_state(),
+                Some(options),
+            )]);
         match self.attempt("tell the other shards", txn).await? {
             None => Ok(()),
             Some(_) => Err(MeetingError::Forgotten),

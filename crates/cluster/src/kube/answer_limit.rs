@@ -6,7 +6,7 @@ use http_body_util::Limited;
 /// Bytes of one answer. The list of all pods is the longest: this holds about 50,000.
 const LONGEST: usize = 512 << 20;
 
-pub(super) fn limited<B>(answer: Response<B>) -> Response<Limited<B>> {
+pub(super) fn limit_body<B>(answer: Response<B>) -> Response<Limited<B>> {
     answer.map(|body| Limited::new(body, LONGEST))
 }
 
@@ -31,7 +31,10 @@ mod tests {
             }
         });
         let config = kube::Config::new(url.parse().expect("a URL"));
-        let error = KubeClient::straight(config).await.err().expect("refused");
+        let error = KubeClient::connect_directly(config)
+            .await
+            .err()
+            .expect("refused");
         assert!(
             error.to_string().contains("length limit exceeded"),
             "{error}"

@@ -1,6 +1,6 @@
 //! ConfigMaps: what a program of the cluster remembers.
 
-use super::optimistic_write::checked;
+use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
@@ -24,7 +24,7 @@ impl KubeClient {
         let (namespace, name) = names(map);
         let (api, params) = (self.config_maps(namespace), PostParams::default());
         let what = format!("make the ConfigMap {namespace}/{name}");
-        checked(self.call(&what, || api.create(&params, map)).await)
+        detect_conflict(self.call(&what, || api.create(&params, map)).await)
     }
 
     /// Give the ConfigMap this content, if it still has the `resourceVersion` that it was read with.
@@ -35,7 +35,7 @@ impl KubeClient {
         let (namespace, name) = names(map);
         let (api, params) = (self.config_maps(namespace), PostParams::default());
         let what = format!("write the ConfigMap {namespace}/{name}");
-        checked(self.call(&what, || api.replace(name, &params, map)).await)
+        detect_conflict(self.call(&what, || api.replace(name, &params, map)).await)
     }
 
     fn config_maps(&self, namespace: &str) -> Api<ConfigMap> {

@@ -29,7 +29,7 @@ impl KubeError {
         Self::Config(EtcdError::chain(&error))
     }
 
-    pub(super) fn of(what: &str, error: kube::Error) -> Self {
+    pub(super) fn from_kube(what: &str, error: kube::Error) -> Self {
         let what = what.to_owned();
         match error {
             kube::Error::Api(status) => Self::Api { what, status },
@@ -46,7 +46,7 @@ impl KubeError {
     }
 
     /// The answer would be the same from another API server.
-    pub fn definite(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         match self {
             // 503: it has lost etcd, or is about to stop.
             Self::Api { status, .. } => status.code != 503 && !self.asked_a_learner(),

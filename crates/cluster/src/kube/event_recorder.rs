@@ -65,7 +65,7 @@ impl EventRecorder {
         };
         let told = match again {
             Some(told) => told,
-            None => self.anew(what, now).await?,
+            None => self.start_series(what, now).await?,
         };
         self.lock_recorded().insert(key, told);
         Ok(())
@@ -110,7 +110,11 @@ impl EventRecorder {
         }
     }
 
-    async fn anew(&self, what: &NodeEvent<'_>, now: Timestamp) -> Result<EventSeries, KubeError> {
+    async fn start_series(
+        &self,
+        what: &NodeEvent<'_>,
+        now: Timestamp,
+    ) -> Result<EventSeries, KubeError> {
         let (api, params) = (self.events(), PostParams::default());
         let event = self.event(what, now);
         let told = EventSeries {

@@ -40,7 +40,7 @@ pub struct AdminCredentials {
 
 impl AdminCredentials {
     /// The administrator of a host.
-    pub(super) async fn of(host_access: &dyn HostAccess) -> Result<Self, String> {
+    pub(super) async fn read_from_host(host_access: &dyn HostAccess) -> Result<Self, String> {
         for path in PLACES {
             if let Some(content) = host_access.read(path).await.map_err(|e| e.to_string())? {
                 let text = String::from_utf8_lossy(content.expose());
@@ -57,8 +57,8 @@ impl AdminCredentials {
         let context = entry(config, "contexts", config.get("current-context"), "context")?;
         let cluster = entry(config, "clusters", context.get("cluster"), "cluster")?;
         let user = entry(config, "users", context.get("user"), "user")?;
-        only(cluster, &OF_CLUSTER)?;
-        only(user, &OF_USER)?;
+        refuse_unknown_keys(cluster, &OF_CLUSTER)?;
+        refuse_unknown_keys(user, &OF_USER)?;
         let server = cluster.get("server").and_then(YamlNode::as_str);
         let port = server.and_then(|url| url.trim_end_matches('/').rsplit(':').next());
         Ok(Self {
@@ -119,7 +119,7 @@ fn entry<'a>(
         .ok_or_else(|| format!("its current {kind} isn't in it"))
 }
 
-fn only(entry: &YamlNode, known: &[&str]) -> Result<(), String> {
+fn refuse_unknown_keys(entry: &YamlNode, known: &[&str]) -> Result<(), String> {
     let mut names = entry.as_map().into_iter().flatten();
     match names.find(|(name, _)| !name.as_str().is_some_and(|name| known.contains(&name))) {
         Some((name, _)) => Err(format!(

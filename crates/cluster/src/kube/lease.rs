@@ -1,6 +1,6 @@
 //! Leases: who of several processes leads.
 
-use super::optimistic_write::checked;
+use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, PostParams};
@@ -15,14 +15,14 @@ impl KubeClient {
     pub async fn lease(&self, namespace: &str, name: &str) -> Result<Option<Lease>, KubeError> {
         let api = self.leases(namespace);
         let what = format!("read the lease {namespace}/{name}");
-        self.quick(&what, api.get_opt(name)).await
+        self.try_once(&what, api.get_opt(name)).await
     }
 
     pub async fn create_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
         let (api, params) = (self.leases(namespace), PostParams::default());
         let what = format!("make the lease {namespace}/{name}");
-        checked(self.quick(&what, api.create(&params, lease)).await)
+        detect_conflict(self.try_once(&what, api.create(&params, lease)).await)
     }
 
     /// Give the lease this content, if it still has the `resourceVersion` that it was read with.
@@ -30,7 +30,10 @@ impl KubeClient {
         let (namespace, name) = names(lease);
         let (api, params) = (self.leases(namespace), PostParams::default());
         let what = format!("renew the lease {namespace}/{name}");
-        checked(self.quick(&what, api.replace(name, &params, lease)).await)
+        detect_conflict(
+            self.try_once(&what, api.replace(name, &params, lease))
+                .await,
+        )
     }
 
     fn leases(&self, namespace: &str) -> Api<Lease> {
@@ -38,20 +41,20 @@ impl KubeClient {
     }
 
     /// One try. The next request, which comes soon, goes through another host if this one's API server didn't answer.
-    async fn quick<T>(
+    async fn try_once<T>(
         &self,
         what: &str,
         request: impl Future<Output = Result<T, kube::Error>>,
     ) -> Result<T, KubeError> {
         let error = match timeout(QUICK, request).await {
             Ok(Ok(value)) => return Ok(value),
-            Ok(Err(error)) => KubeError::of(what, error),
+            Ok(Err(error)) => KubeError::from_kube(what, error),
             Err(_) => KubeError::Timeout {
                 what: what.to_owned(),
                 limit: QUICK,
             },
         };
-        if let (false, Some(dialer)) = (error.definite(), &self.dialer) {
+        if let (false, Some(dialer)) = (error.is_final(), &self.dialer) {
             dialer.advance();
         }
         Err(error)

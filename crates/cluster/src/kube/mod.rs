@@ -23,8 +23,8 @@ pub use k8s_openapi::api::coordination::v1::Lease;
 pub use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
 pub use kubeconfig::AdminCredentials;
 pub use node::{
-    NodeCordon, NodeTaint, cordoned_at, cordoned_by, is_on, is_ready, is_silent, kubelet_version,
-    machine_id, ready, taints,
+    NodeCordon, NodeTaint, cordoned_at, cordoned_by, is_on, is_ready, is_unreachable,
+    kubelet_version, machine_id, ready, taints,
 };
 pub use optimistic_write::WriteResult;
 pub use pod::{DisruptionBudget, EvictionResult, controller, node_of, pod_is_ready};
@@ -87,22 +87,22 @@ impl KubeClient {
     /// With a kubeconfig of this machine, straight to the server that it names.
     pub async fn direct(kubeconfig: &Path) -> Result<Self, KubeError> {
         let parsed = Kubeconfig::read_from(kubeconfig).map_err(KubeError::config)?;
-        Self::straight(config(parsed).await?).await
+        Self::connect_directly(config(parsed).await?).await
     }
 
     /// From a pod of the cluster, as its service account.
-    pub async fn inside() -> Result<Self, KubeError> {
+    pub async fn in_cluster() -> Result<Self, KubeError> {
         let mut config = Config::incluster_dns().map_err(KubeError::config)?;
         config.default_retry = false;
-        Self::straight(config).await
+        Self::connect_directly(config).await
     }
 
-    async fn straight(config: Config) -> Result<Self, KubeError> {
+    async fn connect_directly(config: Config) -> Result<Self, KubeError> {
         let authorities = config.root_cert.clone().unwrap_or_default().into();
         let kube = Self {
             client: ClientBuilder::try_from(config)
                 .map_err(KubeError::config)?
-                .with_layer(&MapResponseLayer::new(answer_limit::limited))
+                .with_layer(&MapResponseLayer::new(answer_limit::limit_body))
                 .build(),
             dialer: None,
             authorities,
@@ -187,13 +187,13 @@ impl KubeClient {
         while tries > 0 {
             let error = match timeout(CALL, request()).await {
                 Ok(Ok(value)) => return Ok(value),
-                Ok(Err(error)) => KubeError::of(what, error),
+                Ok(Err(error)) => KubeError::from_kube(what, error),
                 Err(_) => KubeError::Timeout {
                     what: what.to_owned(),
                     limit: CALL,
                 },
             };
-            if error.definite() {
+            if error.is_final() {
                 return Err(error);
             }
             match error.asked_a_learner() && begin.elapsed() < CALL {
@@ -229,7 +229,8 @@ fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
 pub async fn first_admin(accesses: &[Arc<dyn HostAccess>]) -> Result<AdminCredentials, KubeError> {
     let mut closed = Vec::new();
     for host_access in accesses {
-        let why = match timeout(READ, AdminCredentials::of(host_access.as_ref())).await {
+        let why = match timeout(READ, AdminCredentials::read_from_host(host_access.as_ref())).await
+        {
             Ok(Ok(administrator)) => return Ok(administrator),
             Ok(Err(why)) => why,
             Err(_) => format!("no answer within {} s", READ.as_secs()),

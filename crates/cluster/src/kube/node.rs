@@ -58,7 +58,7 @@ impl KubeClient {
     }
 
     /// The names of the nodes that have these labels, in `kubectl --selector`'s words.
-    pub async fn labelled(&self, selector: &str) -> Result<Vec<String>, KubeError> {
+    pub async fn nodes_by_selector(&self, selector: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
         let these = ListParams::default().labels(selector);
         let what = format!("list the nodes with {selector}");
@@ -137,7 +137,7 @@ impl KubeClient {
     }
 
     /// Volumes that are attached to the node, or on their way: only the object's absence says that one is free.
-    pub async fn attached(&self, node: &str) -> Result<Vec<String>, KubeError> {
+    pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<VolumeAttachment> = Api::all(self.client.clone());
         let all = ListParams::default();
         let list = self.call("list the attached volumes", || api.list(&all));
@@ -216,7 +216,7 @@ pub fn is_ready(node: &Node) -> bool {
 }
 
 /// Kubernetes hasn't heard of the kubelet for a while.
-pub fn is_silent(node: &Node) -> bool {
+pub fn is_unreachable(node: &Node) -> bool {
     ready(node) == "Unknown"
 }
 

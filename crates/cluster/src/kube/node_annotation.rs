@@ -1,7 +1,7 @@
 //! Notes on a node that several programs may want to write.
 
 use super::node::{CORDON, MANAGER, cordoned_by};
-use super::optimistic_write::checked;
+use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, Patch, PatchParams};
@@ -32,6 +32,6 @@ impl KubeClient {
             "annotations": annotations,
         } }));
         let what = format!("annotate {name}");
-        checked(self.call(&what, || api.patch(name, &params, &patch)).await)
+        detect_conflict(self.call(&what, || api.patch(name, &params, &patch)).await)
     }
 }

@@ -12,7 +12,9 @@ pub enum WriteResult<T> {
     Conflict,
 }
 
-pub(super) fn checked<T>(answer: Result<T, KubeError>) -> Result<WriteResult<T>, KubeError> {
+pub(super) fn detect_conflict<T>(
+    answer: Result<T, KubeError>,
+) -> Result<WriteResult<T>, KubeError> {
     match answer {
         Ok(now) => Ok(WriteResult::Done(now)),
         Err(error) if [404, 409].contains(&error.code()) => Ok(WriteResult::Conflict),

@@ -110,7 +110,9 @@ impl KubeClient {
         let what = format!("evict {namespace}/{name}");
         match self.call(&what, || api.evict(name, &params)).await {
             Ok(_) => Ok(EvictionResult::Yes),
-            Err(KubeError::Api { status, .. }) if blocked(status.code, &status.message) => {
+            Err(KubeError::Api { status, .. })
+                if is_eviction_blocked(status.code, &status.message) =>
+            {
                 let causes = status.details.iter().flat_map(|d| &d.causes);
                 let why: Vec<&str> = causes.map(|c| c.message.as_str()).collect();
                 Ok(EvictionResult::NotNow(match why.as_slice() {
@@ -174,7 +176,7 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
 }
 
 /// 429: a budget forbids it; 409: it has just changed. Of a pod with two budgets a 500 says that it can't be evicted.
-fn blocked(code: u16, message: &str) -> bool {
+fn is_eviction_blocked(code: u16, message: &str) -> bool {
     matches!(code, 409 | 429) || code == 500 && message.contains("PodDisruptionBudget")
 }
 

@@ -20,7 +20,7 @@ pub(super) fn client(dialer: &FailoverDialer, config: &Config) -> Result<Client,
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .option_layer(config.auth_layer()?)
-        .map_response(super::answer_limit::limited)
+        .map_response(super::answer_limit::limit_body)
         .map_err(BoxError::from)
         .service(http);
     Ok(Client::new(service, config.default_namespace.clone()))

@@ -26,7 +26,7 @@ pub async fn server_certificate(
 ) -> Option<Vec<u8>> {
     let look = Arc::new(CertificateProbe::new());
     // A server that wants a certificate of ours may end the handshake; it has shown its own by then.
-    drop(greet(host_access, address, port, &look).await);
+    drop(tls_handshake(host_access, address, port, &look).await);
     look.seen
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -40,7 +40,7 @@ pub async fn status(
     port: u16,
     path: &str,
 ) -> Option<u16> {
-    let mut stream = greet(
+    let mut stream = tls_handshake(
         host_access,
         address,
         port,
@@ -67,7 +67,7 @@ pub async fn status(
     line.strip_prefix("HTTP/1.")?.get(2..)?.parse().ok()
 }
 
-async fn greet(
+async fn tls_handshake(
     host_access: &dyn HostAccess,
     address: &str,
     port: u16,

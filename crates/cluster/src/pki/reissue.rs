@@ -106,8 +106,8 @@ impl IssuedCertificate {
         not_before: Timestamp,
         not_after: Timestamp,
     ) -> Result<UnsignedCertificate, String> {
-        let fields = fields(&self.der).ok_or_else(|| self.unread())?;
-        self.unsigned(
+        let fields = fields(&self.der).ok_or_else(|| self.unreadable_message())?;
+        self.tbs_certificate(
             authority,
             fields.subject_key_extensions,
             [not_before, not_after],
@@ -130,7 +130,7 @@ impl IssuedCertificate {
         let rest = own.and_then(|own| {
             let subject = element(own)?;
             let old_key = element(subject.rest)?;
-            let mut made = [renamed(subject.whole, rename)?, key.to_vec()].concat();
+            let mut made = [rename_subject(subject.whole, rename)?, key.to_vec()].concat();
             let mut rest = old_key.rest;
             while !rest.is_empty() {
                 let field = element(rest)?;
@@ -142,23 +142,24 @@ impl IssuedCertificate {
             }
             Some(made)
         });
-        let rest = rest.ok_or_else(|| self.unread())?;
-        self.unsigned(authority, &rest, time)
+        let rest = rest.ok_or_else(|| self.unreadable_message())?;
+        self.tbs_certificate(authority, &rest, time)
     }
 
-    fn unread(&self) -> String {
+    fn unreadable_message(&self) -> String {
         format!("the certificate of '{}' can't be read", self.subject)
     }
 
     /// All of a certificate but the signature; `rest` begins with its subject.
-    fn unsigned(
+    fn tbs_certificate(
         &self,
         authority: &Self,
         rest: &[u8],
         [not_before, not_after]: [Timestamp; 2],
     ) -> Result<UnsignedCertificate, String> {
-        let fields = fields(&self.der).ok_or_else(|| self.unread())?;
-        let (_, parsed) = X509Certificate::from_der(&authority.der).map_err(|_| self.unread())?;
+        let fields = fields(&self.der).ok_or_else(|| self.unreadable_message())?;
+        let (_, parsed) =
+            X509Certificate::from_der(&authority.der).map_err(|_| self.unreadable_message())?;
         let algorithm = match parsed.public_key().algorithm.algorithm.to_id_string() {
             kind if kind == RSA => SHA256_RSA,
             kind if kind == ELLIPTIC => SHA256_ECDSA,
@@ -254,7 +255,7 @@ fn fields(der: &[u8]) -> Option<CertificateFields<'_>> {
 }
 
 /// A subject with other names.
-fn renamed(der: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
+fn rename_subject(der: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
     let it = element(der)?;
     if TEXTS.contains(&it.tag) {
         let text = std::str::from_utf8(it.content).ok()?;
@@ -267,7 +268,7 @@ fn renamed(der: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
     let mut rest = it.content;
     while !rest.is_empty() {
         let part = element(rest)?;
-        content.extend(renamed(part.whole, rename)?);
+        content.extend(rename_subject(part.whole, rename)?);
         rest = part.rest;
     }
     Some(item(it.tag, &content))

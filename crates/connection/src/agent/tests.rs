@@ -323,7 +323,7 @@ fn refusals_are_told_apart() {
             kind,
             message: "because".to_owned(),
         };
-        refused("node1", "running copy", &refusal)
+        become_error("node1", "running copy", &refusal)
     };
     assert!(matches!(
         error(RefusalKind::SudoPasswordWrong),

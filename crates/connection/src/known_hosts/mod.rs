@@ -99,7 +99,7 @@ impl KnownHosts {
         }
     }
 
-    fn marked<'a>(
+    fn lines_with_marker<'a>(
         &'a self,
         marker: Option<LineMarker>,
         name: &'a str,
@@ -113,10 +113,10 @@ impl KnownHosts {
     }
 
     /// Lines without marker: those with the port, or else those of the bare name.
-    fn plain<'a>(&'a self, names: &'a HostNames) -> Vec<&'a KnownHostsLine> {
-        let with_port: Vec<_> = self.marked(None, &names.written).collect();
+    fn lines_without_marker<'a>(&'a self, names: &'a HostNames) -> Vec<&'a KnownHostsLine> {
+        let with_port: Vec<_> = self.lines_with_marker(None, &names.written).collect();
         if with_port.is_empty() && names.written != names.bare {
-            return self.marked(None, &names.bare).collect();
+            return self.lines_with_marker(None, &names.bare).collect();
         }
         with_port
     }
@@ -124,7 +124,7 @@ impl KnownHosts {
     fn revocation(&self, names: &HostNames, key: &PublicKey) -> Option<KnownHostsMatch> {
         [&names.written, &names.bare]
             .into_iter()
-            .flat_map(|name| self.marked(Some(LineMarker::Revoked), name))
+            .flat_map(|name| self.lines_with_marker(Some(LineMarker::Revoked), name))
             .find(|line| line.key.key_data() == key.key_data())
             .map(|line| KnownHostsMatch::Revoked {
                 file: line.file.clone(),
@@ -136,7 +136,7 @@ impl KnownHosts {
         if let Some(revoked) = self.revocation(names, key) {
             return revoked;
         }
-        let lines = self.plain(names);
+        let lines = self.lines_without_marker(names);
         if lines.is_empty() {
             return KnownHostsMatch::Unknown;
         }
@@ -179,7 +179,7 @@ impl KnownHosts {
     fn authorities<'a>(&'a self, names: &'a HostNames) -> impl Iterator<Item = &'a KnownHostsLine> {
         [&names.written, &names.bare]
             .into_iter()
-            .flat_map(|name| self.marked(Some(LineMarker::CertAuthority), name))
+            .flat_map(|name| self.lines_with_marker(Some(LineMarker::CertAuthority), name))
     }
 
     /// Is an authority trusted for this host, so that a certificate is worth asking for?
@@ -191,7 +191,7 @@ impl KnownHosts {
     /// compare.
     pub(super) fn algorithms(&self, names: &HostNames) -> Vec<Algorithm> {
         let mut order = Vec::new();
-        for line in self.plain(names) {
+        for line in self.lines_without_marker(names) {
             for algorithm in signature_algorithms(&line.key.algorithm()) {
                 if SUPPORTED.contains(&algorithm) && !order.contains(&algorithm) {
                     order.push(algorithm);

@@ -295,7 +295,7 @@ fn agrees_with_ssh_keygen() {
         for separator in [" ", "\t", "  \t "] {
             let text = format!("\n# c\n {field}{separator}{k} comment here\n");
             for name in names {
-                let ours = known(&text).marked(None, name).next().is_some();
+                let ours = known(&text).lines_with_marker(None, name).next().is_some();
                 assert_eq!(ours, ssh_keygen_finds(&text, name), "{name} in {text:?}");
             }
         }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// Adds a line for `name` unless there is one with this key. Devices (`/dev/null`) are left alone.
 pub(crate) fn append(file: &Path, name: &str, key: &PublicKey, hash: bool) -> io::Result<()> {
     edit(file, |text| {
-        if holds(text, name, key) {
+        if contains_key(text, name, key) {
             return None;
         }
         let mut text = text.to_owned();
@@ -35,7 +35,7 @@ pub(crate) fn replace(
         edit(file, |text| {
             let mut kept: String = text
                 .lines()
-                .filter_map(|line| without(line, name))
+                .filter_map(|line| remove_name(line, name))
                 .collect();
             if index == 0 {
                 push_line(&mut kept, name, key, hash);
@@ -47,7 +47,7 @@ pub(crate) fn replace(
 }
 
 /// The line without the name; None when nothing is left of it.
-fn without(line: &str, name: &str) -> Option<String> {
+fn remove_name(line: &str, name: &str) -> Option<String> {
     let whole = Some(format!("{line}\n"));
     let Some(found) = fields(line).filter(|f| f.marker.is_none()) else {
         return whole;
@@ -76,7 +76,7 @@ fn without(line: &str, name: &str) -> Option<String> {
     }
 }
 
-fn holds(text: &str, name: &str, key: &PublicKey) -> bool {
+fn contains_key(text: &str, name: &str, key: &PublicKey) -> bool {
     text.lines()
         .filter_map(|line| super::KnownHostsLine::parse(line, Path::new(""), 0))
         .any(|line| {

@@ -13,7 +13,7 @@ const DEFAULT_KEYS: [&str; 3] = ["id_ed25519", "id_ecdsa", "id_rsa"];
 pub(super) fn auth(options: &SshConfigOptions, tokens: &mut PercentTokens<'_>) -> SshAuth {
     let settings = tokens.settings;
     let mut keys: Vec<_> = options
-        .each("identityfile")
+        .all_values("identityfile")
         .filter(|path| !path.eq_ignore_ascii_case("none"))
         .map(|path| KeyFile {
             path: tokens.path(path),

@@ -81,7 +81,7 @@ pub(super) async fn log_in(
 }
 
 impl LogIn<'_> {
-    fn may(&self, kind: MethodKind) -> bool {
+    fn is_method_offered(&self, kind: MethodKind) -> bool {
         self.offered.as_ref().is_none_or(|set| set.contains(&kind))
     }
 
@@ -93,7 +93,7 @@ impl LogIn<'_> {
         }
     }
 
-    fn slow(&self) -> LinkError {
+    fn timeout_error(&self) -> LinkError {
         LinkError::Timeout {
             host: self.around.host.to_owned(),
             address: address(self.hop),
@@ -107,7 +107,7 @@ impl LogIn<'_> {
         result: Result<Result<AuthResult, russh::Error>, Elapsed>,
     ) -> Result<bool, LinkError> {
         let result = result
-            .map_err(|_| self.slow())?
+            .map_err(|_| self.timeout_error())?
             .map_err(|error| self.closed_error(&error))?;
         Ok(self.note(result))
     }
@@ -159,7 +159,8 @@ impl LogIn<'_> {
             let tried = half
                 .as_ref()
                 .is_some_and(|half| in_agent.iter().any(|k| k.key_data() == half.key_data()));
-            if !tried && self.may(MethodKind::PublicKey) && self.by_file(file).await? {
+            if !tried && self.is_method_offered(MethodKind::PublicKey) && self.by_file(file).await?
+            {
                 return Ok(true);
             }
         }
@@ -275,7 +276,7 @@ impl LogIn<'_> {
         identities: Vec<AgentIdentity>,
     ) -> Result<bool, LinkError> {
         for identity in identities {
-            if !self.may(MethodKind::PublicKey) {
+            if !self.is_method_offered(MethodKind::PublicKey) {
                 return Ok(false);
             }
             let name = if identity.comment().is_empty() {
@@ -312,7 +313,7 @@ impl LogIn<'_> {
                 Ok(Err(error)) => self
                     .notes
                     .push(format!("ssh-agent didn't sign with {name}: {error}")),
-                Err(_) => return Err(self.slow()),
+                Err(_) => return Err(self.timeout_error()),
             }
         }
         Ok(false)
@@ -323,7 +324,7 @@ impl LogIn<'_> {
             return Ok(false);
         };
         let user = self.hop.user.clone();
-        if self.hop.auth.by_password && self.may(MethodKind::Password) {
+        if self.hop.auth.by_password && self.is_method_offered(MethodKind::Password) {
             self.tried.push("password".to_owned());
             let attempt = self
                 .handle
@@ -333,7 +334,7 @@ impl LogIn<'_> {
                 return Ok(true);
             }
         }
-        if !self.hop.auth.by_keyboard || !self.may(MethodKind::KeyboardInteractive) {
+        if !self.hop.auth.by_keyboard || !self.is_method_offered(MethodKind::KeyboardInteractive) {
             return Ok(false);
         }
         self.tried.push("keyboard-interactive".to_owned());

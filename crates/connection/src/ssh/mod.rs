@@ -201,12 +201,13 @@ async fn exchange(
     heard: &ReceivedBytes,
 ) -> Result<Handle<SshHandler>, LinkError> {
     let inspector = Arc::clone(&handler.inspector);
-    let preferred = algorithms::preferred(&hop.algorithms, &inspector.known, &inspector.names)
-        .map_err(|message| LinkError::Config {
-            host: host.to_owned(),
-            message,
-            hints: vec!["name one that kopsrun supports, or remove the option".to_owned()],
-        })?;
+    let preferred =
+        algorithms::preferred_algorithms(&hop.algorithms, &inspector.known, &inspector.names)
+            .map_err(|message| LinkError::Config {
+                host: host.to_owned(),
+                message,
+                hints: vec!["name one that kopsrun supports, or remove the option".to_owned()],
+            })?;
     let config = Arc::new(client::Config {
         preferred,
         window_size: WINDOW,

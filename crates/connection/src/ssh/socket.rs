@@ -22,7 +22,7 @@ pub(super) async fn open(
     let limit = hop.connect_timeout;
     let opening = async {
         match via {
-            Some(via) => through(host, hop, via).await,
+            Some(via) => tunnel_through(host, hop, via).await,
             None => tcp(host, hop).await,
         }
     };
@@ -35,7 +35,11 @@ pub(super) async fn open(
     })
 }
 
-async fn through(host: &str, hop: &SshHop, via: &Arc<SshSession>) -> Result<HostTunnel, LinkError> {
+async fn tunnel_through(
+    host: &str,
+    hop: &SshHop,
+    via: &Arc<SshSession>,
+) -> Result<HostTunnel, LinkError> {
     via.tunnel(&hop.address, hop.port).await.map_err(|error| {
         let reason = match error {
             _ if via.is_closed() => format!("the bastion is gone: {}", via.reason()),

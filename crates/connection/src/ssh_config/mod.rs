@@ -43,7 +43,7 @@ impl SshConfigOptions {
     }
 
     /// The first argument of each occurrence, for keywords that add up.
-    pub(super) fn each(&self, keyword: &str) -> impl Iterator<Item = &str> {
+    pub(super) fn all_values(&self, keyword: &str) -> impl Iterator<Item = &str> {
         self.values
             .get(keyword)
             .into_iter()
@@ -71,7 +71,7 @@ impl SshConfigOptions {
         if self.values.contains_key(rival) || (self.values.contains_key(&keyword) && !adds_up) {
             return;
         }
-        if !is_honoured(treatment(&keyword), &args) {
+        if !is_honoured(classify_keyword(&keyword), &args) {
             self.unhonoured
                 .push(format!("{keyword} {}", args.join(" ")));
         }
@@ -88,7 +88,7 @@ fn is_honoured(treatment: KeywordTreatment, args: &[String]) -> bool {
     }
 }
 
-fn treatment(keyword: &str) -> KeywordTreatment {
+fn classify_keyword(keyword: &str) -> KeywordTreatment {
     match keyword {
         "hostname"
         | "user"

@@ -58,7 +58,7 @@ impl ConfigReader<'_> {
         let mut active = true;
         for (index, line) in text.lines().enumerate() {
             self.line(line, &mut active, depth)
-                .map_err(|message| at(file, index + 1, &message))?;
+                .map_err(|message| prefix_location(file, index + 1, &message))?;
         }
         Ok(())
     }
@@ -173,6 +173,6 @@ fn split_assignment(arg: &str) -> Vec<&str> {
 }
 
 /// Puts file and line before a message that has none yet.
-fn at(file: &Path, line: usize, message: &str) -> String {
+fn prefix_location(file: &Path, line: usize, message: &str) -> String {
     format!("{}:{line}: {message}", file.display())
 }

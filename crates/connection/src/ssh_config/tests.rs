@@ -30,7 +30,7 @@ fn the_first_value_wins_and_identity_files_add_up() {
         (Some("a"), Some("2222"))
     );
     assert_eq!(
-        o.each("identityfile").collect::<Vec<_>>(),
+        o.all_values("identityfile").collect::<Vec<_>>(),
         ["~/first", "~/second"]
     );
     assert_eq!(options(config, "other").first_argument("user"), Some("b"));

@@ -1,9 +1,9 @@
 //! Kubernetes of DigitalOcean: nodes are droplets in pools, and a node that is deleted can be followed by another.
 
-use super::http::{CloudHttpClient, CloudRequest, CloudResponse, hidden, join_url};
+use super::http::{CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header};
 use super::{
     CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, ReplacementStage,
-    progress, read, sick_node,
+    progress, read, retry_if_transient,
 };
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
@@ -129,7 +129,7 @@ impl DigitalOcean {
         let bearer = Secret::new(format!("Bearer {}", token.expose()));
         Ok(Self {
             http: CloudHttpClient::new(settings.timeout, authorities)?,
-            headers: HeaderMap::from_iter([(AUTHORIZATION, hidden(&bearer)?)]),
+            headers: HeaderMap::from_iter([(AUTHORIZATION, sensitive_header(&bearer)?)]),
             name,
             settings,
             url,
@@ -284,7 +284,7 @@ impl DigitalOcean {
         }
         let node = pool.nodes.iter().find(|node| node.id == ticket.node);
         let state = match node.map(|node| node.status.state.as_str()) {
-            None => filled(&pool, &ticket),
+            None => pool_refill_stage(&pool, &ticket),
             Some(_) if first => {
                 ReplacementStage::Going(format!("will be deleted from the pool {}", pool.name))
             }
@@ -332,7 +332,7 @@ impl DigitalOcean {
 
 /// Whether the pool has all its nodes again. DigitalOcean accepts a replacement also where the account may have no more
 /// droplets; then the pool stays short, and only this tells.
-fn filled(pool: &NodePool, ticket: &DropletTicket) -> ReplacementStage {
+fn pool_refill_stage(pool: &NodePool, ticket: &DropletTicket) -> ReplacementStage {
     // Only a pool that scales itself may have become smaller by right.
     let wanted = if pool.auto_scale {
         pool.count
@@ -379,7 +379,7 @@ impl CloudProvider for DigitalOcean {
         &self.name
     }
 
-    fn closed(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
+    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
         Box::pin(async {
             let state = self.cluster().await?.status.state;
             // Sick nodes are a reason for the second, and healing is the way out of it.
@@ -423,6 +423,6 @@ impl CloudProvider for DigitalOcean {
         machine: &'a CloudMachine,
         ticket: Option<&'a Value>,
     ) -> BoxFuture<'a, Result<ReplacementProgress, CloudError>> {
-        Box::pin(async move { sick_node(ticket, self.advance(machine, ticket).await) })
+        Box::pin(async move { retry_if_transient(ticket, self.advance(machine, ticket).await) })
     }
 }

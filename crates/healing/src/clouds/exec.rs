@@ -105,7 +105,7 @@ impl CloudProgram {
         }
     }
 
-    async fn ask(&self, question: Value) -> Result<Vec<u8>, CloudError> {
+    async fn run_with_timeout(&self, question: Value) -> Result<Vec<u8>, CloudError> {
         match tokio::time::timeout(self.timeout, self.run(question)).await {
             Ok(answer) => answer,
             Err(_) => Err(self.fault(format!("killed after {} s", self.timeout.as_secs_f32()))),
@@ -147,7 +147,7 @@ impl CloudProgram {
     }
 
     async fn answer<T: DeserializeOwned>(&self, question: Value) -> Result<T, CloudError> {
-        let answer = self.ask(question).await?;
+        let answer = self.run_with_timeout(question).await?;
         serde_json::from_slice(&answer).map_err(|error| {
             let text = brief(&String::from_utf8_lossy(&answer));
             self.fault(format!("its answer can't be understood: {error}: {text}"))
@@ -168,7 +168,7 @@ impl CloudProvider for CloudProgram {
         &self.name
     }
 
-    fn closed(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
+    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
         #[derive(Deserialize)]
         struct DescribeAnswer {
             closed: Option<String>,
@@ -202,7 +202,7 @@ impl CloudProvider for CloudProgram {
     fn reboot<'a>(&'a self, machine: &'a CloudMachine) -> BoxFuture<'a, Result<(), CloudError>> {
         Box::pin(async move {
             let question = json!({ "do": "reboot", "machine": machine });
-            self.ask(question).await.map(drop)
+            self.run_with_timeout(question).await.map(drop)
         })
     }
 

@@ -73,7 +73,7 @@ impl CloudHttpClient {
     pub(super) async fn send(&self, request: &CloudRequest) -> Result<CloudResponse, CloudError> {
         for pause in AGAIN {
             match self.send_once(request).await {
-                Err(error) if request.method == Method::GET && passes(&error) => {
+                Err(error) if request.method == Method::GET && is_transient(&error) => {
                     tokio::time::sleep(pause).await;
                 }
                 answer => return answer,
@@ -142,7 +142,7 @@ impl CloudHttpClient {
     }
 
     fn be_quiet(&self, headers: &HeaderMap) -> CloudError {
-        let seconds = patience(headers, SystemTime::now());
+        let seconds = retry_after_seconds(headers, SystemTime::now());
         let until = Instant::now() + Duration::from_secs(seconds);
         *self.quiet.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
         CloudError::Limited { seconds }
@@ -151,10 +151,11 @@ impl CloudHttpClient {
 
 impl CloudResponse {
     pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, CloudError> {
-        serde_json::from_slice(&self.body).map_err(|error| self.strange(&error.to_string()))
+        serde_json::from_slice(&self.body)
+            .map_err(|error| self.unexpected_answer(&error.to_string()))
     }
 
-    pub(super) fn strange(&self, why: &str) -> CloudError {
+    pub(super) fn unexpected_answer(&self, why: &str) -> CloudError {
         CloudError::Strange {
             request: self.request.clone(),
             why: why.to_owned(),
@@ -163,7 +164,7 @@ impl CloudResponse {
 }
 
 /// A header's value that no debug output shows.
-pub(super) fn hidden(value: &Secret<String>) -> Result<HeaderValue, CloudError> {
+pub(super) fn sensitive_header(value: &Secret<String>) -> Result<HeaderValue, CloudError> {
     let mut value = HeaderValue::from_str(value.expose()).map_err(|_| {
         CloudError::Settings("a token has letters that no header may have".to_owned())
     })?;
@@ -194,7 +195,7 @@ fn name(request: &CloudRequest) -> String {
 }
 
 /// Whether the same question may soon be answered. One that took the whole time isn't asked again at once.
-fn passes(error: &CloudError) -> bool {
+fn is_transient(error: &CloudError) -> bool {
     match error {
         CloudError::Refused { status, .. } => *status >= 500,
         CloudError::Unreachable { why, .. } => why != "no answer in time",
@@ -203,7 +204,7 @@ fn passes(error: &CloudError) -> bool {
 }
 
 /// Seconds until the next request: `Retry-After` has them, `RateLimit-Reset` the time at which they are over.
-fn patience(headers: &HeaderMap, now: SystemTime) -> u64 {
+fn retry_after_seconds(headers: &HeaderMap, now: SystemTime) -> u64 {
     let number = |name: &str| headers.get(name)?.to_str().ok()?.trim().parse::<u64>().ok();
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let reset = || Some(number("ratelimit-reset")?.saturating_sub(now));
@@ -283,14 +284,20 @@ mod tests {
         let headers = |name: &'static str, value: &'static str| {
             HeaderMap::from_iter([(name.parse().unwrap(), HeaderValue::from_static(value))])
         };
-        assert_eq!(patience(&headers("retry-after", "7"), now), 7);
-        assert_eq!(patience(&headers("ratelimit-reset", "1030"), now), 30);
-        assert_eq!(patience(&headers("ratelimit-reset", "10"), now), 1);
+        assert_eq!(retry_after_seconds(&headers("retry-after", "7"), now), 7);
         assert_eq!(
-            patience(&headers("ratelimit-reset", "99999999"), now),
+            retry_after_seconds(&headers("ratelimit-reset", "1030"), now),
+            30
+        );
+        assert_eq!(
+            retry_after_seconds(&headers("ratelimit-reset", "10"), now),
+            1
+        );
+        assert_eq!(
+            retry_after_seconds(&headers("ratelimit-reset", "99999999"), now),
             MOST_PATIENCE
         );
-        assert_eq!(patience(&HeaderMap::new(), now), 60);
+        assert_eq!(retry_after_seconds(&HeaderMap::new(), now), 60);
     }
 
     #[test]

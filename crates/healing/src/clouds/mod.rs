@@ -66,7 +66,7 @@ pub trait CloudProvider: Send + Sync {
 
     /// Why nothing may be begun: healing is switched off there, or the cluster is being changed. A replacement that is
     /// under way changes it too, so this is asked before one begins and not while it goes on.
-    fn closed(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>>;
+    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>>;
 
     fn power<'a>(
         &'a self,
@@ -113,7 +113,7 @@ fn progress(
 }
 
 /// A cloud that asks for patience hasn't failed: the replacement goes on where it was.
-fn sick_node(
+fn retry_if_transient(
     ticket: Option<&Value>,
     came: Result<ReplacementProgress, CloudError>,
 ) -> Result<ReplacementProgress, CloudError> {

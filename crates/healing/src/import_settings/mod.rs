@@ -20,11 +20,13 @@ pub struct ImportedSettings {
 /// The settings of magnum-auto-healer (its YAML), of the node service checker (values of its chart, or its environment) or of
 /// Digital Mobius (the same two). None: they are nobody's that we know.
 pub fn import(root: &YamlNode) -> Option<ImportedSettings> {
-    let flat = FlatTree::of(root);
+    let flat = FlatTree::from_yaml(root);
     match () {
-        () if flat.has("cluster-name") || flat.has("healthcheck") => Some(magnum::import(&flat)),
-        () if flat.has("DELAY_NODE_CREATION") => Some(mobius::import(&flat)),
-        () if flat.has("nodeCheckScriptPath") || flat.has("CHECKER_CMD") => {
+        () if flat.has_key("cluster-name") || flat.has_key("healthcheck") => {
+            Some(magnum::import(&flat))
+        }
+        () if flat.has_key("DELAY_NODE_CREATION") => Some(mobius::import(&flat)),
+        () if flat.has_key("nodeCheckScriptPath") || flat.has_key("CHECKER_CMD") => {
             Some(node_checker::import(&flat))
         }
         () => None,
@@ -55,7 +57,7 @@ pub fn environment(text: &str) -> Option<Value> {
 struct FlatTree(Vec<(String, YamlNode)>);
 
 impl FlatTree {
-    fn of(root: &YamlNode) -> Self {
+    fn from_yaml(root: &YamlNode) -> Self {
         let mut found = Vec::new();
         gather(root, &mut found);
         Self(found)
@@ -66,7 +68,7 @@ impl FlatTree {
         all.find(|(name, _)| name == key).map(|(_, node)| node)
     }
 
-    fn has(&self, key: &str) -> bool {
+    fn has_key(&self, key: &str) -> bool {
         self.get(key).is_some()
     }
 

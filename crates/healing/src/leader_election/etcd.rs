@@ -33,7 +33,7 @@ impl EtcdCandidate {
         let candidacy = async {
             let mut heard = self.status_sender.now();
             loop {
-                let Err(why) = self.round(&mut hold).await else {
+                let Err(why) = self.campaign_once(&mut hold).await else {
                     heard = self.status_sender.now();
                     sleep(self.timing.retry).await;
                     continue;
@@ -61,7 +61,7 @@ impl EtcdCandidate {
         }
     }
 
-    async fn round(&self, hold: &mut EtcdCandidacy) -> Result<(), String> {
+    async fn campaign_once(&self, hold: &mut EtcdCandidacy) -> Result<(), String> {
         // etcd counts from when it has heard of us, we from when we have said it.
         let until = || self.status_sender.now() + self.timing.deadline;
         if let Some(held) = &hold.claim {

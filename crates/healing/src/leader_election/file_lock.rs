@@ -71,16 +71,19 @@ mod tests {
         let (stop, never) = (CancellationToken::new(), CancellationToken::new());
         let running = tokio::spawn(first.run(stop.clone()));
         one.wait_known().await;
-        assert!(one.leads().is_some());
+        assert!(one.leadership_deadline().is_some());
         let waiting = tokio::spawn(second.run(never));
         two.wait_known().await;
-        assert!(two.leads().is_none());
-        assert!(two.other().is_some_and(|who| who.contains("run first")));
+        assert!(two.leadership_deadline().is_none());
+        assert!(
+            two.other_leader()
+                .is_some_and(|who| who.contains("run first"))
+        );
         stop.cancel();
         running.await.expect("it ends");
-        assert!(one.leads().is_none());
+        assert!(one.leadership_deadline().is_none());
         let takes_over = async {
-            while two.leads().is_none() {
+            while two.leadership_deadline().is_none() {
                 sleep(Duration::from_millis(20)).await;
             }
         };

@@ -67,7 +67,7 @@ impl LeaseCandidate {
     pub async fn run(mut self, cancel: CancellationToken) {
         let candidacy = async {
             loop {
-                let pause = self.round().await;
+                let pause = self.campaign_once().await;
                 sleep(pause).await;
             }
         };
@@ -75,17 +75,17 @@ impl LeaseCandidate {
         self.lease_state.resign();
         self.status_sender.follow(None);
         // A lease that can't be given back ends by itself.
-        timeout(self.timing.retry, self.give_back()).await.ok();
+        timeout(self.timing.retry, self.release_lease()).await.ok();
     }
 
     /// One look at the lease, and our name in it if it may be there. The time until the next one.
-    async fn round(&mut self) -> Duration {
+    async fn campaign_once(&mut self) -> Duration {
         match self.renew_or_acquire().await {
             Ok(pause) => pause,
             Err(why) => {
                 self.status_sender.report_error(why);
                 // A leader has little time to find an API server that lives.
-                match self.lease_state.leads(self.status_sender.now()) {
+                match self.lease_state.leadership_left(self.status_sender.now()) {
                     Some(_) => self.timing.retry / 5,
                     None => self.timing.retry,
                 }
@@ -94,7 +94,7 @@ impl LeaseCandidate {
     }
 
     async fn renew_or_acquire(&mut self) -> Result<Duration, String> {
-        let found = self.within(self.store.get()).await?;
+        let found = self.with_timeout(self.store.get()).await?;
         let record = found.as_ref().map(|lease| read(lease, self.timing));
         let term = match self
             .lease_state
@@ -113,15 +113,15 @@ impl LeaseCandidate {
         let sent = self.status_sender.now();
         let claim = self.claim(found, term);
         let written = match claim.metadata.resource_version {
-            Some(_) => self.within(self.store.replace(claim)).await?,
-            None => self.within(self.store.create(claim)).await?,
+            Some(_) => self.with_timeout(self.store.replace(claim)).await?,
+            None => self.with_timeout(self.store.create(claim)).await?,
         };
         if let WriteResult::Conflict = written {
             // The next look tells who it was: another candidate, or an earlier claim of ours whose answer was lost.
             return Ok(self.timing.retry / 5);
         }
-        self.lease_state.claimed(sent, term);
-        if let Some(until) = self.lease_state.until() {
+        self.lease_state.record_claim(sent, term);
+        if let Some(until) = self.lease_state.leadership_deadline() {
             self.status_sender.lead(until, term);
         }
         Ok(self.timing.retry)
@@ -129,7 +129,7 @@ impl LeaseCandidate {
 
     /// A request that takes longer than the time between two looks is given up. It may still be carried out, which is as if its
     /// answer were lost.
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         request: impl Future<Output = Result<T, KubeError>>,
     ) -> Result<T, String> {
@@ -142,12 +142,12 @@ impl LeaseCandidate {
     fn claim(&self, found: Option<Lease>, term: u64) -> Lease {
         let mut lease = found.unwrap_or_default();
         let (now, spec) = (Timestamp::now(), lease.spec.get_or_insert_default());
-        if spec.holder_identity.as_deref() != Some(self.lease_state.who()) {
+        if spec.holder_identity.as_deref() != Some(self.lease_state.holder_identity()) {
             spec.acquire_time = Some(MicroTime(now));
         }
         let seconds = self.timing.duration.as_secs().max(1);
         *spec = LeaseSpec {
-            holder_identity: Some(self.lease_state.who().to_owned()),
+            holder_identity: Some(self.lease_state.holder_identity().to_owned()),
             lease_duration_seconds: i32::try_from(seconds).ok(),
             lease_transitions: i32::try_from(term).ok(),
             // For people. Nobody decides by it.
@@ -157,12 +157,12 @@ impl LeaseCandidate {
         lease
     }
 
-    async fn give_back(&self) -> Result<(), KubeError> {
+    async fn release_lease(&self) -> Result<(), KubeError> {
         let Some(mut lease) = self.store.get().await? else {
             return Ok(());
         };
         if let Some(spec) = &mut lease.spec
-            && spec.holder_identity.as_deref() == Some(self.lease_state.who())
+            && spec.holder_identity.as_deref() == Some(self.lease_state.holder_identity())
         {
             spec.holder_identity = Some(String::new());
             spec.lease_duration_seconds = Some(1);

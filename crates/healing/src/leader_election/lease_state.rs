@@ -76,7 +76,7 @@ impl LeaseState {
         }
     }
 
-    pub fn who(&self) -> &str {
+    pub fn holder_identity(&self) -> &str {
         &self.who
     }
 
@@ -118,7 +118,7 @@ impl LeaseState {
     }
 
     /// A claim that was sent at `sent` was accepted. Everything counts from then, however long the answer took.
-    pub fn claimed(&mut self, sent: Duration, term: u64) {
+    pub fn record_claim(&mut self, sent: Duration, term: u64) {
         self.highest = self.highest.max(term);
         self.held = Some(sent);
     }
@@ -129,13 +129,13 @@ impl LeaseState {
     }
 
     /// How long we still lead without another renewal.
-    pub fn leads(&self, now: Duration) -> Option<Duration> {
-        let left = self.until()?.checked_sub(now)?;
+    pub fn leadership_left(&self, now: Duration) -> Option<Duration> {
+        let left = self.leadership_deadline()?.checked_sub(now)?;
         (!left.is_zero()).then_some(left)
     }
 
     /// The moment from which on we don't lead without another renewal.
-    pub fn until(&self) -> Option<Duration> {
+    pub fn leadership_deadline(&self) -> Option<Duration> {
         Some(self.held? + self.timing.deadline)
     }
 }
@@ -220,19 +220,19 @@ mod tests {
     #[test]
     fn a_holder_counts_from_when_it_asked_and_stops_before_others_begin() {
         let mut we = lease_state();
-        assert_eq!(we.leads(at(0)), None);
-        we.claimed(at(10), 1);
-        assert_eq!(we.leads(at(12)), Some(at(13)));
-        assert_eq!(we.leads(at(25)), None);
+        assert_eq!(we.leadership_left(at(0)), None);
+        we.record_claim(at(10), 1);
+        assert_eq!(we.leadership_left(at(12)), Some(at(13)));
+        assert_eq!(we.leadership_left(at(25)), None);
         // Nobody has taken it: it goes on in the same term.
         let again = we.read(at(26), Some(&record("we", 3, 1)));
         assert_eq!(again, LeaseDecision::Claim { term: 1 });
-        we.claimed(at(26), 1);
-        assert_eq!(we.leads(at(26)), Some(at(15)));
+        we.record_claim(at(26), 1);
+        assert_eq!(we.leadership_left(at(26)), Some(at(15)));
         assert_eq!(
             we.read(at(27), Some(&record("a", 4, 2))),
             LeaseDecision::Wait(at(20))
         );
-        assert_eq!(we.leads(at(27)), None);
+        assert_eq!(we.leadership_left(at(27)), None);
     }
 }

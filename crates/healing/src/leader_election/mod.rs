@@ -1,7 +1,8 @@
 //! Several daemons, one that acts: whoever holds a lease, which ends when it isn't renewed.
 //!
 //! Neither Kubernetes nor a cloud refuses what a deposed leader still sends. So a leader knows how long it leads without hearing
-//! of the others ([`LeaderStatus::leads`]), begins nothing that takes longer, and cancels what runs when it is over ([`LeaderStatus::lost`]).
+//! of the others ([`LeaderStatus::leadership_deadline`]), begins nothing that takes longer, and cancels what runs when it is over
+//! ([`LeaderStatus::wait_deposed`]).
 
 mod etcd;
 mod file_lock;

@@ -89,7 +89,7 @@ impl LeaderStatusSender {
 
 impl LeaderStatus {
     /// We lead until this moment even if nothing is heard of the others any more. What can't be ended by then isn't begun.
-    pub fn leads(&self) -> Option<Instant> {
+    pub fn leadership_deadline(&self) -> Option<Instant> {
         self.time_left().map(|left| Instant::now() + left)
     }
 
@@ -112,7 +112,7 @@ impl LeaderStatus {
     }
 
     /// Who leads instead of us, as far as it is known.
-    pub fn other(&self) -> Option<String> {
+    pub fn other_leader(&self) -> Option<String> {
         self.standing.borrow().other.clone()
     }
 
@@ -163,19 +163,25 @@ mod tests {
     async fn a_leadership_that_nobody_renews_ends_by_itself() {
         let status_sender = LeaderStatusSender::new(since_boot());
         let leader_status = status_sender.leader_status();
-        assert_eq!((leader_status.leads(), leader_status.term()), (None, 0));
+        assert_eq!(
+            (leader_status.leadership_deadline(), leader_status.term()),
+            (None, 0)
+        );
         leader_status.wait_deposed().await;
         status_sender.lead(status_sender.now() + Duration::from_millis(300), 7);
         assert_eq!(leader_status.term(), 7);
         assert!(
             leader_status
-                .leads()
+                .leadership_deadline()
                 .is_some_and(|until| until > Instant::now())
         );
         let early = timeout(Duration::from_millis(100), leader_status.wait_deposed()).await;
         assert!(early.is_err(), "it still leads");
         leader_status.wait_deposed().await;
-        assert_eq!((leader_status.leads(), leader_status.term()), (None, 0));
+        assert_eq!(
+            (leader_status.leadership_deadline(), leader_status.term()),
+            (None, 0)
+        );
     }
 
     #[tokio::test]
@@ -192,11 +198,11 @@ mod tests {
         );
         status_sender.follow(Some("another".to_owned()));
         waiting.await.expect("it returns");
-        assert_eq!(leader_status.other().as_deref(), Some("another"));
+        assert_eq!(leader_status.other_leader().as_deref(), Some("another"));
         status_sender.lead(status_sender.now() + hour, 3);
-        assert!(leader_status.leads().is_some());
+        assert!(leader_status.leadership_deadline().is_some());
         drop(status_sender);
         leader_status.wait_deposed().await;
-        assert!(leader_status.leads().is_none());
+        assert!(leader_status.leadership_deadline().is_none());
     }
 }

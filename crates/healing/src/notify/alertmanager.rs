@@ -63,10 +63,10 @@ struct PostedAlert<'a> {
 impl AlertmanagerClient {
     /// The URL is that of Alertmanager itself, with its path prefix if it has one.
     pub fn new(target: &HttpTarget) -> Result<Self, TargetError> {
-        Self::repeating(target, REPEAT)
+        Self::with_repeat_interval(target, REPEAT)
     }
 
-    fn repeating(target: &HttpTarget, repeat: Duration) -> Result<Self, TargetError> {
+    fn with_repeat_interval(target: &HttpTarget, repeat: Duration) -> Result<Self, TargetError> {
         Ok(Self(Arc::new(SharedAlerts {
             post: JsonClient::new(target, &["api", "v2", "alerts"])?,
             repeat,
@@ -77,10 +77,10 @@ impl AlertmanagerClient {
     }
 
     /// The alert is true from now on, or still is. Returns at once.
-    pub fn fire(&self, alert: NodeAlert) {
+    pub fn fire_alert(&self, alert: NodeAlert) {
         let mut known = self.lock_alerts();
         if known.len() >= MOST && !known.contains_key(&alert.labels) {
-            self.trouble_is(Some(format!("more than {MOST} alerts")));
+            self.set_last_error(Some(format!("more than {MOST} alerts")));
             return;
         }
         let fires = known
@@ -108,12 +108,12 @@ impl AlertmanagerClient {
     }
 
     /// Say nothing more of any alert, also not that it is over: somebody else speaks of them now.
-    pub fn fall_silent(&self) {
+    pub fn stop_alerting(&self) {
         self.lock_alerts().clear();
     }
 
     /// Why Alertmanager didn't take the alerts the last time.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn last_error(&self) -> Option<String> {
         self.0
             .trouble
             .lock()
@@ -121,7 +121,7 @@ impl AlertmanagerClient {
             .clone()
     }
 
-    fn trouble_is(&self, why: Option<String>) {
+    fn set_last_error(&self, why: Option<String>) {
         let trouble = self.0.trouble.lock();
         note(&mut trouble.unwrap_or_else(PoisonError::into_inner), why);
     }
@@ -141,9 +141,9 @@ impl AlertmanagerClient {
             let sent = self.lock_alerts().clone();
             let refusal = match sent.is_empty() {
                 true => None,
-                false => self.0.post.send(&posted(&sent)).await.err(),
+                false => self.0.post.send(&alerts_to_post(&sent)).await.err(),
             };
-            self.trouble_is(refusal.as_ref().map(|refusal| refusal.why.clone()));
+            self.set_last_error(refusal.as_ref().map(|refusal| refusal.why.clone()));
             match refusal {
                 Some(refusal) if !refusal.lasting => {
                     // Changes don't shorten it: what is down isn't asked more often because more is wrong.
@@ -170,7 +170,7 @@ impl AlertmanagerClient {
     }
 }
 
-fn posted(known: &BTreeMap<NodeAlertLabels, KnownAlert>) -> Vec<PostedAlert<'_>> {
+fn alerts_to_post(known: &BTreeMap<NodeAlertLabels, KnownAlert>) -> Vec<PostedAlert<'_>> {
     let later = Timestamp::now() + LASTS;
     let each = known.iter().map(|(labels, known)| PostedAlert {
         labels,
@@ -206,7 +206,8 @@ mod tests {
             authorities: None,
         };
         let repeat = Duration::from_millis(300);
-        let manager = AlertmanagerClient::repeating(&target, repeat).expect("a good target");
+        let manager =
+            AlertmanagerClient::with_repeat_interval(&target, repeat).expect("a good target");
         let cancel = CancellationToken::new();
         tokio::spawn({
             let (manager, cancel) = (manager.clone(), cancel.clone());
@@ -231,7 +232,7 @@ mod tests {
             password: "secret".to_owned().into(),
         };
         let (manager, _cancel) = open(&receiver, login);
-        manager.fire(alert("node1", "it is sick"));
+        manager.fire_alert(alert("node1", "it is sick"));
         let first = receiver.next().await;
         assert_eq!(first.path, "/prefix/api/v2/alerts");
         assert_eq!(
@@ -257,9 +258,9 @@ mod tests {
     async fn who_leads_no_more_falls_silent() {
         let mut receiver = TestReceiver::start().await;
         let (manager, _cancel) = open(&receiver, HttpLogin::None);
-        manager.fire(alert("node1", "it is sick"));
+        manager.fire_alert(alert("node1", "it is sick"));
         drop(receiver.next().await);
-        manager.fall_silent();
+        manager.stop_alerting();
         // One may have been on its way.
         receiver.silent(Duration::from_millis(100)).await;
         assert!(receiver.silent(Duration::from_millis(700)).await);
@@ -270,17 +271,17 @@ mod tests {
         let mut receiver = TestReceiver::start().await;
         receiver.refuse(503);
         let (manager, _cancel) = open(&receiver, HttpLogin::None);
-        manager.fire(alert("node1", "first"));
+        manager.fire_alert(alert("node1", "first"));
         drop(receiver.next().await);
         for summary in ["second", "third"] {
-            manager.fire(alert("node1", summary));
+            manager.fire_alert(alert("node1", summary));
         }
-        manager.fire(alert("node2", "sick too"));
+        manager.fire_alert(alert("node2", "sick too"));
         manager.resolve(&alert("node2", "").labels);
-        while manager.trouble().is_none() {
+        while manager.last_error().is_none() {
             tokio::task::yield_now().await;
         }
-        let why = manager.trouble().expect("refused");
+        let why = manager.last_error().expect("refused");
         assert_eq!(why, "127.0.0.1 answered 503 Service Unavailable");
         receiver.refuse(200);
         let next = receiver.next().await;
@@ -289,6 +290,6 @@ mod tests {
         assert_eq!(next.body.as_array().map(Vec::len), Some(2));
         let rest = receiver.next().await;
         assert_eq!(rest.body.as_array().map(Vec::len), Some(1));
-        assert_eq!(manager.trouble(), None);
+        assert_eq!(manager.last_error(), None);
     }
 }

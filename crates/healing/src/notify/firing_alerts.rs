@@ -64,7 +64,7 @@ impl FiringAlerts {
     }
 
     /// Everything that is firing, by node and name. Alerts that name no node aren't kept.
-    pub fn firing(&self) -> Vec<FiringAlert> {
+    pub fn firing_alerts(&self) -> Vec<FiringAlert> {
         let mut all: Vec<FiringAlert> = self
             .lock_current()
             .values()
@@ -75,7 +75,7 @@ impl FiringAlerts {
     }
 
     /// This alert about a node that is called so. With several, as one a disk, the oldest.
-    pub fn about(&self, node: &str, name: &str) -> Option<FiringAlert> {
+    pub fn alert_for_node(&self, node: &str, name: &str) -> Option<FiringAlert> {
         let known = self.lock_current();
         let all = known.values().map(|(firing, _)| firing);
         let these = all.filter(|firing| firing.node == node && firing.name == name);
@@ -154,17 +154,19 @@ mod tests {
         let alerts = FiringAlerts::new(Duration::from_secs(60));
         let both = [("firing", "DiskFails", "a"), ("firing", "DiskFails", "b")];
         alerts.take(message(&both)).expect("taken");
-        assert_eq!(alerts.firing().len(), 2);
+        assert_eq!(alerts.firing_alerts().len(), 2);
         alerts
             .take(message(&[("resolved", "DiskFails", "a")]))
             .expect("taken");
-        let left = alerts.about("node1", "DiskFails").expect("the other disk");
+        let left = alerts
+            .alert_for_node("node1", "DiskFails")
+            .expect("the other disk");
         assert_eq!(left.labels["disk"], "b");
-        assert_eq!(alerts.about("node2", "DiskFails"), None);
+        assert_eq!(alerts.alert_for_node("node2", "DiskFails"), None);
         alerts
             .take(message(&[("resolved", "DiskFails", "b")]))
             .expect("taken");
-        assert_eq!(alerts.about("node1", "DiskFails"), None);
+        assert_eq!(alerts.alert_for_node("node1", "DiskFails"), None);
     }
 
     #[test]
@@ -173,9 +175,9 @@ mod tests {
         alerts
             .take(message(&[("firing", "DiskFails", "a")]))
             .expect("taken");
-        assert_eq!(alerts.firing().len(), 1);
+        assert_eq!(alerts.firing_alerts().len(), 1);
         std::thread::sleep(Duration::from_millis(60));
-        assert_eq!(alerts.firing(), []);
+        assert_eq!(alerts.firing_alerts(), []);
     }
 
     #[test]

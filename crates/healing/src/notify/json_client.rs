@@ -92,7 +92,8 @@ impl JsonClient {
     }
 
     pub async fn send(&self, body: &impl Serialize) -> Result<(), PostRefusal> {
-        let body = serde_json::to_string(body).map_err(|error| PostRefusal::lasting(&error))?;
+        let body =
+            serde_json::to_string(body).map_err(|error| PostRefusal::permanent_error(&error))?;
         let request = self.client.post(self.url.clone());
         let request = match &self.login {
             HttpLogin::None => request,
@@ -133,7 +134,7 @@ impl JsonClient {
 }
 
 impl PostRefusal {
-    fn lasting(error: &dyn Error) -> Self {
+    fn permanent_error(error: &dyn Error) -> Self {
         Self {
             why: chain(error),
             lasting: true,

@@ -97,7 +97,7 @@ impl HealingMetrics {
     }
 
     /// A step has ended: `reboot`, `done`.
-    pub fn acted(&self, step: &str, result: &str) {
+    pub fn count_action(&self, step: &str, result: &str) {
         let key = (step.to_owned(), result.to_owned());
         *self.state().actions.entry(key).or_default() += 1;
     }
@@ -256,8 +256,8 @@ mod tests {
         fleet.blocked.insert("G6".to_owned(), 2);
         (fleet.storm, fleet.needs_human) = (true, 3);
         metrics.show(fleet);
-        metrics.acted("reboot", "done");
-        metrics.acted("reboot", "done");
+        metrics.count_action("reboot", "done");
+        metrics.count_action("reboot", "done");
         let text = metrics.text();
         assert_eq!(
             values(&text),

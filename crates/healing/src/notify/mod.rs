@@ -15,5 +15,5 @@ pub use audit_log::{AuditError, AuditLog, IntactAuditFile, verify};
 pub use firing_alerts::{FiringAlert, FiringAlerts};
 pub use json_client::{HttpLogin, HttpTarget, TargetError};
 pub use metrics::{CheckHealth, FleetMetrics, HealingMetrics, KIND, NodeMetrics};
-pub use status_server::{ReadinessCheck, StatusServer, same};
+pub use status_server::{ReadinessCheck, StatusServer, tokens_match};
 pub use webhook::{WebhookFormat, WebhookNotice, WebhookReceiver};

@@ -60,12 +60,12 @@ impl StatusServer {
             .get(AUTHORIZATION)
             .map(|value| value.as_bytes());
         let shown = shown.and_then(|value| value.strip_prefix(b"Bearer "));
-        shown.is_some_and(|shown| same(shown, token.expose().as_bytes()))
+        shown.is_some_and(|shown| tokens_match(shown, token.expose().as_bytes()))
     }
 }
 
 /// Takes as long for every wrong token, whatever is right of it.
-pub fn same(shown: &[u8], token: &[u8]) -> bool {
+pub fn tokens_match(shown: &[u8], token: &[u8]) -> bool {
     let (shown, token) = (Sha256::digest(shown), Sha256::digest(token));
     let different = shown
         .iter()
@@ -196,9 +196,9 @@ mod tests {
         let served = serve(Some("right")).await;
         assert_eq!(served.post("wrong", MESSAGE).await, 401);
         assert_eq!(served.post("", MESSAGE).await, 401);
-        assert_eq!(served.alerts.firing(), []);
+        assert_eq!(served.alerts.firing_alerts(), []);
         assert_eq!(served.post("right", MESSAGE).await, 200);
-        assert!(served.alerts.about("node1", "DiskFails").is_some());
+        assert!(served.alerts.alert_for_node("node1", "DiskFails").is_some());
         assert_eq!(
             served
                 .post("right", MESSAGE.replace("\"4\"", "\"5\""))
@@ -213,6 +213,6 @@ mod tests {
     async fn a_public_address_takes_no_alerts_without_a_token() {
         let served = serve_at(false, None).await;
         assert_eq!(served.post("", MESSAGE).await, 401);
-        assert_eq!(served.alerts.firing(), []);
+        assert_eq!(served.alerts.firing_alerts(), []);
     }
 }

@@ -88,7 +88,7 @@ impl WebhookReceiver {
     }
 
     /// Why the last notice wasn't taken.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn last_error(&self) -> Option<String> {
         self.state().trouble.clone()
     }
 
@@ -130,7 +130,7 @@ impl WebhookReceiver {
 
     fn body(&self, notice: &WebhookNotice, when: Timestamp) -> Value {
         match self.0.form {
-            WebhookFormat::Slack => json!({ "text": plain(&notice.text) }),
+            WebhookFormat::Slack => json!({ "text": escape_for_slack(&notice.text) }),
             WebhookFormat::Json => json!({
                 "at": when,
                 "about": notice.about,
@@ -142,7 +142,7 @@ impl WebhookReceiver {
 }
 
 /// Slack's three letters with a meaning.
-fn plain(text: &str) -> String {
+fn escape_for_slack(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
@@ -215,7 +215,7 @@ mod tests {
         receiver.refuse(400);
         webhook.send_notice(notice("node2", "unwanted"));
         drop(receiver.next().await);
-        while webhook.trouble().is_none() {
+        while webhook.last_error().is_none() {
             tokio::task::yield_now().await;
         }
         receiver.refuse(200);

@@ -68,7 +68,7 @@ impl NodeDecision {
     }
 
     /// The act that may be done now, with what has to be written first.
-    pub fn act(&self) -> Option<(&NodeIncident, HealingAction)> {
+    pub fn allowed_action(&self) -> Option<(&NodeIncident, HealingAction)> {
         match &self.course {
             NextAction::Do { record, act } if self.blocked.is_empty() => Some((record, *act)),
             _ => None,
@@ -150,7 +150,8 @@ pub fn evaluate(
             course,
             blocked,
         };
-        if decision.act().is_some() && !flying.iter().any(|s| s.node == observation.node) {
+        if decision.allowed_action().is_some() && !flying.iter().any(|s| s.node == observation.node)
+        {
             flying.push(observation);
         }
         decisions.push(decision);

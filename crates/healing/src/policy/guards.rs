@@ -78,10 +78,10 @@ type GuardCheck = fn(&GuardInput<'_>) -> Option<String>;
 
 /// G13 needs another look, so whoever acts asks it last.
 const ALL: [(SafetyGuard, GuardCheck); 12] = [
-    (SafetyGuard::G1, leads),
+    (SafetyGuard::G1, check_leadership),
     (SafetyGuard::G2, free),
     (SafetyGuard::G3, api),
-    (SafetyGuard::G4, connected),
+    (SafetyGuard::G4, check_connectivity),
     (SafetyGuard::G5, check_works),
     (SafetyGuard::G6, circuit_breaker),
     (SafetyGuard::G7, at_once),
@@ -106,7 +106,7 @@ pub(super) fn check_guards(case: &GuardInput<'_>) -> Vec<BlockedByGuard> {
     blocked.collect()
 }
 
-fn leads(case: &GuardInput<'_>) -> Option<String> {
+fn check_leadership(case: &GuardInput<'_>) -> Option<String> {
     match case.around.leads {
         None => Some("another daemon leads".to_owned()),
         Some(left) if left <= SignedDuration::ZERO => Some("the lease has run out".to_owned()),
@@ -156,7 +156,7 @@ fn api(case: &GuardInput<'_>) -> Option<String> {
 }
 
 /// More than half of the hosts are silent: it is this machine's way to them that is broken.
-fn connected(case: &GuardInput<'_>) -> Option<String> {
+fn check_connectivity(case: &GuardInput<'_>) -> Option<String> {
     let all = case.seen.iter().map(|(observation, _)| &observation.ssh);
     let asked: Vec<&SshStatus> = all.filter(|ssh| **ssh != SshStatus::Unasked).collect();
     let closed = asked
@@ -242,7 +242,7 @@ fn too_many(
         .filter(is_sick)
         .map(|(observation, _)| *observation)
         .collect();
-    if sick.len() > settings.brake.sick.of(seen.len()) {
+    if sick.len() > settings.brake.sick.count_out_of(seen.len()) {
         return Some(format!(
             "{} of {} nodes are sick, more than {}",
             sick.len(),
@@ -266,7 +266,7 @@ fn too_many(
                 .iter()
                 .filter(|observation| observation.zone == zone)
                 .count();
-            (all > 2 && here > settings.brake.zone.of(all)).then(|| {
+            (all > 2 && here > settings.brake.zone.count_out_of(all)).then(|| {
                 format!(
                     "{here} of {all} nodes in {zone} are sick, more than {}",
                     settings.brake.zone
@@ -289,7 +289,7 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
     }
     // The moment in which the count falls below the limit again isn't calm yet
     // (github.com/medik8s/node-healthcheck-operator/pull/378).
-    let calm = after(case.fleet_state.storm?, case.settings.brake.cooldown);
+    let calm = add_saturating(case.fleet_state.storm?, case.settings.brake.cooldown);
     (case.around.now < calm).then(|| {
         format!(
             "too much was sick at once; it has to be calm until {}",
@@ -359,7 +359,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     }
     let doublings = u32::try_from(recent.len() - 1).unwrap_or(u32::MAX).min(16);
     let pause = limits.backoff.saturating_mul(1 << doublings);
-    let next = after(last, pause.min(limits.backoff_max));
+    let next = add_saturating(last, pause.min(limits.backoff_max));
     (now < next).then(|| {
         format!(
             "it was tried at {}; the next time is at {}",
@@ -369,7 +369,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     })
 }
 
-fn after(time: Timestamp, pause: SignedDuration) -> Timestamp {
+fn add_saturating(time: Timestamp, pause: SignedDuration) -> Timestamp {
     time.saturating_add(pause).unwrap_or(Timestamp::MAX)
 }
 
@@ -444,6 +444,6 @@ fn cordoned_by_others(case: &GuardInput<'_>) -> Option<String> {
     if !case.begins || case.asked {
         return None;
     }
-    let grown = after(case.observation.created?, case.rule.grace);
+    let grown = add_saturating(case.observation.created?, case.rule.grace);
     (case.around.now < grown).then(|| format!("it is too young until {}", format_moment(grown)))
 }

@@ -138,7 +138,7 @@ impl TestFleet {
     }
 
     fn act(&self, node: &str) -> Option<HealingAction> {
-        self.decide(node).act().map(|(_, act)| act)
+        self.decide(node).allowed_action().map(|(_, act)| act)
     }
 
     #[track_caller]
@@ -296,7 +296,7 @@ fn who_cannot_see_the_lock_begins_nothing_and_still_takes_back() {
     fleet.incident("worker2", IncidentPhase::Undoing);
     let decision = fleet.decide("worker2");
     assert_eq!(
-        decision.act().map(|(_, act)| act),
+        decision.allowed_action().map(|(_, act)| act),
         Some(HealingAction::Undo)
     );
     assert_eq!(decision.blocked, []);
@@ -387,7 +387,7 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
         assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
         fleet.asked("worker1", 1);
         let decision = fleet.decide("worker1");
-        let (record, act) = decision.act().expect("an act");
+        let (record, act) = decision.allowed_action().expect("an act");
         assert_eq!((act, record.asked), (HealingAction::Isolate, true));
     }
     // What is under way goes on.
@@ -547,7 +547,7 @@ fn an_incident_of_a_rule_that_has_gone_is_gone_on_with_by_the_new_one() {
     record.rule = "before".to_owned();
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
     let decision = fleet.decide("worker1");
-    let (record, _) = decision.act().expect("an act");
+    let (record, _) = decision.allowed_action().expect("an act");
     assert_eq!(record.rule, "workers");
 }
 
@@ -580,7 +580,10 @@ fn lesson_20_what_is_being_done_is_not_done_again() {
         fleet_state,
         &at_work,
     );
-    let acts = round.decisions.iter().filter_map(NodeDecision::act);
+    let acts = round
+        .decisions
+        .iter()
+        .filter_map(NodeDecision::allowed_action);
     assert_eq!(acts.count(), 0);
     // After a crash nobody is at work, and what was intended is gone on with.
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));

@@ -108,14 +108,16 @@ pub fn next_action(
         Diagnosis::Well | Diagnosis::Suspect(_) | Diagnosis::Unknown(_)
             if record.asked && record.phase.has_begun() =>
         {
-            sick(rule, record, observation, FailureKind::Kubelet, now)
+            decide_for_unhealthy(rule, record, observation, FailureKind::Kubelet, now)
         }
-        Diagnosis::Well => well(rule, record, now),
+        Diagnosis::Well => decide_for_healthy(rule, record, now),
         Diagnosis::Suspect(_) | Diagnosis::Unknown(_) => match record.phase {
-            IncidentPhase::Undoing => act(record, HealingAction::Undo),
-            _ => not_well(record),
+            IncidentPhase::Undoing => do_action(record, HealingAction::Undo),
+            _ => decide_for_unknown(record),
         },
-        Diagnosis::Sick { fault, .. } => sick(rule, record, observation, *fault, now),
+        Diagnosis::Sick { fault, .. } => {
+            decide_for_unhealthy(rule, record, observation, *fault, now)
+        }
     }
 }
 
@@ -127,28 +129,28 @@ fn adopt(rule: &HealingRule, record: &mut NodeIncident) {
     }
 }
 
-fn act(record: NodeIncident, act: HealingAction) -> NextAction {
+fn do_action(record: NodeIncident, act: HealingAction) -> NextAction {
     NextAction::Do { record, act }
 }
 
 /// Somebody removed the node, or our own step did, which then has to be seen to its end.
 fn after_node_is_gone(record: NodeIncident) -> NextAction {
     match record.phase {
-        IncidentPhase::Acting { step } => act(record, HealingAction::Step(step)),
+        IncidentPhase::Acting { step } => do_action(record, HealingAction::Step(step)),
         _ => NextAction::Forget,
     }
 }
 
-fn not_well(mut record: NodeIncident) -> NextAction {
+fn decide_for_unknown(mut record: NodeIncident) -> NextAction {
     match record.well.take() {
         Some(_) => NextAction::Keep(record),
         None => NextAction::Rest,
     }
 }
 
-fn well(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAction {
+fn decide_for_healthy(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAction {
     let since = match (record.well, &record.phase) {
-        (_, IncidentPhase::Undoing) => return act(record, HealingAction::Undo),
+        (_, IncidentPhase::Undoing) => return do_action(record, HealingAction::Undo),
         // The second: a clock was set back in the meantime.
         (since, _) if since.is_none_or(|since| since > now) => {
             record.well = Some(now);
@@ -163,7 +165,7 @@ fn well(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAct
         return NextAction::Forget;
     }
     record.phase = IncidentPhase::Undoing;
-    act(record, HealingAction::Undo)
+    do_action(record, HealingAction::Undo)
 }
 
 fn begin(
@@ -174,7 +176,7 @@ fn begin(
 ) -> NextAction {
     match rule.isolate {
         Some(_) => isolate(rule, record),
-        None => climb(rule, record, observation, fault, 0),
+        None => escalate_remediation(rule, record, observation, fault, 0),
     }
 }
 
@@ -188,10 +190,10 @@ fn isolate(rule: &HealingRule, mut record: NodeIncident) -> NextAction {
         cordon: isolate.cordon,
         taint: isolate.taint.clone(),
     };
-    act(record, HealingAction::Isolate)
+    do_action(record, HealingAction::Isolate)
 }
 
-fn sick(
+fn decide_for_unhealthy(
     rule: &HealingRule,
     mut record: NodeIncident,
     observation: &NodeObservation,
@@ -207,18 +209,22 @@ fn sick(
         return rest(record);
     }
     match record.phase {
-        IncidentPhase::Isolating => act(record, HealingAction::Isolate),
+        IncidentPhase::Isolating => do_action(record, HealingAction::Isolate),
         IncidentPhase::Undoing => begin(rule, record, observation, fault),
-        IncidentPhase::Climbing { next } => climb(rule, record, observation, fault, next),
-        IncidentPhase::Acting { step } => act(record, HealingAction::Step(step)),
+        IncidentPhase::Climbing { next } => {
+            escalate_remediation(rule, record, observation, fault, next)
+        }
+        IncidentPhase::Acting { step } => do_action(record, HealingAction::Step(step)),
         IncidentPhase::Verifying { until, .. } if now < until => rest(record),
-        IncidentPhase::Verifying { step, .. } => climb(rule, record, observation, fault, step + 1),
+        IncidentPhase::Verifying { step, .. } => {
+            escalate_remediation(rule, record, observation, fault, step + 1)
+        }
         IncidentPhase::NeedsHuman { .. } | IncidentPhase::Vetoed => rest(record),
     }
 }
 
 /// The next step that can help this node.
-fn climb(
+fn escalate_remediation(
     rule: &HealingRule,
     mut record: NodeIncident,
     observation: &NodeObservation,
@@ -231,7 +237,7 @@ fn climb(
         if let SshStatus::Open { boot, .. } = &observation.ssh {
             record.boot = Some(boot.clone());
         }
-        return act(record, HealingAction::Step(step));
+        return do_action(record, HealingAction::Step(step));
     }
     let why = match rule.steps.is_empty() {
         true => "the rule has no steps",

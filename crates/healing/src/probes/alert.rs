@@ -11,7 +11,7 @@ pub(super) fn evaluate_alert(
     alert: &str,
 ) -> (CheckResult, Option<Timestamp>) {
     let mut names = names(watched).into_iter();
-    match names.find_map(|name| alerts.about(name, alert)) {
+    match names.find_map(|name| alerts.alert_for_node(name, alert)) {
         Some(firing) => (
             CheckResult::Bad(format!("{alert} is firing")),
             Some(firing.since),

@@ -49,7 +49,7 @@ impl HttpProber {
                 token_file,
             } => {
                 let url = url
-                    .replace("{ip}", &bracketed(ip))
+                    .replace("{ip}", &url_host(ip))
                     .replace("{node}", &watched.name);
                 let client = match self.client(kube, ca).await {
                     Ok(client) => client,
@@ -129,7 +129,12 @@ impl HttpProber {
 pub(super) struct PrometheusResults(BTreeMap<(String, String), Result<Vec<SeriesLabels>, String>>);
 
 impl PrometheusResults {
-    pub(super) fn about(&self, watched: &WatchedNode, url: &str, query: &str) -> CheckResult {
+    pub(super) fn result_for_node(
+        &self,
+        watched: &WatchedNode,
+        url: &str,
+        query: &str,
+    ) -> CheckResult {
         let answer = self.0.get(&(url.to_owned(), query.to_owned()));
         let series = match answer {
             Some(Ok(series)) => series,
@@ -156,7 +161,7 @@ impl PrometheusResults {
     }
 }
 
-fn bracketed(ip: &str) -> String {
+fn url_host(ip: &str) -> String {
     match ip.contains(':') {
         true => format!("[{ip}]"),
         false => ip.to_owned(),

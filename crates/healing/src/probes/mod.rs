@@ -90,7 +90,7 @@ impl NodeProber {
     }
 
     /// Which nodes are watched, each by the first rule that is about it.
-    pub async fn watched(
+    pub async fn select_watched_nodes(
         &self,
         kube: &KubeClient,
         all: &[Node],
@@ -144,7 +144,7 @@ impl NodeProber {
         labels: &str,
         all: &'a [Node],
     ) -> Result<Vec<HostAndNode<'a>>, StepFailure> {
-        let names: BTreeSet<String> = kube.labelled(labels).await?.into_iter().collect();
+        let names: BTreeSet<String> = kube.nodes_by_selector(labels).await?.into_iter().collect();
         let chosen = all.iter().filter(|node| names.contains(node::name(node)));
         Ok(chosen
             .map(|node| {
@@ -262,7 +262,7 @@ impl NodeProber {
                         )
                     }
                     ProbeKind::Prometheus { url, query } => {
-                        (queries.about(watched, url, query), None)
+                        (queries.result_for_node(watched, url, query), None)
                     }
                     ProbeKind::Alert { alert } => {
                         alert::evaluate_alert(&self.alerts, watched, alert)

@@ -306,7 +306,7 @@ impl<W: Environment> Reconciler<W> {
     }
 
     async fn begin(&mut self, decision: &NodeDecision, view: &ClusterReading, now: Timestamp) {
-        let Some((record, act)) = decision.act() else {
+        let Some((record, act)) = decision.allowed_action() else {
             return;
         };
         let node = &decision.node;
@@ -357,7 +357,7 @@ impl<W: Environment> Reconciler<W> {
             let ended = tokio::select! {
                 biased;
                 () = world.leadership_lost() => None,
-                ended = world.act(&name, &intent, act) => Some(ended),
+                ended = world.perform_action(&name, &intent, act) => Some(ended),
             };
             (name, ended)
         });
@@ -388,7 +388,7 @@ impl<W: Environment> Reconciler<W> {
             Ok(None) => Err(blocked("it has gone in the meantime")),
             Ok(Some(seen)) => {
                 let observation = self.observe_node(&seen, self.world.now());
-                let chosen = self.chosen(decision, before);
+                let chosen = self.chosen_step(decision, before);
                 match diagnose(&observation) {
                     Diagnosis::Sick {
                         fault: FailureKind::Network,
@@ -407,12 +407,12 @@ impl<W: Environment> Reconciler<W> {
     }
 
     /// The step that this round has chosen. One that had begun before is brought to its end, whatever is seen meanwhile.
-    fn chosen(
+    fn chosen_step(
         &self,
         decision: &NodeDecision,
         before: Option<&NodeIncident>,
     ) -> Option<&RemedyStep> {
-        let (record, act) = decision.act()?;
+        let (record, act) = decision.allowed_action()?;
         let HealingAction::Step(step) = act else {
             return None;
         };

@@ -362,7 +362,12 @@ impl Environment for SimulatedEnvironment {
         Ok(())
     }
 
-    async fn act(&self, name: &str, record: &NodeIncident, act: HealingAction) -> ActionResult {
+    async fn perform_action(
+        &self,
+        name: &str,
+        record: &NodeIncident,
+        act: HealingAction,
+    ) -> ActionResult {
         self.must_hold(name, record, act);
         let _acting = ActionInProgress(self, name);
         let rule = &self.settings.rules[usize::from(is_plane(name))];

@@ -152,7 +152,7 @@ impl Remediator {
         let never = CancellationToken::new();
         let drained = tokio::select! {
             drained = drain::drain(kube, sick_node.name, &settings, &NullSink, &never) => drained,
-            () = self.uncordoned(sick_node.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
+            () = self.wait_for_uncordon(sick_node.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
         };
         let Err(why) = drained else {
             if self.settings.compat {
@@ -170,7 +170,7 @@ impl Remediator {
     }
 
     /// Returns when a person has taken the node back into service.
-    async fn uncordoned(&self, name: &str) {
+    async fn wait_for_uncordon(&self, name: &str) {
         loop {
             sleep(PAUSE).await;
             if let Ok(Some(node)) = self.healing_store.kube.node(name).await
@@ -329,7 +329,7 @@ impl Remediator {
         sick_node: &RemediationTarget<'_>,
         cloud: Option<&str>,
     ) -> Result<ActionResult, StepFailure> {
-        self.hand_over(sick_node).await;
+        self.move_etcd_leader(sick_node).await;
         let Ok(remote) = self.enter(sick_node).await else {
             let Some(cloud) = cloud else {
                 return Ok(ActionResult::Failed("the host can't be entered".to_owned()));
@@ -371,7 +371,7 @@ impl Remediator {
 
     /// A leader of etcd that goes away costs an election; one that hands over costs nothing
     /// (github.com/kubernetes-sigs/cluster-api/issues/12711).
-    async fn hand_over(&self, sick_node: &RemediationTarget<'_>) {
+    async fn move_etcd_leader(&self, sick_node: &RemediationTarget<'_>) {
         let Some(host) = sick_node.host else { return };
         let Ok((etcd, _)) = status::open(&self.site).await else {
             return;

@@ -27,10 +27,10 @@ struct ReplacementRequest {
 
 impl ReplacementRequest {
     /// How far the cloud is; none: it can't be asked now.
-    async fn ask(&mut self, cloud: &dyn CloudProvider) -> Option<ReplacementStage> {
+    async fn poll_replacement(&mut self, cloud: &dyn CloudProvider) -> Option<ReplacementStage> {
         let closed = match self.ticket {
             Some(_) => Ok(None),
-            None => cloud.closed().await,
+            None => cloud.blocking_reason().await,
         };
         let asked = match closed {
             Ok(None) if self.is_kept => cloud.replace(&self.machine, self.ticket.as_ref()).await,
@@ -91,7 +91,7 @@ impl Remediator {
             {
                 return Ok(ActionResult::Done);
             }
-            match order.ask(cloud.as_ref()).await {
+            match order.poll_replacement(cloud.as_ref()).await {
                 Some(ReplacementStage::Done(_)) => break,
                 Some(ReplacementStage::Failed(why)) => return Ok(ActionResult::Failed(why)),
                 Some(ReplacementStage::Going(_)) | None => {

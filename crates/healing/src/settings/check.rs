@@ -41,7 +41,7 @@ pub enum ProbeKind {
     /// A request that must be answered with one of `ok`. `{ip}` and `{node}` in the address are the node's.
     Http {
         url: String,
-        #[serde(default = "fine")]
+        #[serde(default = "default_ok_codes")]
         ok: Vec<u16>,
         /// `cluster` (the authority in the kubeconfig), `system`, or a PEM file.
         #[serde(default = "system")]
@@ -109,7 +109,7 @@ fn ready() -> String {
     "Ready".to_owned()
 }
 
-fn fine() -> Vec<u16> {
+fn default_ok_codes() -> Vec<u16> {
     vec![200]
 }
 

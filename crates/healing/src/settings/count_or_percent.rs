@@ -15,7 +15,7 @@ pub enum CountOrPercent {
 impl CountOrPercent {
     /// How many of `all` that is. Never none: a fifth of three nodes would forbid every repair for ever
     /// (github.com/kubernetes-sigs/karpenter/issues/2134).
-    pub fn of(self, all: usize) -> usize {
+    pub fn count_out_of(self, all: usize) -> usize {
         match self {
             Self::Percent(percent) => (all * usize::from(percent) / 100).max(1),
             Self::Nodes(nodes) => nodes.max(1),
@@ -79,7 +79,7 @@ mod tests {
     fn lesson_4_a_share_of_a_small_pool_is_never_nothing() {
         let share: CountOrPercent = serde_json::from_str("\"20%\"").expect("a share");
         for (all, expected) in [(1, 1), (3, 1), (4, 1), (5, 1), (10, 2), (99, 19)] {
-            assert_eq!(share.of(all), expected, "of {all}");
+            assert_eq!(share.count_out_of(all), expected, "of {all}");
         }
     }
 

@@ -102,7 +102,7 @@ pub struct NotifySettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
     /// Of what. (Not `on`: YAML 1.1 takes that for a boolean.)
-    #[serde(default = "occasions")]
+    #[serde(default = "default_notify_occasions")]
     pub about: Vec<NotifyOccasion>,
 }
 
@@ -129,7 +129,7 @@ pub enum NotifyOccasion {
     Recovered,
 }
 
-fn occasions() -> Vec<NotifyOccasion> {
+fn default_notify_occasions() -> Vec<NotifyOccasion> {
     vec![
         NotifyOccasion::NeedsHuman,
         NotifyOccasion::Storm,
@@ -159,11 +159,11 @@ pub struct CircuitBreaker {
 #[serde(deny_unknown_fields)]
 pub struct PrometheusGate {
     pub url: String,
-    #[serde(default = "firing")]
+    #[serde(default = "default_gate_query")]
     pub query: String,
 }
 
-fn firing() -> String {
+fn default_gate_query() -> String {
     kopsrun_health::prometheus::CRITICAL_ALERTS.to_owned()
 }
 

@@ -70,7 +70,9 @@ impl FileBatch {
         thread::scope(|scope| {
             let waiting: Vec<_> = open
                 .chunks_mut(part)
-                .map(|part| scope.spawn(|| part.iter_mut().try_for_each(WrittenFile::settle)))
+                .map(|part| {
+                    scope.spawn(|| part.iter_mut().try_for_each(WrittenFile::sync_current_file))
+                })
                 .collect();
             waiting.into_iter().try_for_each(|thread| {
                 let ended = thread.join();
@@ -105,7 +107,7 @@ impl FileBatch {
 }
 
 impl WrittenFile {
-    fn settle(&mut self) -> Result<(), FileFault> {
+    fn sync_current_file(&mut self) -> Result<(), FileFault> {
         match self.file.take().map(|file| file.sync_all()) {
             Some(Err(error)) => Err((self.target.clone(), error)),
             _ => Ok(()),

@@ -59,14 +59,18 @@ impl AtomicFile {
         target: &Path,
         attributes: FileAttributes,
     ) -> io::Result<Self> {
-        Self::like(of.to_path_buf(), target.to_path_buf(), attributes)
+        Self::with_attributes_of(of.to_path_buf(), target.to_path_buf(), attributes)
     }
 
     fn create_beside(target: PathBuf, attributes: FileAttributes) -> io::Result<Self> {
-        Self::like(target.clone(), target, attributes)
+        Self::with_attributes_of(target.clone(), target, attributes)
     }
 
-    fn like(like: PathBuf, target: PathBuf, attributes: FileAttributes) -> io::Result<Self> {
+    fn with_attributes_of(
+        like: PathBuf,
+        target: PathBuf,
+        attributes: FileAttributes,
+    ) -> io::Result<Self> {
         let old = fs::symlink_metadata(&like)
             .ok()
             .filter(fs::Metadata::is_file);
@@ -309,7 +313,7 @@ pub fn resolve(link: &Path) -> io::Result<PathBuf> {
 }
 
 /// Removes what a writer of `target` left that was killed. Whoever still writes holds a lock on its file.
-pub(crate) fn sweep(target: &Path) {
+pub(crate) fn remove_stale_temporaries(target: &Path) {
     if let Some(name) = target.file_name() {
         let begin = temporary_begin(name);
         sweep_in(parent(target), |name, _| name.starts_with(begin.as_bytes()));
@@ -538,7 +542,7 @@ mod tests {
         fs::write(dir.path().join(".file.kopsrun-1-0-dead"), "half").expect("written");
         fs::write(dir.path().join(".other.kopsrun-1-0-dead"), "half").expect("written");
         let writing = AtomicFile::replace(&file, FileAttributes::default()).expect("opened");
-        sweep(&file);
+        remove_stale_temporaries(&file);
         let mut names: Vec<PathBuf> = fs::read_dir(dir.path())
             .expect("there")
             .map(|entry| entry.expect("an entry").path())

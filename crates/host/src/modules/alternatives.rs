@@ -46,11 +46,11 @@ impl Module for AlternativesArgs {
             .default("selected"),
             ArgSpec::new("subcommands", ArgKind::List, "Links that go with it: each with name, link and path.")
                 .aliases(&["slaves"])
-                .of(ArgKind::Dict),
+                .with_elements(ArgKind::Dict),
             ArgSpec::new("family", ArgKind::Str, "Group of similar alternatives, on Red Hat."),
         ],
     )
-    .returns(&[ReturnSpec::new("diff", "State, path, priority and link before and after, in diff mode.")]);
+    .with_return_values(&[ReturnSpec::new("diff", "State, path, priority and link before and after, in diff mode.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.path.is_none() && self.family.is_none() {
@@ -123,7 +123,7 @@ impl AlternativesArgs {
                 || self
                     .subcommands
                     .as_ref()
-                    .is_some_and(|wanted| !same(wanted, &entry.subcommands(group)))
+                    .is_some_and(|wanted| !same_subcommands(wanted, &entry.subcommands(group)))
         }) || self.link.is_some() && self.link != group.link;
         if differs {
             self.install(tool, group, entry, path)?;
@@ -219,7 +219,7 @@ impl AlternativesArgs {
     }
 }
 
-fn same(one: &[SlaveLink], other: &[SlaveLink]) -> bool {
+fn same_subcommands(one: &[SlaveLink], other: &[SlaveLink]) -> bool {
     one.len() == other.len() && one.iter().all(|sub| other.contains(sub))
 }
 

@@ -69,7 +69,7 @@ const ALL: [ArgSpec; 18] =
 
 impl Module for AssembleArgs {
     const SPEC: ModuleSpec = ModuleSpec::new("assemble", "Makes one file of fragments.", &ALL)
-        .returns(&[
+        .with_return_values(&[
             ReturnSpec::new("dest, src", "The file and the directory of the pieces."),
             ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
             ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
@@ -86,7 +86,7 @@ impl Module for AssembleArgs {
             regexp: self.regexp.clone(),
             ignore_hidden: self.ignore_hidden,
         }
-        .joined(&src, |path| fs::read(path))?;
+        .join_fragments(&src, |path| fs::read(path))?;
         let dest = cx.expand(&self.dest);
         let sum = hex::encode(Sha1::digest(&content));
         let wanted = self.ownership.resolve(cx)?;
@@ -105,7 +105,7 @@ impl Module for AssembleArgs {
                 outcome = outcome.with("diff", content_diff(&dest, before, &content));
             }
             if cx.check() {
-                self.rewrite.would(&dest)?;
+                self.rewrite.check_writable(&dest)?;
             } else {
                 let mut content = ContentStream {
                     size: content.len() as u64,
@@ -135,7 +135,7 @@ pub struct FragmentSelection {
 
 impl FragmentSelection {
     /// The fragments of the directory in the order of their names, each as `read` gives it.
-    pub fn joined(
+    pub fn join_fragments(
         &self,
         src: &Path,
         read: impl Fn(&Path) -> std::io::Result<Vec<u8>>,
@@ -151,7 +151,11 @@ impl FragmentSelection {
                 src.display()
             )));
         }
-        let delimiter = self.delimiter.as_deref().map(unescaped).unwrap_or_default();
+        let delimiter = self
+            .delimiter
+            .as_deref()
+            .map(unescape_delimiter)
+            .unwrap_or_default();
         let mut all: Vec<u8> = Vec::new();
         for (index, path) in self.names(src)?.iter().enumerate() {
             let fragment =
@@ -204,7 +208,7 @@ impl FragmentSelection {
 }
 
 /// `\n` and `\t` in a delimiter are what they stand for.
-fn unescaped(text: &str) -> String {
+fn unescape_delimiter(text: &str) -> String {
     text.replace("\\n", "\n").replace("\\t", "\t")
 }
 

@@ -147,7 +147,7 @@ impl Module for AsyncStatus {
             DIR,
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("ansible_job_id", "The job."),
         ReturnSpec::new("started, finished", "1 or 0."),
         ReturnSpec::new("erased", "With mode cleanup: the file that is gone."),

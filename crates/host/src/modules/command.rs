@@ -108,7 +108,7 @@ impl Module for CommandArgs {
         ArgRule::Exclusive(&["_raw_params", "cmd", "argv"]),
         ArgRule::OneOf(&["_raw_params", "cmd", "argv"]),
     ])
-    .returns(RETURNS);
+    .with_return_values(RETURNS);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let mut argv = match (&self.argv, self.common.line()) {
@@ -152,7 +152,7 @@ impl Module for ShellArgs {
         ArgRule::Exclusive(&["_raw_params", "cmd"]),
         ArgRule::OneOf(&["_raw_params", "cmd"]),
     ])
-    .returns(RETURNS);
+    .with_return_values(RETURNS);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let line = self.common.line();
@@ -180,9 +180,9 @@ impl CommonCommandArgs {
         shown: &Value,
     ) -> Result<ModuleOutcome, ModuleFailure> {
         let outcome = |changed: bool| ModuleOutcome::changed(changed).with("cmd", shown.clone());
-        if let Some((reason, short)) = self.needless(cx) {
+        if let Some((reason, short)) = self.skip_reason(cx) {
             let verb = if cx.check() { "Would" } else { "Did" };
-            return Ok(timed(outcome(false), &clock::now())
+            return Ok(add_timing(outcome(false), &clock::now())
                 .with("rc", 0)
                 .with("stdout", short)
                 .with("stderr", "")
@@ -201,7 +201,7 @@ impl CommonCommandArgs {
             let mut would = outcome(self.creates.is_some() || self.removes.is_some());
             // Nothing tells whether a command changes anything.
             would.skipped = self.creates.is_none() && self.removes.is_none();
-            return Ok(timed(would, &clock::now())
+            return Ok(add_timing(would, &clock::now())
                 .with("rc", 0)
                 .with("stdout", "")
                 .with("stderr", "")
@@ -219,10 +219,10 @@ impl CommonCommandArgs {
         let output = process
             .run()
             .map_err(|failure| failure.with("cmd", as_line(shown)))?;
-        let mut done = timed(outcome(true), &start)
+        let mut done = add_timing(outcome(true), &start)
             .with("rc", output.rc)
-            .with("stdout", self.stripped(output.stdout_text()))
-            .with("stderr", self.stripped(output.stderr_text()))
+            .with("stdout", self.strip_line_ends(output.stdout_text()))
+            .with("stderr", self.strip_line_ends(output.stderr_text()))
             .msg("");
         if output.rc != 0 {
             done.failed = true;
@@ -232,7 +232,7 @@ impl CommonCommandArgs {
     }
 
     /// Why the command need not run, if it needn't: a sentence and what Ansible puts into `stdout`.
-    pub(super) fn needless(&self, cx: &ModuleContext) -> Option<(String, String)> {
+    pub(super) fn skip_reason(&self, cx: &ModuleContext) -> Option<(String, String)> {
         if let Some(path) = self.creates.as_deref().filter(|path| self.exists(cx, path)) {
             return Some((
                 format!("'{path}' exists"),
@@ -261,7 +261,7 @@ impl CommonCommandArgs {
         !globs::glob(&pattern.to_string_lossy()).is_empty()
     }
 
-    fn stripped(&self, text: String) -> String {
+    fn strip_line_ends(&self, text: String) -> String {
         if self.strip_empty_ends {
             text.trim_end_matches(['\r', '\n']).to_owned()
         } else {
@@ -271,7 +271,7 @@ impl CommonCommandArgs {
 }
 
 /// Adds `start`, `end` and `delta` as Python prints them.
-fn timed(outcome: ModuleOutcome, start: &Zoned) -> ModuleOutcome {
+fn add_timing(outcome: ModuleOutcome, start: &Zoned) -> ModuleOutcome {
     let end = clock::now();
     let taken = end.duration_since(start).as_micros().max(0);
     let (seconds, micros) = (taken / 1_000_000, taken % 1_000_000);

@@ -71,7 +71,7 @@ impl Module for ExternalModuleArgs {
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let program: Arc<[u8]> = match &self.source {
             Some(text) => Arc::from(text.as_bytes()),
-            None => fetched(cx)?,
+            None => fetch_program(cx)?,
         };
         let output = if self.style == "packed" {
             let text = self.with_arguments(&program)?;
@@ -93,7 +93,7 @@ impl Module for ExternalModuleArgs {
             };
             process.arg(args).run()?
         };
-        Ok(understood(output))
+        Ok(parse_result(output))
     }
 }
 
@@ -171,7 +171,7 @@ fn reads_python(program: &[u8]) -> bool {
 }
 
 /// The program's content, from the last task that ran it or from the controller.
-fn fetched(cx: &ModuleContext) -> Result<Arc<[u8]>, ModuleFailure> {
+fn fetch_program(cx: &ModuleContext) -> Result<Arc<[u8]>, ModuleFailure> {
     let wanted = cx.blob_ref("content").map(|blob| blob.sha1.clone());
     let wanted = wanted.ok_or_else(|| ModuleFailure::new("the task brought no program"))?;
     let lock = || PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -208,7 +208,7 @@ pub(super) fn ascii(json: &str) -> String {
 }
 
 /// What a program printed as the result of its task.
-fn understood(output: crate::process::ProcessOutput) -> ModuleOutcome {
+fn parse_result(output: crate::process::ProcessOutput) -> ModuleOutcome {
     let stdout = output.stdout_text();
     let Some(mut data) = result_in(&stdout) else {
         return failure(&output, &stdout);

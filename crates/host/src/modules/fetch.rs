@@ -105,7 +105,7 @@ mod tests {
         let cx = ModuleContext::local(false, false);
         let outcome = crate::modules::run(&task("fetch", json!({"src": file})), &cx);
         assert!(outcome.changed && !outcome.failed, "{outcome:?}");
-        assert_eq!(cx.sent(), content);
+        assert_eq!(cx.sent_bytes(), content);
         assert_eq!(outcome.data["size"], content.len());
         assert_eq!(
             outcome.data["checksum"],

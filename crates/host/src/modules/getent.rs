@@ -35,7 +35,7 @@ impl Module for GetentArgs {
                 .default("yes"),
         ],
     )
-    .returns(&[ReturnSpec::new(
+    .with_return_values(&[ReturnSpec::new(
         "ansible_facts",
         "getent_DATABASE: keys and the list of their fields.",
     )]);

@@ -58,7 +58,7 @@ impl Module for GroupArgs {
             ArgSpec::new("gid_max", ArgKind::Int, "Greatest number for a new group."),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("name, state", "As given."),
         ReturnSpec::new(
             "gid, system",

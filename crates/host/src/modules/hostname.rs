@@ -42,7 +42,7 @@ impl Module for HostnameArgs {
             ]),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("name", "The name."),
         ReturnSpec::new("ansible_facts", "The facts about the name, as they are now."),
     ]);

@@ -35,7 +35,7 @@ impl Module for LocaleGen {
                 .default("present"),
         ],
     )
-    .returns(&[ReturnSpec::new("mechanism", "How: glibc.")]);
+    .with_return_values(&[ReturnSpec::new("mechanism", "How: glibc.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let path = Path::new(FILE);
@@ -68,13 +68,13 @@ impl Module for LocaleGen {
         let differing: Vec<&String> = self
             .name
             .iter()
-            .filter(|name| made.iter().any(|known| same(known, name)) != present)
+            .filter(|name| made.iter().any(|known| same_locale(known, name)) != present)
             .collect();
         let outcome = ModuleOutcome::changed(!differing.is_empty()).with("mechanism", "glibc");
         if differing.is_empty() || cx.check() {
             return Ok(outcome);
         }
-        let after = edited(&before, &supported, &differing, present);
+        let after = edit_locales(&before, &supported, &differing, present);
         files::write(path, after.as_bytes(), FileAttributes::default())
             .map_err(|error| replace_file::write_failure(path, after.len() as u64, true, &error))?;
         cx.process("locale-gen")
@@ -106,7 +106,7 @@ fn available_locales(cx: &ModuleContext) -> Result<Vec<String>, ModuleFailure> {
 }
 
 /// `locale -a` writes `en_GB.utf8` for `en_GB.UTF-8`.
-fn same(one: &str, other: &str) -> bool {
+fn same_locale(one: &str, other: &str) -> bool {
     let plain = |name: &str| {
         let (start, set) = name.split_once('.').unwrap_or((name, ""));
         let (set, modifier) = set.split_once('@').unwrap_or((set, ""));
@@ -117,7 +117,7 @@ fn same(one: &str, other: &str) -> bool {
 }
 
 /// The file with these locales, or with their lines commented out.
-fn edited(text: &str, supported: &str, wanted: &[&String], present: bool) -> String {
+fn edit_locales(text: &str, supported: &str, wanted: &[&String], present: bool) -> String {
     let mut new = String::with_capacity(text.len() + 64);
     let mut found = Vec::new();
     for line in text.lines() {
@@ -155,13 +155,13 @@ mod tests {
         let (en, de) = ("en_GB.UTF-8".to_owned(), "de_DE.UTF-8".to_owned());
         let text = "# list\n# en_GB.UTF-8 UTF-8\n";
         let supported = "de_DE.UTF-8 UTF-8\n";
-        let both = edited(text, supported, &[&en, &de], true);
+        let both = edit_locales(text, supported, &[&en, &de], true);
         assert_eq!(both, "# list\nen_GB.UTF-8 UTF-8\nde_DE.UTF-8 UTF-8\n");
         assert_eq!(
-            edited(&both, supported, &[&en], false),
+            edit_locales(&both, supported, &[&en], false),
             "# list\n# en_GB.UTF-8 UTF-8\nde_DE.UTF-8 UTF-8\n"
         );
-        assert!(same("en_GB.utf8", "en_GB.UTF-8") && !same("en_GB", "en_GB.UTF-8"));
-        assert!(!same("de_DE@euro", "de_DE"));
+        assert!(same_locale("en_GB.utf8", "en_GB.UTF-8") && !same_locale("en_GB", "en_GB.UTF-8"));
+        assert!(!same_locale("de_DE@euro", "de_DE"));
     }
 }

@@ -45,7 +45,7 @@ impl Module for MakeArgs {
         ],
     )
     .rules(&[ArgRule::Exclusive(&["target", "targets"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("command", "The command line."),
         ReturnSpec::new("stdout", "What make wrote; stderr too."),
         ReturnSpec::new("chdir, target, targets, params, file, jobs", "As given."),

@@ -35,7 +35,7 @@ impl Module for ModprobeArgs {
             .default("disabled"),
         ],
     )
-.returns(&[ReturnSpec::new("name, params, state", "As given.")]);
+.with_return_values(&[ReturnSpec::new("name, params, state", "As given.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let mut changed = false;

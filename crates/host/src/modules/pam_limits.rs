@@ -78,7 +78,7 @@ impl Module for PamLimits {
         ],
     )
     .rules(&[ArgRule::Exclusive(&["use_min", "use_max"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("msg", "The line of the limit."),
         ReturnSpec::new(
             "backup_file",
@@ -98,7 +98,7 @@ impl Module for PamLimits {
         }
         let before = String::from_utf8(old.clone().unwrap_or_default())
             .map_err(|_| ModuleFailure::new(format!("{} is not UTF-8", path.display())))?;
-        let (after, line) = self.edited(&before);
+        let (after, line) = self.edit_limits(&before);
         let changed = after != before;
         let mut outcome = ModuleOutcome::changed(changed).msg(line);
         if changed && cx.diff() {
@@ -134,7 +134,7 @@ impl PamLimits {
     }
 
     /// The file with the limit, and its line.
-    fn edited(&self, text: &str) -> (String, String) {
+    fn edit_limits(&self, text: &str) -> (String, String) {
         let mut new = String::with_capacity(text.len() + 80);
         let mut said = None;
         for line in text.split_inclusive('\n') {
@@ -151,7 +151,7 @@ impl PamLimits {
             if said.is_some() {
                 continue;
             }
-            let value = self.chosen(fields[3]);
+            let value = self.effective_value(fields[3]);
             // As in Ansible a comment alone is no reason for a change.
             if value == fields[3] {
                 new.push_str(line);
@@ -191,7 +191,7 @@ impl PamLimits {
     }
 
     /// Of what is there and what is asked for, the one that counts.
-    fn chosen(&self, is: &str) -> String {
+    fn effective_value(&self, is: &str) -> String {
         let number = |text: &str| {
             text.parse::<i64>()
                 .ok()

@@ -16,7 +16,7 @@ impl Module for PingArgs {
         "Checks that the agent runs and answers.",
         &[ArgSpec::new("data", ArgKind::Str, "What to answer; `crash` fails.").default("pong")],
     )
-    .returns(&[ReturnSpec::new("ping", "pong, or what data says.")]);
+    .with_return_values(&[ReturnSpec::new("ping", "pong, or what data says.")]);
 
     fn run(self, _cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.data == "crash" {

@@ -99,7 +99,7 @@ impl Module for PipArgs {
         ArgRule::Exclusive(&["name", "requirements"]),
         ArgRule::Exclusive(&["executable", "virtualenv"]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("cmd", "What pip was called with."),
         ReturnSpec::new(
             "name",
@@ -129,7 +129,9 @@ impl Module for PipArgs {
                 .requirements
                 .as_ref()
                 .is_some_and(|path| has_repository(&self.place(cx).join(path)));
-        let before = from_repository.then(|| self.frozen(cx, &pip)).transpose()?;
+        let before = from_repository
+            .then(|| self.pip_freeze(cx, &pip))
+            .transpose()?;
         let output = self.start(cx, &command)?;
         said += &output.stdout_text();
         if !output.ok() {
@@ -141,7 +143,7 @@ impl Module for PipArgs {
         }
         let changed = match before {
             _ if self.state == "absent" => said.contains("Successfully uninstalled"),
-            Some(before) => before != self.frozen(cx, &pip)?,
+            Some(before) => before != self.pip_freeze(cx, &pip)?,
             None => said.contains("Successfully installed"),
         };
         Ok(ModuleOutcome::changed(changed)
@@ -307,7 +309,7 @@ impl PipArgs {
         Ok(command)
     }
 
-    fn frozen(&self, cx: &ModuleContext, pip: &Path) -> Result<String, ModuleFailure> {
+    fn pip_freeze(&self, cx: &ModuleContext, pip: &Path) -> Result<String, ModuleFailure> {
         let command = [pip.to_string_lossy().into_owned(), "freeze".to_owned()];
         Ok(self
             .start(cx, &command)?
@@ -339,7 +341,10 @@ impl PipArgs {
         ];
         let output = self.start(cx, &command)?.check("pip list failed")?;
         let text = output.stdout_text();
-        let there = names.iter().filter(|name| satisfied(&text, name)).count();
+        let there = names
+            .iter()
+            .filter(|name| is_satisfied(&text, name))
+            .count();
         let changed = match self.state.as_str() {
             "absent" => there > 0,
             _ => there < names.len(),
@@ -363,7 +368,7 @@ fn has_repository(path: &Path) -> bool {
 }
 
 /// Whether a list of `name==version` holds a package in a version that fits.
-fn satisfied(list: &str, requirement: &str) -> bool {
+fn is_satisfied(list: &str, requirement: &str) -> bool {
     let end = requirement
         .find(['<', '>', '=', '!', '~', '[', ' ', ';'])
         .unwrap_or(requirement.len());
@@ -382,7 +387,7 @@ fn satisfied(list: &str, requirement: &str) -> bool {
             .split(',')
             .map(str::trim)
             .filter(|bound| !bound.is_empty())
-            .all(|bound| fits(version, bound))
+            .all(|bound| satisfies_bound(version, bound))
     })
 }
 
@@ -392,7 +397,7 @@ fn canonical(name: &str) -> String {
 }
 
 /// Whether a version keeps one bound (`>=1.2`, `==1.*`, `~=1.4`).
-fn fits(version: &str, bound: &str) -> bool {
+fn satisfies_bound(version: &str, bound: &str) -> bool {
     let digits = bound
         .find(|letter: char| letter.is_ascii_digit())
         .unwrap_or(bound.len());
@@ -479,7 +484,7 @@ mod tests {
             ("ruamel_yaml>=0.17.0", false),
             ("six", false),
         ] {
-            assert_eq!(satisfied(LIST, requirement), expected, "{requirement}");
+            assert_eq!(is_satisfied(LIST, requirement), expected, "{requirement}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Giving a file new content: a copy of the old one kept, the new one checked by a program, then put in place whole.
 
-use crate::files::{AtomicFile, FileAttributes, parent, sweep};
+use crate::files::{AtomicFile, FileAttributes, parent, remove_stale_temporaries};
 use crate::modules::ownership::kind_of;
 use crate::{ArgKind, ArgSpec, ModuleContext, ModuleFailure, words};
 use rustix::fs::{Access, access};
@@ -60,7 +60,7 @@ impl RewriteOptions {
     }
 
     /// Fails as [`Self::put`] would for what can be known without trying.
-    pub(crate) fn would(&self, dest: &Path) -> Result<(), ModuleFailure> {
+    pub(crate) fn check_writable(&self, dest: &Path) -> Result<(), ModuleFailure> {
         self.check_validate()?;
         let old = self.regular_file_metadata(dest)?;
         let dir = parent(dest);
@@ -89,7 +89,7 @@ impl RewriteOptions {
         let needed = content.size;
         let failed = |error: &io::Error| write_failure(dest, needed, old.is_some(), error);
         // Also so that there is room for the new one.
-        sweep(dest);
+        remove_stale_temporaries(dest);
         let mut file = match AtomicFile::replace(dest, attributes) {
             Ok(file) => file,
             Err(error) if self.unsafe_writes && old.is_some() && is_closed(&error) => {
@@ -97,7 +97,7 @@ impl RewriteOptions {
             }
             Err(error) => return Err(failed(&error)),
         };
-        pour(content, &mut file, &failed)?;
+        copy_content(content, &mut file, &failed)?;
         self.validate(cx, file.temporary())?;
         let backup = self.back_up(dest, old.as_ref())?;
         if self.unsafe_writes {
@@ -107,7 +107,7 @@ impl RewriteOptions {
         }
         .map_err(|error| match error.kind() {
             ErrorKind::ResourceBusy => ModuleFailure::io("cannot replace", dest, &error)
-                .during("it is a mount point; unsafe_writes: true overwrites it in place"),
+                .with_context("it is a mount point; unsafe_writes: true overwrites it in place"),
             _ => failed(&error),
         })?;
         Ok(backup)
@@ -233,7 +233,7 @@ pub(crate) fn keep_copy(dest: &Path) -> Result<PathBuf, ModuleFailure> {
     let backup = named(number);
     let failed = |size: u64, error: &io::Error| {
         write_failure(&backup, size, true, error)
-            .during(format!("could not make a backup of {}", dest.display()))
+            .with_context(format!("could not make a backup of {}", dest.display()))
     };
     let mut input = File::open(dest).map_err(|error| failed(0, &error))?;
     let old = input.metadata().map_err(|error| failed(0, &error))?;
@@ -258,7 +258,7 @@ fn is_closed(error: &io::Error) -> bool {
     )
 }
 
-pub(crate) fn pour(
+pub(crate) fn copy_content(
     content: &mut ContentStream<'_>,
     file: &mut AtomicFile,
     failed: &impl Fn(&io::Error) -> ModuleFailure,
@@ -428,7 +428,11 @@ mod tests {
             failure.message,
             "/dev/null is a character device, not a file"
         );
-        assert!(RewriteOptions::default().would(Path::new("/dev")).is_err());
+        assert!(
+            RewriteOptions::default()
+                .check_writable(Path::new("/dev"))
+                .is_err()
+        );
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Module for ScriptArgs {
         let common: CommonCommandArgs =
             serde_json::from_value(Value::Object(self.common_args()))
                 .map_err(|error| ModuleFailure::new(format!("script: {error}")))?;
-        if common.needless(cx).is_some() {
+        if common.skip_reason(cx).is_some() {
             let reason = match (&self.creates, &self.removes) {
                 (Some(path), _) if common.creates_is_there(cx) => {
                     format!("{path} exists, matching creates option")

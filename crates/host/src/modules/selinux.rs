@@ -53,7 +53,7 @@ impl Module for SelinuxArgs {
         ArgRule::If("state", "enforcing", &["policy"]),
         ArgRule::If("state", "permissive", &["policy"]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("msg", "What was changed."),
         ReturnSpec::new("configfile", "The file."),
         ReturnSpec::new("policy", "The policy."),
@@ -85,7 +85,7 @@ impl Module for SelinuxArgs {
                 "SELinux policy configuration in '{}' changed to '{policy}'",
                 config.display()
             ));
-            after = with(&after, "SELINUXTYPE", policy);
+            after = with_setting(&after, "SELINUXTYPE", policy);
             reboot |= now != SelinuxState::Off;
         }
         let configured = value(&before, "SELINUX");
@@ -95,7 +95,7 @@ impl Module for SelinuxArgs {
                 configured.as_deref().unwrap_or("None"),
                 self.state
             ));
-            after = with(&after, "SELINUX", &self.state);
+            after = with_setting(&after, "SELINUX", &self.state);
         }
         let set = match (now, self.state.as_str()) {
             (SelinuxState::Permissive, "enforcing") => Some("1"),
@@ -245,7 +245,7 @@ fn value(text: &str, name: &str) -> Option<String> {
 }
 
 /// The text with a value in the place of the old one, or at the end.
-fn with(text: &str, name: &str, value: &str) -> String {
+fn with_setting(text: &str, name: &str, value: &str) -> String {
     let mut found = false;
     let mut new: String = text
         .lines()

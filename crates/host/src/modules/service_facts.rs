@@ -17,7 +17,7 @@ impl Module for ServiceFacts {
         "Lists services as the fact services: those of systemd, and those of the old init.",
         &[],
     )
-    .returns(&[ReturnSpec::new(
+    .with_return_values(&[ReturnSpec::new(
         "ansible_facts",
         "services: by name, each with name, source, state and status.",
     )]);

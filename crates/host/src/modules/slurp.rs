@@ -25,7 +25,7 @@ impl Module for SlurpArgs {
             .aliases(&["path"])
             .required()],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("content", "The content in Base64."),
         ReturnSpec::new("encoding", "base64."),
         ReturnSpec::new("source", "The file."),

@@ -51,7 +51,7 @@ impl Module for StatArgs {
             .default("yes"),
         ],
     )
-.returns(&[ReturnSpec::new("stat", "exists, and of what is there path, mode, isreg, isdir, islnk, size, uid, gid, pw_name, gr_name, mtime, checksum, mimetype, attributes and more.")]);
+.with_return_values(&[ReturnSpec::new("stat", "exists, and of what is there path, mode, isreg, isdir, islnk, size, uid, gid, pw_name, gr_name, mtime, checksum, mimetype, attributes and more.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let path = cx.expand(&self.path);

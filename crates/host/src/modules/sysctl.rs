@@ -70,7 +70,7 @@ impl Module for SysctlArgs {
                 self.set(cx, &value)?;
             }
             if write {
-                let new = edited(&old, &self.name, present.then_some(&*value));
+                let new = edit_setting(&old, &self.name, present.then_some(&*value));
                 files::write(&path, new.as_bytes(), FileAttributes::default()).map_err(
                     |error| {
                         replace_file::write_failure(
@@ -182,7 +182,7 @@ fn value_in(text: &str, name: &str) -> Option<String> {
 
 /// The file with the setting in the place of the first one of its name, at the end if there is none, or without it.
 /// Other lines stay as they are.
-fn edited(text: &str, name: &str, value: Option<&str>) -> String {
+fn edit_setting(text: &str, name: &str, value: Option<&str>) -> String {
     let mut done = false;
     let mut new = String::with_capacity(text.len() + 64);
     for line in text.lines() {
@@ -216,11 +216,11 @@ mod tests {
         let text = "# a comment\na.b = 1\n\nc.d=2\na.b=3\n";
         assert_eq!(value_in(text, "a.b").as_deref(), Some("3"));
         assert_eq!(
-            edited(text, "a.b", Some("4")),
+            edit_setting(text, "a.b", Some("4")),
             "# a comment\na.b=4\n\nc.d=2\n"
         );
-        assert_eq!(edited(text, "a.b", None), "# a comment\n\nc.d=2\n");
-        assert_eq!(edited("x=1", "y", Some("2")), "x=1\ny=2\n");
+        assert_eq!(edit_setting(text, "a.b", None), "# a comment\n\nc.d=2\n");
+        assert_eq!(edit_setting("x=1", "y", Some("2")), "x=1\ny=2\n");
         assert!(is_same("1\t2  3", "1 2 3") && !is_same("1 2", "1 3"));
     }
 

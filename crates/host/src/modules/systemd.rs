@@ -95,7 +95,7 @@ impl Module for SystemdArgs {
     )
     .aliases(&["systemd"])
     .rules(&[ArgRule::OneOf(&["name", "daemon_reload", "daemon_reexec"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("status", "What systemctl show says of the unit."),
         ReturnSpec::new("name, state, enabled", "As given."),
     ]);
@@ -409,7 +409,7 @@ impl Module for ServiceArgs {
             "daemon_reexec",
         ]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("status", "What systemctl show says of the unit."),
         ReturnSpec::new("name, state, enabled", "As given."),
     ]);

@@ -36,7 +36,7 @@ impl Module for TempfileArgs {
         ],
     )
     .without_check_mode()
-    .returns(&[ReturnSpec::new("path", "What was made.")]);
+    .with_return_values(&[ReturnSpec::new("path", "What was made.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dir = match &self.path {

@@ -33,7 +33,7 @@ impl Module for TimezoneArgs {
         ],
     )
     .rules(&[ArgRule::OneOf(&["hwclock", "name"])])
-    .returns(&[ReturnSpec::new(
+    .with_return_values(&[ReturnSpec::new(
         "diff",
         "Zone and clock before and after, of what was asked for.",
     )]);

@@ -106,7 +106,7 @@ impl PythonRegex {
     }
 
     /// Python's `match` in text: at its start.
-    pub fn starts(&self, text: &str) -> Result<bool, String> {
+    pub fn matches_at_start(&self, text: &str) -> Result<bool, String> {
         // The leftmost match is at the start if any is.
         let found = self.inner.find(text).map_err(too_long)?;
         Ok(found.is_some_and(|found| found.start() == 0))

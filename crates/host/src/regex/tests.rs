@@ -91,9 +91,9 @@ fn what_python_refuses_is_refused() {
 
 #[test]
 fn match_begins_at_the_start() {
-    assert_eq!(text("b|ab").starts("ab"), Ok(true));
-    assert_eq!(text("b|ab").starts("xab"), Ok(false));
-    assert_eq!(text("a|ab").starts("ab"), Ok(true));
+    assert_eq!(text("b|ab").matches_at_start("ab"), Ok(true));
+    assert_eq!(text("b|ab").matches_at_start("xab"), Ok(false));
+    assert_eq!(text("a|ab").matches_at_start("ab"), Ok(true));
 }
 
 #[test]

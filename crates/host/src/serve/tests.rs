@@ -391,7 +391,7 @@ fn a_missing_blob_is_a_failure_that_says_so() {
     });
     let job = Arc::new(TaskChannel::new(9));
     let cx = ModuleContext::over_channel(&task, Arc::clone(&job), server as Arc<dyn FramePort>);
-    job.miss("the file is gone".to_owned());
+    job.report_missing_blob("the file is gone".to_owned());
     let failure = cx.blob_bytes("content").expect_err("missing");
     assert!(failure.message.contains("the file is gone"), "{failure}");
 }

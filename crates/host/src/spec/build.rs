@@ -43,7 +43,7 @@ impl ArgSpec {
 
     /// The type of each element of a list; strings if not said.
     #[must_use]
-    pub const fn of(mut self, elements: ArgKind) -> Self {
+    pub const fn with_elements(mut self, elements: ArgKind) -> Self {
         self.elements = elements;
         self
     }
@@ -115,7 +115,10 @@ impl ModuleSpec {
 
     /// Refuses arguments by name, with the reason.
     #[must_use]
-    pub const fn without(mut self, left_out: &'static [(&'static str, &'static str)]) -> Self {
+    pub const fn unsupported_args(
+        mut self,
+        left_out: &'static [(&'static str, &'static str)],
+    ) -> Self {
         if cfg!(feature = "docs") {
             self.left_out = left_out;
         }
@@ -124,7 +127,7 @@ impl ModuleSpec {
 
     /// What the result holds beside `changed`, `failed` and `msg`.
     #[must_use]
-    pub const fn returns(mut self, returns: &'static [ReturnSpec]) -> Self {
+    pub const fn with_return_values(mut self, returns: &'static [ReturnSpec]) -> Self {
         if cfg!(feature = "docs") {
             self.returns = returns;
         }

@@ -45,9 +45,9 @@ fn check(
             Err(found) => wrong.push(found),
         }
     }
-    wrong.extend(missing(spec, args));
+    wrong.extend(find_missing(spec, args));
     for rule in spec.rules {
-        wrong.extend(broken(spec, rule, &typed, templates));
+        wrong.extend(check_rule(spec, rule, &typed, templates));
     }
     if let Some(error) = first_problem(wrong) {
         return Err(error);
@@ -128,7 +128,7 @@ fn check_argument<'a>(
     Ok(Some((arg.name, value)))
 }
 
-fn missing(spec: &ModuleSpec, args: &Map<String, Value>) -> Option<ArgumentProblem> {
+fn find_missing(spec: &ModuleSpec, args: &Map<String, Value>) -> Option<ArgumentProblem> {
     let given = |arg: &&crate::ArgSpec| {
         args.iter()
             .any(|(name, value)| arg.answers_to(name) && !value.is_null())
@@ -150,7 +150,7 @@ fn missing(spec: &ModuleSpec, args: &Map<String, Value>) -> Option<ArgumentProbl
     ))
 }
 
-fn broken(
+fn check_rule(
     spec: &ModuleSpec,
     rule: &ArgRule,
     args: &Map<String, Value>,

@@ -31,7 +31,7 @@ struct KeyedGroup {
 }
 
 /// True for a file of this plugin.
-pub fn is_ours(plugin: &str) -> bool {
+pub fn is_constructed_plugin(plugin: &str) -> bool {
     matches!(plugin, "constructed" | "ansible.builtin.constructed")
 }
 
@@ -126,8 +126,8 @@ pub fn apply(
         let below_all = seen.graph.groups_of(&host).contains("all");
         let mut vars = if below_all { &seen } else { &apart }.vars(&host);
         for (name, expression) in &rules.compose {
-            let Some(value) = rules.ask(&inventory.settings, &vars, |templar| {
-                templar.render_text(&braced(expression))
+            let Some(value) = rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
+                templar.render_text(&as_template(expression))
             })?
             else {
                 continue;
@@ -143,18 +143,23 @@ pub fn apply(
         }
         for (name, condition) in &rules.groups {
             let wanted = match condition {
-                Value::Str(_) => rules.ask(&inventory.settings, &vars, |templar| {
+                Value::Str(_) => rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
                     templar.condition(condition)
                 })?,
                 other => Some(other.truthy()),
             };
             if wanted == Some(true) {
-                join(&mut inventory.graph, &safe(name), &host, &rules.place);
+                join(
+                    &mut inventory.graph,
+                    &safe_group_name(name),
+                    &host,
+                    &rules.place,
+                );
             }
         }
         for keyed in &rules.keyed {
-            let key = rules.ask(&inventory.settings, &vars, |templar| {
-                templar.render_text(&braced(&keyed.key))
+            let key = rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
+                templar.render_text(&as_template(&keyed.key))
             })?;
             if let Some(strange) = key.as_ref().filter(|key| !names_groups(key)) {
                 return Err(Diagnostic::new(format!(
@@ -170,16 +175,17 @@ pub fn apply(
                 } else {
                     &keyed.separator
                 };
-                let group = safe(&format!("{}{separator}{bare}", keyed.prefix));
+                let group = safe_group_name(&format!("{}{separator}{bare}", keyed.prefix));
                 join(&mut inventory.graph, &group, &host, &rules.place);
                 if let Some(parent) = &keyed.parent {
-                    let parent = rules.ask(&inventory.settings, &vars, |templar| {
-                        templar.render(&Value::written(
+                    let parent = rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
+                        templar.render(&Value::from_operator(
                             parent.as_str(),
                             TextOrigin::File(&rules.place),
                         ))
                     })?;
-                    let parent = safe(&parent.map(|parent| parent.to_text()).unwrap_or_default());
+                    let parent =
+                        safe_group_name(&parent.map(|parent| parent.to_text()).unwrap_or_default());
                     inventory.graph.add_group(&parent);
                     inventory.graph.add_child(&parent, &group, &rules.place)?;
                 }
@@ -190,7 +196,7 @@ pub fn apply(
 }
 
 /// An expression as a template: its value gets the type that Ansible gives what it rendered.
-fn braced(expression: &str) -> String {
+fn as_template(expression: &str) -> String {
     format!("{{{{ {expression} }}}}")
 }
 
@@ -201,7 +207,7 @@ fn join(graph: &mut InventoryGraph, group: &str, host: &str, place: &SourceLocat
 
 impl ConstructedRules {
     /// An answer of the variables; none where an expression fails and nobody is strict.
-    fn ask<T>(
+    fn evaluate_lenient<T>(
         &self,
         settings: &super::InventorySettings,
         vars: &InventoryVars,
@@ -287,7 +293,7 @@ impl KeyedGroup {
 }
 
 /// The name of a group with all that isn't a letter, a digit or an underscore replaced, a digit at its start too.
-fn safe(name: &str) -> String {
+fn safe_group_name(name: &str) -> String {
     let replaced = |(at, letter): (usize, char)| {
         let bad = !(letter.is_alphanumeric() || letter == '_') || at == 0 && letter.is_numeric();
         if bad { '_' } else { letter }

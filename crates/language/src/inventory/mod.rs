@@ -16,7 +16,7 @@ mod settings;
 mod yaml_source;
 
 use super::source_location::{Diagnostic, SourceLocation};
-use super::value::{Value, merged};
+use super::value::{Value, merge_deep};
 use files::VarFiles;
 use graph::{InventoryGraph, InventoryName, LOCALHOST};
 use indexmap::IndexMap;
@@ -229,7 +229,7 @@ impl Inventory {
     }
 
     /// True for a host that the sources name, and for this machine.
-    pub fn knows(&self, name: &str) -> bool {
+    pub fn is_host_or_localhost(&self, name: &str) -> bool {
         self.has_host(name) || LOCALHOST.contains(&name)
     }
 
@@ -378,13 +378,13 @@ impl Inventory {
                 put(&mut host.vars, &variable, var, self.settings.merge);
             }
         }
-        self.changed()
+        self.reconcile_after_change()
     }
 
     /// Adds a group (`group_by`); nothing happens when it exists. Its `group_vars` are read.
     pub fn add_group(&mut self, name: &str) -> Result<(), Diagnostic> {
         self.graph.add_group(name);
-        self.changed()
+        self.reconcile_after_change()
     }
 
     /// Puts a host that exists into a group, which is made if need be. True: it wasn't in it before.
@@ -411,7 +411,7 @@ impl Inventory {
                 }
             }
         }
-        self.changed()?;
+        self.reconcile_after_change()?;
         Ok(!before)
     }
 
@@ -421,10 +421,10 @@ impl Inventory {
         self.graph.add_group(child);
         let place = SourceLocation::file(Path::new("group_by"));
         self.graph.add_child(parent, child, &place)?;
-        self.changed()
+        self.reconcile_after_change()
     }
 
-    fn changed(&mut self) -> Result<(), Diagnostic> {
+    fn reconcile_after_change(&mut self) -> Result<(), Diagnostic> {
         self.graph.reconcile();
         self.refresh()
     }
@@ -477,7 +477,7 @@ fn add(vars: &mut InventoryVars, more: Option<&InventoryVars>, merge: bool) {
 /// Sets a variable; `merge`: a mapping goes over the one that is there.
 fn put(vars: &mut InventoryVars, name: &str, mut var: InventoryVar, merge: bool) {
     if merge && let Some(known) = vars.get(name) {
-        var.value = merged(&known.value, &var.value);
+        var.value = merge_deep(&known.value, &var.value);
     }
     vars.insert(name.to_owned(), var);
 }

@@ -130,7 +130,7 @@ fn add_group(
     if !children.is_empty() {
         group.insert("children".to_owned(), names(children).into());
     }
-    if let Some(vars) = exported(inventory, name, shown) {
+    if let Some(vars) = exported_vars(inventory, name, shown) {
         group.insert("vars".to_owned(), json(&vars));
     }
     if group.is_empty() {
@@ -141,7 +141,7 @@ fn add_group(
 }
 
 /// The variables of a group, where they stand with it.
-fn exported(inventory: &Inventory, group: &str, shown: &InventoryOutput<'_>) -> Option<Value> {
+fn exported_vars(inventory: &Inventory, group: &str, shown: &InventoryOutput<'_>) -> Option<Value> {
     let vars = shown
         .export
         .then(|| variables(inventory.group_vars(group)))?;
@@ -201,7 +201,7 @@ impl GroupTree<'_> {
         let parts = [
             ("children", Some(mapping(children))),
             ("hosts", Some(mapping(hosts))),
-            ("vars", exported(self.inventory, name, self.shown)),
+            ("vars", exported_vars(self.inventory, name, self.shown)),
         ];
         let parts = parts.into_iter().filter_map(|(part, value)| {
             let value = value.filter(|value| !is_empty(value))?;

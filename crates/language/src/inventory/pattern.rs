@@ -178,12 +178,12 @@ impl HostFinder<'_> {
             hosts.push(explicit.map_or_else(|| Arc::from(pattern), |(name, _)| Arc::clone(name)));
         }
         if hosts.is_empty() && !any_group && pattern != "all" {
-            self.unmatched(pattern, special)?;
+            self.report_unmatched(pattern, special)?;
         }
         Ok(hosts)
     }
 
-    fn unmatched(&mut self, pattern: &str, special: bool) -> Result<(), Diagnostic> {
+    fn report_unmatched(&mut self, pattern: &str, special: bool) -> Result<(), Diagnostic> {
         if self.unknown == UnknownNamePolicy::Warn || special {
             self.warnings.push(format!(
                 "Could not match supplied host pattern, ignoring: {pattern}"

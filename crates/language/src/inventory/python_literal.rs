@@ -146,7 +146,7 @@ impl<'a> LiteralReader<'a> {
             }
             if self.eat(':') {
                 let value = self.literal(depth + 1)?;
-                match entries.iter_mut().find(|(known, _)| same(known, &key)) {
+                match entries.iter_mut().find(|(known, _)| same_key(known, &key)) {
                     Some(entry) => entry.1 = value,
                     None => entries.push((key, value)),
                 }
@@ -226,7 +226,7 @@ fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-fn same(one: &YamlNode, other: &YamlNode) -> bool {
+fn same_key(one: &YamlNode, other: &YamlNode) -> bool {
     match (&one.kind, &other.kind) {
         (YamlNodeKind::Str(one), YamlNodeKind::Str(other)) => one == other,
         (YamlNodeKind::Int(one), YamlNodeKind::Int(other)) => one == other,
@@ -240,16 +240,16 @@ fn negative(node: YamlNode) -> Option<YamlNode> {
     let kind = match node.kind {
         YamlNodeKind::Int(value) => match value.checked_neg() {
             Some(value) => YamlNodeKind::Int(value),
-            None => big(-BigInt::from(value)),
+            None => integer_node(-BigInt::from(value)),
         },
-        YamlNodeKind::BigInt(value) => big(-(*value).clone()),
+        YamlNodeKind::BigInt(value) => integer_node(-(*value).clone()),
         YamlNodeKind::Float(value) => YamlNodeKind::Float(-value),
         _ => return None,
     };
     Some(YamlNode { kind, ..node })
 }
 
-fn big(value: BigInt) -> YamlNodeKind {
+fn integer_node(value: BigInt) -> YamlNodeKind {
     match i64::try_from(&value) {
         Ok(small) => YamlNodeKind::Int(small),
         Err(_) => YamlNodeKind::BigInt(Arc::new(value)),
@@ -262,7 +262,7 @@ fn python_number(text: &str) -> Option<YamlNodeKind> {
     for (prefix, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
         if let Some(digits) = lower.strip_prefix(prefix) {
             let digits = plain_digits(digits.strip_prefix('_').unwrap_or(digits))?;
-            return BigInt::parse_bytes(digits.as_bytes(), radix).map(big);
+            return BigInt::parse_bytes(digits.as_bytes(), radix).map(integer_node);
         }
     }
     let digits = plain_digits(&lower)?;
@@ -270,7 +270,7 @@ fn python_number(text: &str) -> Option<YamlNodeKind> {
         if digits.len() > 4300 || (digits.starts_with('0') && digits.bytes().any(|b| b != b'0')) {
             return None;
         }
-        return BigInt::parse_bytes(digits.as_bytes(), 10).map(big);
+        return BigInt::parse_bytes(digits.as_bytes(), 10).map(integer_node);
     }
     let numeric = digits
         .bytes()

@@ -49,14 +49,18 @@ impl<'a> SourceReader<'a> {
         if is_list(source) {
             self.source = (own_path(source), Value::None);
             let read = self.host_list(&text, source);
-            return self.judged(source, read);
+            return self.handle_source_result(source, read);
         }
         let path = std::path::absolute(source).unwrap_or_else(|_| source.to_path_buf());
         self.path(&path)
     }
 
     /// A file or list that was read, or why it wasn't: a warning where sources may be broken.
-    fn judged(&mut self, source: &Path, read: Result<(), Diagnostic>) -> Result<(), Diagnostic> {
+    fn handle_source_result(
+        &mut self,
+        source: &Path,
+        read: Result<(), Diagnostic>,
+    ) -> Result<(), Diagnostic> {
         match read {
             Ok(()) => self.read += 1,
             Err(fault) if self.settings.broken == BrokenSourcePolicy::Fails => return Err(fault),
@@ -88,7 +92,7 @@ impl<'a> SourceReader<'a> {
             return self.directory(path);
         }
         let read = self.read_file(path);
-        self.judged(path, read)
+        self.handle_source_result(path, read)
     }
 
     /// A file.
@@ -105,7 +109,7 @@ impl<'a> SourceReader<'a> {
                 done => return done,
             }
         }
-        let bytes = self.settings.vault.decrypted(path, bytes)?;
+        let bytes = self.settings.vault.decrypt_if_vault(path, bytes)?;
         let content = String::from_utf8(bytes).map_err(|error| not_utf8(path, &error))?;
         self.file(path, &content)
     }
@@ -177,7 +181,7 @@ impl<'a> SourceReader<'a> {
             return Ok(());
         }
         let plugin = root.get("plugin").and_then(YamlNode::as_str);
-        if plugin.is_some_and(constructed::is_ours) {
+        if plugin.is_some_and(constructed::is_constructed_plugin) {
             self.constructed.push(constructed::rules(&root)?);
             return Ok(());
         }
@@ -302,7 +306,7 @@ fn looks_like_yaml(content: &str, file: &Arc<Path>) -> bool {
 
 /// A path that the operator chose.
 fn own_path(path: &Path) -> Value {
-    Value::written(path.to_string_lossy(), TextOrigin::CommandLine)
+    Value::from_operator(path.to_string_lossy(), TextOrigin::CommandLine)
 }
 
 pub fn unreadable(path: &Path, error: &std::io::Error) -> Diagnostic {

@@ -14,7 +14,7 @@ pub fn read(reader: &mut SourceReader, path: &Path, run: &RunProgram) -> Result<
     let ask = |args: &[&str]| answer(path, &file, run, args);
     let root = ask(&["--list"])?;
     let Some(groups) = root.as_map() else {
-        return Err(wrong(
+        return Err(bad_output_error(
             path,
             "--list",
             &format!("a mapping of groups, this is {}", root.describe()),
@@ -56,7 +56,7 @@ fn group(
         return members(reader, name, value, hosts, path);
     }
     let Some(entries) = value.as_map() else {
-        return Err(wrong(
+        return Err(bad_output_error(
             path,
             "--list",
             &format!(
@@ -106,7 +106,7 @@ fn members(
     path: &Path,
 ) -> Result<(), Diagnostic> {
     let Some(names) = list.as_seq() else {
-        return Err(wrong(
+        return Err(bad_output_error(
             path,
             "--list",
             &format!(
@@ -158,7 +158,7 @@ fn answer(
 
 fn name_of<'a>(node: &'a YamlNode, path: &Path) -> Result<&'a str, Diagnostic> {
     node.as_str().ok_or_else(|| {
-        wrong(
+        bad_output_error(
             path,
             "--list",
             &format!("a name, this is {}", node.describe()),
@@ -166,7 +166,7 @@ fn name_of<'a>(node: &'a YamlNode, path: &Path) -> Result<&'a str, Diagnostic> {
     })
 }
 
-fn wrong(path: &Path, option: &str, expected: &str) -> Diagnostic {
+fn bad_output_error(path: &Path, option: &str, expected: &str) -> Diagnostic {
     Diagnostic::new(format!("{} {option} must print {expected}", path.display()))
         .at(&SourceLocation::file(path))
 }

@@ -30,7 +30,7 @@ pub struct LintFinding {
 }
 
 impl LintFinding {
-    fn of(rule: &'static LintRule, fault: Diagnostic) -> Self {
+    fn from_diagnostic(rule: &'static LintRule, fault: Diagnostic) -> Self {
         Self {
             rule,
             message: fault.message,
@@ -47,7 +47,7 @@ pub fn lint_playbook(loader: &PlaybookLoader, path: &Path) -> Vec<LintFinding> {
         Err(faults) => {
             let faults = faults.into_iter();
             return faults
-                .map(|fault| LintFinding::of(&SYNTAX, fault))
+                .map(|fault| LintFinding::from_diagnostic(&SYNTAX, fault))
                 .collect();
         }
     };
@@ -60,21 +60,22 @@ pub fn lint_playbook(loader: &PlaybookLoader, path: &Path) -> Vec<LintFinding> {
         defined: unused::DefinedNames::default(),
     };
     for warning in playbook.warnings.into_iter().filter(|w| w.unsupported) {
-        look.findings.push(LintFinding::of(&UNSUPPORTED, warning));
+        look.findings
+            .push(LintFinding::from_diagnostic(&UNSUPPORTED, warning));
     }
     playbook.plays.iter().for_each(|play| look.play(play));
-    let unused = look.defined.unused(&look.dir, &look.roles);
+    let unused = look.defined.find_unused(&look.dir, &look.roles);
     let unused = unused
         .into_iter()
-        .map(|fault| LintFinding::of(&UNUSED, fault));
+        .map(|fault| LintFinding::from_diagnostic(&UNUSED, fault));
     look.findings.extend(unused);
-    sorted(look.findings)
+    filter_and_sort(look.findings)
 }
 
 /// Without what comments silence, and each once: a role may be used twenty times.
-fn sorted(mut findings: Vec<LintFinding>) -> Vec<LintFinding> {
+fn filter_and_sort(mut findings: Vec<LintFinding>) -> Vec<LintFinding> {
     let mut silenced = NoqaComments::default();
-    findings.retain(|finding| !silenced.covers(finding));
+    findings.retain(|finding| !silenced.silences_finding(finding));
     let place = |finding: &LintFinding| {
         let place = finding.place.clone();
         place.map(|place| (place.file, place.line, place.column))
@@ -199,7 +200,7 @@ impl LintContext<'_> {
             None => {}
             Some(Err(faults)) => {
                 let faults = faults.into_iter();
-                let found = faults.map(|fault| LintFinding::of(&SYNTAX, fault));
+                let found = faults.map(|fault| LintFinding::from_diagnostic(&SYNTAX, fault));
                 self.findings.extend(found);
             }
             Some(Ok(IncludedContent { items, role, .. })) => {

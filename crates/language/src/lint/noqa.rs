@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub(super) struct NoqaComments(HashMap<Arc<Path>, Vec<String>>);
 
 impl NoqaComments {
-    pub(super) fn covers(&mut self, finding: &LintFinding) -> bool {
+    pub(super) fn silences_finding(&mut self, finding: &LintFinding) -> bool {
         let Some(place) = &finding.place else {
             return false;
         };

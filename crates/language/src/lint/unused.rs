@@ -24,7 +24,11 @@ impl DefinedNames {
 
     /// A name counts as used when it stands anywhere below these directories, but for keys of mappings: templates may
     /// hide it in any text.
-    pub(super) fn unused(&self, playbook: &Path, roles: &BTreeSet<PathBuf>) -> Vec<Diagnostic> {
+    pub(super) fn find_unused(
+        &self,
+        playbook: &Path,
+        roles: &BTreeSet<PathBuf>,
+    ) -> Vec<Diagnostic> {
         let mut used = HashSet::new();
         for dir in roles.iter().map(PathBuf::as_path).chain([playbook]) {
             read(dir, &mut used);

@@ -75,7 +75,7 @@ impl LoadContext<'_> {
             return Some((&modules::TEMPLATED, Arc::from(name), args));
         }
         let Some(spec) = modules::resolve(&name) else {
-            return self.outside(name, &place, &value, draft, cx);
+            return self.resolve_external_module(name, &place, &value, draft, cx);
         };
         if !self.loader.settings.listing && self.is_replaced(&name, &place) {
             match self.foreign(&name, &place, &cx.frame) {
@@ -94,13 +94,15 @@ impl LoadContext<'_> {
             .chain(&draft.keywords.defaults)
             .map(|var| var.value.clone())
             .collect();
-        let groups = cx.frame.default_groups().and(&draft.keywords);
+        let groups = cx.frame.default_groups().with_level(&draft.keywords);
         // Templated ones are only known when the task runs.
         let known = levels.iter().all(|level| matches!(level, Value::Dict(_)));
         let defaults = known.then(|| groups.arguments(&levels, spec.name));
         match check(spec, &args, defaults, &places, &place) {
             // Ansible looks at arguments when a task runs.
-            Err(fault) if self.loader.settings.listing => self.warnings.push(fault.unsupported()),
+            Err(fault) if self.loader.settings.listing => {
+                self.warnings.push(fault.mark_unsupported());
+            }
             Err(_) if expects_failure(draft, cx) => args.doubtful = true,
             checked => self.ok(checked)?,
         }
@@ -108,7 +110,7 @@ impl LoadContext<'_> {
     }
 
     /// A module that kopsrun doesn't bring.
-    fn outside(
+    fn resolve_external_module(
         &mut self,
         name: String,
         place: &SourceLocation,
@@ -124,7 +126,7 @@ impl LoadContext<'_> {
                     return None;
                 }
                 self.warnings
-                    .push(modules::unknown(&name, place).unsupported());
+                    .push(modules::unknown(&name, place).mark_unsupported());
             }
             return Some((
                 &external_modules::LISTED,

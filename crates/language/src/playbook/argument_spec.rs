@@ -106,6 +106,6 @@ impl LoadContext<'_> {
         };
         let action = "ansible.builtin.validate_argument_spec";
         let names = ("validate_argument_spec", action);
-        Task::implied(self.loader.id(), name, names, args, frame)
+        Task::implicit_task(self.loader.id(), name, names, args, frame)
     }
 }

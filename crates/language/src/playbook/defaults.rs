@@ -69,7 +69,7 @@ impl InheritanceFrame {
 
 impl<'a> ModuleDefaults<'a> {
     /// With those of one more level.
-    pub(super) fn and(mut self, keywords: &'a Keywords) -> Self {
+    pub(super) fn with_level(mut self, keywords: &'a Keywords) -> Self {
         for (name, modules) in &keywords.groups {
             self.0.insert(name, modules);
         }

@@ -131,7 +131,9 @@ impl LoadContext<'_> {
         // Ansible takes no relative paths.
         let found = found.map(|path| std::path::absolute(&path).unwrap_or(path));
         let style = match &found {
-            Some(path) => style_of(path).map_err(|why| refused(name, path, &why, place))?,
+            Some(path) => {
+                style_of(path).map_err(|why| unrunnable_module(name, path, &why, place))?
+            }
             None => ArgumentStyle::Packed,
         };
         if let (Some(path), ArgumentStyle::Json | ArgumentStyle::Pairs) = (&found, style) {
@@ -142,11 +144,11 @@ impl LoadContext<'_> {
                 module_utils: Vec::new(),
             }));
         }
-        self.packed(short, found, &collections, &library, place)
+        self.pack_python_module(short, found, &collections, &library, place)
     }
 
     /// A module of Python, which Ansible finds and packs.
-    fn packed(
+    fn pack_python_module(
         &self,
         name: &str,
         found: Option<PathBuf>,
@@ -157,7 +159,12 @@ impl LoadContext<'_> {
         let Some(ansible) = &self.loader.settings.ansible else {
             return match found {
                 None => Ok(None),
-                Some(path) => Err(refused(name, &path, "it is written in Python", place)),
+                Some(path) => Err(unrunnable_module(
+                    name,
+                    &path,
+                    "it is written in Python",
+                    place,
+                )),
             };
         };
         let known = match (ansible.find(name, collections, library), &found) {
@@ -165,7 +172,7 @@ impl LoadContext<'_> {
             (Err(_), None) => return Ok(None),
             (Err(why), Some(path)) => {
                 let why = format!("it is written in Python, and Ansible can't pack it: {why}");
-                return Err(refused(name, path, &why, place));
+                return Err(unrunnable_module(name, path, &why, place));
             }
         };
         let Some(known) = known else {
@@ -173,14 +180,15 @@ impl LoadContext<'_> {
         };
         if known.action {
             let why = "a part of it is a plugin of Python that works on the controller";
-            return Err(refused(name, &known.path, why, place));
+            return Err(unrunnable_module(name, &known.path, why, place));
         }
         let module_utils = library
             .iter()
             .filter_map(|dir| Some(dir.parent()?.join("module_utils")))
             .filter(|dir| dir.is_dir())
             .collect();
-        let style = style_of(&known.path).map_err(|why| refused(name, &known.path, &why, place))?;
+        let style = style_of(&known.path)
+            .map_err(|why| unrunnable_module(name, &known.path, &why, place))?;
         Ok(Some(ExternalModule {
             name: known.name,
             path: found.unwrap_or(known.path),
@@ -333,7 +341,7 @@ fn imports_ansible(line: &str) -> bool {
         || what.starts_with("ansible_collections.") && what.contains(".plugins.module_utils")
 }
 
-fn refused(name: &str, path: &Path, why: &str, place: &SourceLocation) -> Diagnostic {
+fn unrunnable_module(name: &str, path: &Path, why: &str, place: &SourceLocation) -> Diagnostic {
     Diagnostic::new(format!("the module `{name}` can't be run: {why}"))
         .at(place)
         .hint(format!("It was found as {}.", path.display()))

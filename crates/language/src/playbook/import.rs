@@ -32,7 +32,7 @@ impl LoadContext<'_> {
         if self.loops_at_import(&draft, "import_tasks", "include_tasks") {
             return Vec::new();
         }
-        let inside = cx.inside(draft.keywords);
+        let inside = cx.child_frame(draft.keywords);
         let Some(name) = self.static_text(&target, Some(&inside)) else {
             return Vec::new();
         };
@@ -109,7 +109,7 @@ impl LoadContext<'_> {
                 .push(Diagnostic::new("`import_role` needs the name of a role").at(&node.place));
             return Vec::new();
         };
-        let inside = cx.inside(draft.keywords);
+        let inside = cx.child_frame(draft.keywords);
         let mut call = RoleCall {
             public: true,
             ..RoleCall::default()

@@ -61,7 +61,7 @@ pub fn split(line: &str, command: bool) -> Result<InlineArgs, String> {
             }
             LinePiece::Word(word) => word,
         };
-        let decoded = decoded(word);
+        let decoded = decode_escapes(word);
         match option(&decoded) {
             Some((key, value)) if !command || COMMAND_OPTIONS.contains(&key) => {
                 found.options.push((key.to_owned(), unquote(value.trim())));
@@ -93,7 +93,7 @@ fn option(word: &str) -> Option<(&str, &str)> {
 
 /// A word with what escapes in it stand for, those of Python's texts: a backslash and one of `abfnrtv`, itself or a
 /// quote, or the number of a letter (`xhh`, `uhhhh`, `Uhhhhhhhh`). Others stay as they are.
-fn decoded(word: &str) -> String {
+fn decode_escapes(word: &str) -> String {
     let mut text = String::with_capacity(word.len());
     let mut rest = word;
     while let Some(at) = rest.find('\\') {

@@ -20,7 +20,7 @@ pub(super) fn var(node: &YamlNode) -> Result<InventoryVar, Diagnostic> {
 
 /// Text as a value that may be templated.
 pub(super) fn text(text: &str, place: &SourceLocation) -> Value {
-    Value::written(text, TextOrigin::File(place))
+    Value::from_operator(text, TextOrigin::File(place))
 }
 
 /// A list, or one value as a list of one; nothing is an empty list.
@@ -167,7 +167,7 @@ fn common(into: &mut Keywords, value: &YamlNode, word: &KeywordMatch) -> Result<
     match word {
         KeywordMatch::Inherited(keyword) => {
             if !value.is_null() {
-                if keywords::holds(*keyword) == KeywordType::Text {
+                if keywords::keyword_type(*keyword) == KeywordType::Text {
                     one_text(value, keywords::word_of(*keyword))?;
                 }
                 into.set.push((*keyword, var(value)?));
@@ -224,7 +224,7 @@ fn debugger(value: &YamlNode) -> Result<(), Diagnostic> {
         ))
         .at(&value.place)
         .hint("Take it away: `kopsrun runs show` tells what a failed task was given.")
-        .unsupported()),
+        .mark_unsupported()),
         _ => Err(Diagnostic::new(format!(
             "`debugger` takes one of {}; this is {}",
             words.join(", "),

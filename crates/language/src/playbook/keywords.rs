@@ -54,7 +54,7 @@ pub enum KeywordType {
 }
 
 /// Kinds of values as ansible-core declares them.
-pub fn holds(keyword: InheritedKeyword) -> KeywordType {
+pub fn keyword_type(keyword: InheritedKeyword) -> KeywordType {
     match keyword {
         InheritedKeyword::BecomeExe
         | InheritedKeyword::BecomeFlags

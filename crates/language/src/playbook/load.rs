@@ -220,7 +220,7 @@ impl PlaybookLoader {
         }
         if kopsrun_safe_types::foreign::is_fetched(path) {
             vars.values_mut()
-                .for_each(|var| var.value = var.value.distrusted());
+                .for_each(|var| var.value = var.value.to_untrusted());
         }
         let vars = Arc::new(vars);
         lock(&self.vars).insert(path.to_owned(), Arc::clone(&vars));

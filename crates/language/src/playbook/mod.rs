@@ -28,12 +28,14 @@ mod tests;
 
 pub use external_modules::{ArgumentStyle, ExternalModule};
 pub use import::{find_tasks, missing_file};
-pub use keywords::{KeywordType, holds, word_of};
+pub use keywords::{KeywordType, keyword_type, word_of};
 pub use load::{IncludedContent, Playbook, PlaybookLoader, PlaybookSettings, RoleCall};
 pub use model::{
     Block, InheritanceFrame, InheritedKeyword, Keywords, LoadedRole, Play, PlayStrategy, Role,
     Task, TaskArgs, TaskListItem, TaskLoop, VariableLayers,
 };
-pub use modules::{documented, is_action, module_of, near_modules, short_name, wrong_arguments};
+pub use modules::{
+    documented_specs, is_action, module_of, near_modules, short_name, wrong_arguments,
+};
 pub use schema::schema;
 pub use templates::MARKERS;

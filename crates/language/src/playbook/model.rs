@@ -124,7 +124,7 @@ pub struct Task {
 
 impl Task {
     /// A task that nobody wrote: no loop, no conditions of its own, nothing registered.
-    pub fn implied(
+    pub fn implicit_task(
         id: u64,
         name: InventoryVar,
         (module, action): (&str, &str),
@@ -293,30 +293,30 @@ impl InheritanceFrame {
 
     /// Conditions, outermost first.
     pub fn conditions(&self) -> Vec<&InventoryVar> {
-        self.gathered(|keywords| &keywords.when)
+        self.collect_vars(|keywords| &keywords.when)
     }
 
     /// Tags, outermost first.
     pub fn tags(&self) -> Vec<&InventoryVar> {
-        self.gathered(|keywords| &keywords.tags)
+        self.collect_vars(|keywords| &keywords.tags)
     }
 
     /// Environments, outermost first.
     pub fn environments(&self) -> Vec<&InventoryVar> {
-        self.gathered(|keywords| &keywords.environment)
+        self.collect_vars(|keywords| &keywords.environment)
     }
 
     /// Names of handlers to notify, outermost first.
     pub fn notify(&self) -> Vec<&InventoryVar> {
-        self.gathered(|keywords| &keywords.notify)
+        self.collect_vars(|keywords| &keywords.notify)
     }
 
     /// Mappings of `module_defaults`, outermost first.
     pub fn defaults(&self) -> Vec<&InventoryVar> {
-        self.gathered(|keywords| &keywords.defaults)
+        self.collect_vars(|keywords| &keywords.defaults)
     }
 
-    fn gathered<'a>(
+    fn collect_vars<'a>(
         &'a self,
         of: impl Fn(&'a Keywords) -> &'a Vec<InventoryVar>,
     ) -> Vec<&'a InventoryVar> {

@@ -47,7 +47,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new("wait", ArgKind::Int, "Seconds to wait until it is well.").default("0"),
         ],
     )
-    .returns(ETCD),
+    .with_return_values(ETCD),
     ModuleSpec::new(
         "etcd_member",
         "Adds, promotes or removes a member of the etcd cluster that the host belongs to, behind the gates of replace-node: never without quorum, nobody is added while a voter is dead, an alarm is raised or another learner is there, no healthy one goes while another is dead or quorum would be lost. A leader hands over before it goes. Takes the lock of kopsrun's operations.",
@@ -61,7 +61,7 @@ static ACTIONS: &[ModuleSpec] = &[
         ],
     )
     .rules(&[ArgRule::OneOf(&["id", "name", "peer_urls"])])
-    .returns(ETCD),
+    .with_return_values(ETCD),
     ModuleSpec::new(
         "etcd_snapshot",
         "Takes a snapshot of the etcd cluster that the host belongs to into a backup set of its own on the controller: from the healthy follower that has applied most, read back page by page before it gets its name. Each run makes one.",
@@ -70,7 +70,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new("without_quorum", ArgKind::Bool, "Also when quorum is lost and the last writes may be missing.").default("no"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("member", "From whom it is."),
         ReturnSpec::new("set, dest, path", "Name of the set, its directory and the file."),
         ReturnSpec::new("size, sha256, revision, key_count", "What was read back."),
@@ -134,7 +134,7 @@ static ACTIONS: &[ModuleSpec] = &[
             .default("yes"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("dest, checksum, md5sum", "The file here, and the hashes of its content."),
         ReturnSpec::new("remote_checksum", "What the host said of it, where it is new here."),
         ReturnSpec::new("file", "The host's file, where nothing had to be done or it isn't there."),
@@ -201,7 +201,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("ansible_facts", "The variables."),
         ReturnSpec::new("ansible_included_var_files", "The files."),
     ])
@@ -217,7 +217,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new("echo", ArgKind::Bool, "Show what is typed.").default("yes"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "start, stop, delta",
             "When it waited, and for how many seconds.",
@@ -286,7 +286,7 @@ static ACTIONS: &[ModuleSpec] = &[
             .default("whoami"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("rebooted", "Whether it did."),
         ReturnSpec::new("elapsed", "Seconds that it took."),
     ]),
@@ -326,7 +326,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("argument_errors", "What is wrong."),
         ReturnSpec::new("argument_spec_data", "The specification."),
         ReturnSpec::new("validate_args_context", "As given."),
@@ -341,7 +341,7 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new("timeout", ArgKind::Int, "Seconds in all.").default("600"),
         ],
     )
-    .returns(&[ReturnSpec::new("elapsed", "Seconds that it took.")]),
+    .with_return_values(&[ReturnSpec::new("elapsed", "Seconds that it took.")]),
 ];
 
 const ETCD: &[ReturnSpec] = &[
@@ -517,10 +517,10 @@ pub(super) fn resolve(name: &str) -> Option<&'static ModuleSpec> {
 
 /// True for a word that names a module, also one that isn't supported.
 pub(super) fn is_module_name(name: &str) -> bool {
-    resolve(name).is_some() || refused(name).is_some()
+    resolve(name).is_some() || refusal_reason(name).is_some()
 }
 
-fn refused(name: &str) -> Option<&'static str> {
+fn refusal_reason(name: &str) -> Option<&'static str> {
     let short = name.rsplit('.').next().unwrap_or(name);
     REFUSED
         .iter()
@@ -538,7 +538,7 @@ pub(super) fn names() -> Vec<&'static str> {
 }
 
 /// Everything that a task can do, each once: what the controller does has its own specification.
-pub fn documented() -> Vec<&'static ModuleSpec> {
+pub fn documented_specs() -> Vec<&'static ModuleSpec> {
     let modules = host::specs().filter(|spec| !is_action(spec.name));
     ACTIONS.iter().chain(modules).collect()
 }
@@ -550,7 +550,7 @@ pub fn near_modules(name: &str) -> Vec<&'static str> {
 
 /// The fault for a module that isn't there.
 pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
-    if let Some(hint) = refused(name) {
+    if let Some(hint) = refusal_reason(name) {
         return Diagnostic::new(format!("the module `{name}` is not supported"))
             .at(place)
             .hint(hint);

@@ -1,13 +1,13 @@
 //! What editors need to know of playbooks and task files, as a JSON Schema (draft 7, which all of them read).
 
 use super::keywords::{self, KeywordLevel};
-use super::modules::{OPEN, documented};
+use super::modules::{OPEN, documented_specs};
 use host::{ArgKind, ArgSpec, ModuleSpec};
 use serde_json::{Map, Value, json};
 
 /// The schema of a playbook; files of tasks are told from it by what their entries have.
 pub fn schema() -> Value {
-    let modules = documented();
+    let modules = documented_specs();
     let mut definitions = Map::new();
     for spec in &modules {
         definitions.insert(definition(spec.name), module(spec));

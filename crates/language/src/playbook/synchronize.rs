@@ -11,8 +11,8 @@ pub(super) const SPEC: ModuleSpec = ModuleSpec::new(
     ARGS,
 )
 .rules(&[Between::OneOf(&["src"]), Between::OneOf(&["dest"])])
-.without(LEFT_OUT)
-.returns(&[
+.unsupported_args(LEFT_OUT)
+.with_return_values(&[
     ReturnSpec::new("msg, stdout_lines", "What changed, itemized as rsync does with --out-format='%i %n%L'."),
     ReturnSpec::new("rc", "0; of a failure that rsync has a code for, that code."),
 ]);
@@ -121,23 +121,23 @@ fn option<'a>(
         if given.is_none() && (switch(options, name) || WITHOUT_EFFECT.contains(&name)) {
             return Ok(());
         }
-        return Err(refused(word));
+        return Err(unsupported_option(word));
     }
     let letters = word.strip_prefix('-').filter(|letters| !letters.is_empty());
-    for letter in letters.ok_or_else(|| refused(word))?.chars() {
+    for letter in letters.ok_or_else(|| unsupported_option(word))?.chars() {
         let name = SHORT
             .iter()
             .find(|(short, _)| *short == letter)
             .map(|(_, name)| *name);
-        let name = name.ok_or_else(|| refused(&format!("-{letter}")))?;
+        let name = name.ok_or_else(|| unsupported_option(&format!("-{letter}")))?;
         if !switch(options, name) && !WITHOUT_EFFECT.contains(&name) {
-            return Err(refused(&format!("-{letter}")));
+            return Err(unsupported_option(&format!("-{letter}")));
         }
     }
     Ok(())
 }
 
-fn refused(word: &str) -> String {
+fn unsupported_option(word: &str) -> String {
     format!("rsync_opts: {word} isn't supported (`kopsrun doc synchronize` lists those that are)")
 }
 

@@ -66,7 +66,7 @@ impl TaskContext {
         }
     }
 
-    fn on(&self) -> KeywordLevel {
+    fn keyword_level(&self) -> KeywordLevel {
         if self.handlers {
             KeywordLevel::Handler
         } else {
@@ -75,8 +75,8 @@ impl TaskContext {
     }
 
     /// A frame whose variables win over facts and registered results.
-    fn including(&self, keywords: Keywords) -> Arc<InheritanceFrame> {
-        let frame = self.inside(keywords);
+    fn include_frame(&self, keywords: Keywords) -> Arc<InheritanceFrame> {
+        let frame = self.child_frame(keywords);
         Arc::new(InheritanceFrame {
             params: frame.keywords.vars.clone(),
             keywords: frame.keywords.clone(),
@@ -88,7 +88,7 @@ impl TaskContext {
         })
     }
 
-    pub(super) fn inside(&self, keywords: Keywords) -> Arc<InheritanceFrame> {
+    pub(super) fn child_frame(&self, keywords: Keywords) -> Arc<InheritanceFrame> {
         Arc::new(self.level(keywords))
     }
 
@@ -261,7 +261,7 @@ impl LoadContext<'_> {
     fn draft(&mut self, entries: &[(YamlNode, YamlNode)], cx: &TaskContext) -> TaskDraft {
         let mut draft = TaskDraft::default();
         for (key, value) in entries {
-            let Some((name, found)) = self.ok(word(key, cx.on())) else {
+            let Some((name, found)) = self.ok(word(key, cx.keyword_level())) else {
                 continue;
             };
             if self.common(&mut draft.keywords, value, &found) != Some(false) {
@@ -317,11 +317,11 @@ impl LoadContext<'_> {
         let near_module = nearest(name, names.iter().copied(), 1);
         let is_keyword = has_module
             || near_module.is_empty()
-                && is_near_keyword(name, cx.on())
+                && is_near_keyword(name, cx.keyword_level())
                 && self.ansible_has(name, &key.place, &cx.frame) != Some(true);
         if is_keyword {
             self.faults
-                .push(keywords::unknown(name, cx.on(), &[], &key.place));
+                .push(keywords::unknown(name, cx.keyword_level(), &[], &key.place));
         } else {
             draft.actions.push((key.clone(), value.clone()));
         }
@@ -335,7 +335,7 @@ impl LoadContext<'_> {
         args: TaskArgs,
         cx: &TaskContext,
     ) -> Option<Task> {
-        let looping = self.looping(&draft);
+        let looping = self.build_loop(&draft);
         let apply = self.apply(&args)?;
         if spec.name == "meta" {
             self.check_meta(&args, &node.place, cx);
@@ -365,8 +365,8 @@ impl LoadContext<'_> {
             args,
             frame: match spec.name {
                 // As strong as what it includes will see them.
-                "include_tasks" | "include_role" => cx.including(draft.keywords),
-                _ => cx.inside(draft.keywords),
+                "include_tasks" | "include_role" => cx.include_frame(draft.keywords),
+                _ => cx.child_frame(draft.keywords),
             },
             looping,
             register: draft.register,
@@ -435,7 +435,10 @@ impl LoadContext<'_> {
         }
         for (key, _) in entries {
             let name = key.as_str().unwrap_or_default();
-            let is_keyword = !matches!(keywords::recognise(name, cx.on()), KeywordMatch::Other);
+            let is_keyword = !matches!(
+                keywords::recognise(name, cx.keyword_level()),
+                KeywordMatch::Other
+            );
             if is_keyword && !INCLUDE_KEYWORDS.contains(&name) {
                 self.faults.push(
                     Diagnostic::new(format!("`{name}` is not a keyword of `{module}`"))
@@ -498,7 +501,7 @@ impl LoadContext<'_> {
         }
     }
 
-    fn looping(&mut self, draft: &TaskDraft) -> Option<TaskLoop> {
+    fn build_loop(&mut self, draft: &TaskDraft) -> Option<TaskLoop> {
         let control = draft.control.as_ref();
         let Some((lookup, terms)) = draft.looping.clone() else {
             // As in Ansible, `loop_control` without a loop means nothing.

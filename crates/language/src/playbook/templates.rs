@@ -26,7 +26,7 @@ impl LoadContext<'_> {
     /// Keeps what is wrong with the templates of a task.
     pub(super) fn check_task(&mut self, task: &Task) {
         // Who only lists playbooks sees what Ansible shows.
-        if self.loader.settings.listing || forgiven(&task.frame) {
+        if self.loader.settings.listing || tolerates_failure(&task.frame) {
             return;
         }
         let mut faults = Vec::new();
@@ -60,7 +60,7 @@ impl LoadContext<'_> {
 
     /// Keeps what is wrong with the templates of keywords around tasks.
     pub(super) fn check_frame(&mut self, frame: &InheritanceFrame) {
-        if !self.loader.settings.listing && !forgiven(frame) {
+        if !self.loader.settings.listing && !tolerates_failure(frame) {
             let mut faults = Vec::new();
             keywords(&frame.keywords, &mut faults);
             self.faults.append(&mut faults);
@@ -69,7 +69,7 @@ impl LoadContext<'_> {
 }
 
 /// True where a failure is part of the plan.
-fn forgiven(frame: &InheritanceFrame) -> bool {
+fn tolerates_failure(frame: &InheritanceFrame) -> bool {
     frame.get(InheritedKeyword::IgnoreErrors).is_some() || frame.chain().any(|frame| frame.rescued)
 }
 
@@ -84,15 +84,15 @@ fn keywords(keywords: &Keywords, faults: &mut Vec<Diagnostic>) {
 }
 
 fn texts(var: &InventoryVar, faults: &mut Vec<Diagnostic>) {
-    each(&var.value, &var.place, &Templar::check, faults);
+    check_texts(&var.value, &var.place, &Templar::check, faults);
 }
 
 fn expressions(var: &InventoryVar, faults: &mut Vec<Diagnostic>) {
-    each(&var.value, &var.place, &Templar::check_expression, faults);
+    check_texts(&var.value, &var.place, &Templar::check_expression, faults);
 }
 
 /// Checks every text in a value.
-fn each(
+fn check_texts(
     value: &Value,
     place: &SourceLocation,
     check: &dyn Fn(&str) -> Vec<Diagnostic>,
@@ -104,12 +104,12 @@ fn each(
         }
         Value::List(items) => {
             for item in read(items).iter() {
-                each(item, place, check, out);
+                check_texts(item, place, check, out);
             }
         }
         Value::Dict(entries) => {
             for value in read(entries).values() {
-                each(value, place, check, out);
+                check_texts(value, place, check, out);
             }
         }
         _ => {}

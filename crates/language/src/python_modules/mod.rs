@@ -76,7 +76,7 @@ impl InstalledAnsible {
             found: Option<PythonModule>,
         }
         let request = json!({ "find": name, "collections": collections, "library": library });
-        let answer: FindAnswer = self.ask(&request)?;
+        let answer: FindAnswer = self.call_helper(&request)?;
         Ok(answer.found)
     }
 
@@ -97,7 +97,7 @@ impl InstalledAnsible {
             return Ok(Arc::clone(known));
         }
         let request = json!({ "pack": name, "path": path, "module_utils": module_utils });
-        let PackAnswer { before, after } = self.ask(&request)?;
+        let PackAnswer { before, after } = self.call_helper(&request)?;
         let made = Arc::new(PackedModule {
             at: before.len(),
             text: [before, after].concat().into_bytes(),
@@ -106,7 +106,10 @@ impl InstalledAnsible {
         Ok(made)
     }
 
-    fn ask<T: for<'de> Deserialize<'de>>(&self, request: &serde_json::Value) -> Result<T, String> {
+    fn call_helper<T: for<'de> Deserialize<'de>>(
+        &self,
+        request: &serde_json::Value,
+    ) -> Result<T, String> {
         let mut state = lock(&self.helper);
         if matches!(*state, HelperState::Unasked) {
             *state = match PythonHelper::start(&self.python, &self.collections) {
@@ -119,7 +122,7 @@ impl InstalledAnsible {
             HelperState::Absent(why) => return Err(why.clone()),
             HelperState::Unasked => unreachable!("it was just started"),
         };
-        let answer = helper.ask(request);
+        let answer = helper.send_request(request);
         if answer.is_err() {
             *state = HelperState::Absent("the program that asks Ansible has ended".to_owned());
         }
@@ -160,7 +163,7 @@ impl PythonHelper {
         }
     }
 
-    fn ask(&mut self, request: &serde_json::Value) -> Result<serde_json::Value, String> {
+    fn send_request(&mut self, request: &serde_json::Value) -> Result<serde_json::Value, String> {
         let line = format!("{request}\n");
         let input = self.input.as_mut().ok_or("its input is closed")?;
         input

@@ -28,7 +28,8 @@ struct TemplateChecker {
 impl TemplateChecker {
     fn report(&mut self, problem: Option<TemplateError>, span: TemplateSpan) {
         if let Some(problem) = problem {
-            self.found.push(problem.on(span.line, span.column));
+            self.found
+                .push(problem.with_position(span.line, span.column));
         }
     }
 
@@ -177,7 +178,7 @@ impl TemplateChecker {
             ExprKind::Const(Value::Str(text)) => Some(Arc::clone(&text.text)),
             _ => None,
         };
-        match filters::short(filter) {
+        match filters::short_name(filter) {
             "map" => {
                 let problem = constant(0).and_then(|name| filters::problem(&name));
                 self.report(problem, span);

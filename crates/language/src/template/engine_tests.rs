@@ -30,7 +30,7 @@ fn an_undefined_variable_is_named_with_its_place_and_its_neighbours() {
     let found = error(&templar, "a\n  {{ etcd_verson }}");
     assert_eq!(found.message, "'etcd_verson' is undefined");
     assert_eq!(found.name.as_deref(), Some("etcd_verson"));
-    assert_eq!(found.at(), Some((2, 6)));
+    assert_eq!(found.position(), Some((2, 6)));
     assert_eq!(
         found.hints,
         ["Defined, with a similar name: `etcd_version`."]
@@ -128,10 +128,10 @@ impl VariableScope for CountingVars {
         match name {
             "costly" => {
                 self.0.fetch_add(1, Ordering::Relaxed);
-                Some(Value::written("{{ other }}!", TextOrigin::Program))
+                Some(Value::from_operator("{{ other }}!", TextOrigin::Program))
             }
             "other" => Some(Value::from("o")),
-            "with_item" => Some(Value::written(
+            "with_item" => Some(Value::from_operator(
                 "<{{ item | default('-') }}>",
                 TextOrigin::Program,
             )),
@@ -150,7 +150,7 @@ fn a_variable_is_rendered_once_for_all_items_of_a_loop() {
     let host = Templar::new(Arc::clone(&scope) as Arc<dyn VariableScope>, Arc::default());
     for item in 0..5 {
         let locals = IndexMap::from([("item".to_owned(), Value::Int(item))]);
-        let templar = host.with(locals);
+        let templar = host.with_locals(locals);
         assert_eq!(
             text(&templar, "{{ costly }}{{ item }}{{ with_item }}"),
             format!("o!{item}<{item}>")
@@ -160,7 +160,7 @@ fn a_variable_is_rendered_once_for_all_items_of_a_loop() {
     assert_eq!(text(&host, "{{ with_item }}"), "<->");
     // A name that another variable is made from wins over what was rendered without it.
     let locals = IndexMap::from([("other".to_owned(), Value::from("changed"))]);
-    assert_eq!(text(&host.with(locals), "{{ costly }}"), "changed!");
+    assert_eq!(text(&host.with_locals(locals), "{{ costly }}"), "changed!");
 }
 
 #[test]
@@ -176,12 +176,15 @@ fn conditions_from_hosts_are_refused() {
     assert!(templar.condition(&Value::untrusted("true")).is_err());
     assert!(
         templar
-            .condition(&Value::written("{{ said }} or true", TextOrigin::Program))
+            .condition(&Value::from_operator(
+                "{{ said }} or true",
+                TextOrigin::Program
+            ))
             .is_err()
     );
     assert!(
         templar
-            .condition(&Value::written("said == 'true'", TextOrigin::Program))
+            .condition(&Value::from_operator("said == 'true'", TextOrigin::Program))
             .unwrap()
     );
 }
@@ -321,7 +324,7 @@ fn headers_of_files_set_how_blocks_are_trimmed() {
     let broken = templar
         .render_file("#jinja2: trim_blocks: True\na\n{{ nothing_there }}")
         .unwrap_err();
-    assert_eq!(broken.at().map(|(line, _)| line), Some(3));
+    assert_eq!(broken.position().map(|(line, _)| line), Some(3));
 }
 
 #[test]
@@ -424,7 +427,10 @@ fn variables_that_are_missing_are_none_and_those_that_fail_are_errors() {
     assert!(templar.expr("broken").unwrap().is_undefined());
     assert!(
         !templar
-            .condition(&Value::written("broken is defined", TextOrigin::Program))
+            .condition(&Value::from_operator(
+                "broken is defined",
+                TextOrigin::Program
+            ))
             .unwrap()
     );
 }

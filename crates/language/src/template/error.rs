@@ -37,13 +37,13 @@ impl TemplateError {
 
     /// Sets the place inside the template unless a nearer one is known.
     #[must_use]
-    pub fn on(mut self, line: u32, column: u32) -> Self {
+    pub fn with_position(mut self, line: u32, column: u32) -> Self {
         self.span.get_or_insert((line, column));
         self
     }
 
     /// Line and column inside the template's text, from 1.
-    pub fn at(&self) -> Option<(u32, u32)> {
+    pub fn position(&self) -> Option<(u32, u32)> {
         self.span
     }
 

@@ -33,7 +33,7 @@ pub use lookups::problem as lookup_problem;
 pub use settings::{RunCommand, TemplateSettings, VariableScope};
 pub use syntax::SyntaxOptions;
 pub use templar::Templar;
-pub use template_vars::about;
+pub use template_vars::template_variables;
 
 /// Names of Ansible that are refused, with what to do instead: filters, tests and lookups. docs/language.md shows them.
 pub const REFUSED: [(&str, &[(&str, &str)]); 3] = [
@@ -43,7 +43,7 @@ pub const REFUSED: [(&str, &[(&str, &str)]); 3] = [
 ];
 
 /// "1 argument", "2 arguments".
-fn counted(count: usize, noun: &str) -> String {
+fn count_noun(count: usize, noun: &str) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{count} {noun}{plural}")
 }

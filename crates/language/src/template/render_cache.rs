@@ -31,10 +31,10 @@ impl NameSet {
     pub fn may_have(self, name: &str) -> bool {
         let mut one = Self::default();
         one.add(name);
-        self.meets(one)
+        self.overlaps_with(one)
     }
 
-    fn meets(self, other: Self) -> bool {
+    fn overlaps_with(self, other: Self) -> bool {
         self.0
             .iter()
             .zip(other.0)
@@ -126,13 +126,13 @@ impl MemoLevel {
             return None;
         }
         let slot = self.parent.as_ref()?.find(name)?;
-        (!slot.names.meets(self.own)).then_some(slot)
+        (!slot.names.overlaps_with(self.own)).then_some(slot)
     }
 
     pub fn remember(&self, name: &TemplateName, slot: RenderedSlot) {
         let mut level = self;
         while let Some(parent) = &level.parent
-            && !slot.names.meets(level.own)
+            && !slot.names.overlaps_with(level.own)
         {
             level = parent;
         }

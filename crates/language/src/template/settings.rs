@@ -54,7 +54,7 @@ pub struct TemplateSettings {
 
 impl TemplateSettings {
     /// The setting `ansible_managed`, when somebody set it.
-    pub fn managed(&self) -> Option<String> {
+    pub fn ansible_managed(&self) -> Option<String> {
         let managed = self.config.get("DEFAULT_MANAGED_STR")?;
         Some(managed.to_text())
     }

@@ -54,14 +54,14 @@ impl Templar {
 
     /// The same, with a memory of its own of what is used; so have all that are made from it.
     #[must_use]
-    pub fn watched(&self) -> Self {
+    pub fn with_usage_tracking(&self) -> Self {
         Self {
             used: Some(Arc::default()),
             ..self.clone()
         }
     }
 
-    /// Whether something that was rendered since [`Templar::watched`] may have used this variable.
+    /// Whether something that was rendered since [`Templar::with_usage_tracking`] may have used this variable.
     pub fn has_used(&self, name: &str) -> bool {
         self.used
             .as_ref()
@@ -75,14 +75,14 @@ impl Templar {
 
     /// The same variables, below some that win over them: the item of a loop, variables of a task.
     #[must_use]
-    pub fn with(&self, locals: IndexMap<String, Value>) -> Self {
+    pub fn with_locals(&self, locals: IndexMap<String, Value>) -> Self {
         Self {
             level: Arc::new(MemoLevel::with_locals(&self.level, locals)),
             ..self.clone()
         }
     }
 
-    /// As [`Self::with`], for facts that a host has just sent: settings don't see them.
+    /// As [`Self::with_locals`], for facts that a host has just sent: settings don't see them.
     #[must_use]
     pub fn with_facts(&self, facts: IndexMap<String, Value>) -> Self {
         Self {
@@ -126,7 +126,7 @@ impl Templar {
         self.public(|trail| {
             Ok(self
                 .text(text, trail)?
-                .unwrap_or_else(|| Value::written(text, TextOrigin::Template)))
+                .unwrap_or_else(|| Value::from_operator(text, TextOrigin::Template)))
         })
     }
 
@@ -247,7 +247,7 @@ impl Templar {
         self.public(|trail| {
             let template = syntax::expression("none")?;
             let mut interp = TemplateInterpreter::new(self, trail, &template, true);
-            let mut args = super::eval::CallArgs::of(terms);
+            let mut args = super::eval::CallArgs::from_positional(terms);
             if name.ends_with("first_found") {
                 args.named.push((FOLDER.into(), Value::from(folder)));
             }
@@ -273,7 +273,7 @@ impl Templar {
         if !may_be_template(text) {
             return Vec::new();
         }
-        told_inside(check::template(syntax::template(
+        with_inner_position(check::template(syntax::template(
             text,
             &SyntaxOptions::default(),
         )))
@@ -288,7 +288,7 @@ impl Templar {
         if text.is_empty() {
             return Vec::new();
         }
-        told_inside(check::template(syntax::expression(text)))
+        with_inner_position(check::template(syntax::expression(text)))
     }
 
     /// The same for the text of a template's file; places are those in the file.
@@ -406,7 +406,7 @@ impl Templar {
     ) -> Result<Option<Value>, TemplateError> {
         match value {
             Value::Str(text) if text.trusted => self.text(&text.text, trail),
-            Value::Object(_) => self.unsealed(value),
+            Value::Object(_) => self.decrypt_value(value),
             Value::List(items) => {
                 let items = read(items).clone();
                 self.render_items(&items, trail)
@@ -432,8 +432,8 @@ impl Templar {
     }
 
     /// What an encrypted value holds; None for every other object.
-    fn unsealed(&self, value: &Value) -> Result<Option<Value>, TemplateError> {
-        let Some(sealed) = SealedValue::of(value) else {
+    fn decrypt_value(&self, value: &Value) -> Result<Option<Value>, TemplateError> {
+        let Some(sealed) = SealedValue::from_value(value) else {
             return Ok(None);
         };
         let opened = sealed.open(&self.settings.vault).map_err(|error| {
@@ -515,7 +515,7 @@ impl Templar {
         let outer_changing = std::mem::replace(&mut trail.changing, false);
         trail.names.add(name);
         trail.rendering.push(Arc::clone(name));
-        let rendered = recursion_limit::deeper(|| self.fill(name, &raw, trail));
+        let rendered = recursion_limit::with_stack_guard(|| self.fill(name, &raw, trail));
         trail.rendering.pop();
         let names = std::mem::replace(&mut trail.names, outer_names);
         let changing = std::mem::replace(&mut trail.changing, outer_changing);
@@ -539,7 +539,7 @@ impl Templar {
             Ok(rendered) => rendered.unwrap_or_else(|| raw.clone()),
             Err(error) if error.name.is_some() => Value::Undefined(Arc::new(MissingValue {
                 name: error.name.clone().unwrap_or_default(),
-                hint: Some(self.because(name, &error)),
+                hint: Some(self.undefined_reason(name, &error)),
                 lenient: false,
             })),
             Err(mut error) => {
@@ -563,7 +563,7 @@ impl Templar {
     }
 
     /// Why a variable is undefined: what its own template misses.
-    fn because(&self, name: &str, error: &TemplateError) -> String {
+    fn undefined_reason(&self, name: &str, error: &TemplateError) -> String {
         let at = match self.scope.place(name) {
             Some(place) => format!(", written at {place}"),
             None => String::new(),
@@ -582,7 +582,7 @@ fn lock(used: &Mutex<UsedNames>) -> std::sync::MutexGuard<'_, UsedNames> {
 }
 
 /// Errors of a template that stands in a value: the place is the value's, so the message says where inside.
-fn told_inside(found: Vec<TemplateError>) -> Vec<Diagnostic> {
+fn with_inner_position(found: Vec<TemplateError>) -> Vec<Diagnostic> {
     let told = found.into_iter().map(|mut error| {
         if let Some((line, column)) = error.span {
             error.message = format!(
@@ -602,7 +602,7 @@ fn needs_rendering(value: &Value) -> bool {
         Value::List(items) => read(items).iter().any(needs_rendering),
         Value::Dict(entries) => read(entries).values().any(needs_rendering),
         Value::Tuple(_) => true,
-        Value::Object(_) => SealedValue::of(value).is_some(),
+        Value::Object(_) => SealedValue::from_value(value).is_some(),
         _ => false,
     }
 }

@@ -13,7 +13,7 @@ const MANAGED: &str = "Ansible managed";
 /// The variables for the file `full`, which the playbook names `src` and which becomes `dest`. `managed` is the setting
 /// `ansible_managed`: `{host}`, `{uid}` and `{file}` are replaced in it, then the words of `strftime` by when the file
 /// was changed.
-pub fn about(
+pub fn template_variables(
     src: &str,
     full: &Path,
     dest: Option<&str>,
@@ -56,7 +56,7 @@ pub fn about(
         ),
         (
             "ansible_managed",
-            Value::written(managed, TextOrigin::CommandLine),
+            Value::from_operator(managed, TextOrigin::CommandLine),
         ),
     ];
     all.into_iter()

@@ -11,7 +11,7 @@ const MAX_REPEAT: usize = 64 << 20;
 /// Largest exponent for whole numbers: the result has at most some megabits.
 const MAX_POWER: u64 = 1 << 20;
 
-fn unsupported(operator: &str, one: &Value, other: &Value) -> ValueError {
+fn unsupported_operands(operator: &str, one: &Value, other: &Value) -> ValueError {
     for side in [one, other] {
         if let Value::Undefined(missing) = side {
             return ValueError::undefined(missing);
@@ -40,7 +40,7 @@ fn pair(operator: &str, one: &Value, other: &Value) -> Result<NumberPair, ValueE
     }
     match (one.to_float(), other.to_float()) {
         (Some(one), Some(other)) => Ok(NumberPair::Float(one, other)),
-        _ => Err(unsupported(operator, one, other)),
+        _ => Err(unsupported_operands(operator, one, other)),
     }
 }
 
@@ -280,7 +280,7 @@ impl Value {
     pub fn record(entries: impl IntoIterator<Item = (&'static str, Value)>) -> Self {
         let entries = entries
             .into_iter()
-            .map(|(name, value)| (Key(Self::written(name, TextOrigin::Program)), value));
+            .map(|(name, value)| (Key(Self::from_operator(name, TextOrigin::Program)), value));
         Self::dict(entries.collect())
     }
 }

@@ -148,7 +148,7 @@ impl Value {
             }
             (Self::List(items), item) => Ok(read(items).contains(item)),
             (Self::Tuple(items), item) => Ok(items.contains(item)),
-            (Self::Dict(entries), item) => Ok(read(entries).contains_key(&Key::of(item)?)),
+            (Self::Dict(entries), item) => Ok(read(entries).contains_key(&Key::from_value(item)?)),
             (Self::Object(object), item) if object.keys().is_some() => {
                 Ok(object.get(item).is_some_and(|value| !value.is_undefined()))
             }

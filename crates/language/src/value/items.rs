@@ -61,7 +61,7 @@ impl Value {
     /// An item by key or position (from the end when negative); None when it isn't there.
     pub fn get_item(&self, key: &Value) -> Option<Value> {
         match self {
-            Self::Dict(entries) => read(entries).get(&Key::of(key).ok()?).cloned(),
+            Self::Dict(entries) => read(entries).get(&Key::from_value(key).ok()?).cloned(),
             Self::List(items) => {
                 let items = read(items);
                 items.get(index_of(key.as_int()?, items.len())?).cloned()

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 impl Key {
     /// A key, when the value can be one.
-    pub fn of(value: &Value) -> Result<Self, ValueError> {
+    pub fn from_value(value: &Value) -> Result<Self, ValueError> {
         match value {
             Value::List(_) | Value::Dict(_) => Err(ValueError::new(format!(
                 "unhashable type: '{}'",
@@ -14,7 +14,7 @@ impl Key {
             ))),
             Value::Tuple(items) => {
                 for item in items.iter() {
-                    Self::of(item)?;
+                    Self::from_value(item)?;
                 }
                 Ok(Self(value.clone()))
             }

@@ -3,7 +3,7 @@
 use super::Value;
 
 /// Mappings merged at all levels, the second over the first; anything else, lists included, is the second.
-pub fn merged(below: &Value, above: &Value) -> Value {
+pub fn merge_deep(below: &Value, above: &Value) -> Value {
     let (Value::Dict(old), Value::Dict(new)) = (below, above) else {
         return above.clone();
     };
@@ -12,7 +12,7 @@ pub fn merged(below: &Value, above: &Value) -> Value {
     for (name, value) in new {
         let value = all
             .get(&name)
-            .map_or_else(|| value.clone(), |known| merged(known, &value));
+            .map_or_else(|| value.clone(), |known| merge_deep(known, &value));
         all.insert(name, value);
     }
     Value::dict(all)

@@ -14,9 +14,9 @@ mod tests;
 
 pub use arith::{add, div, floor_div, mul, neg, pos, pow, rem, sub};
 pub use items::{index_of, slice};
-pub use merge::merged;
+pub use merge::merge_deep;
 pub use print::{float_repr, text_repr};
-pub use sort::sorted;
+pub use sort::try_sort;
 
 use super::source_location::SourceLocation;
 use indexmap::IndexMap;
@@ -50,7 +50,7 @@ pub type Dict = Arc<RwLock<IndexMap<Key, Value>>>;
 
 /// Text, and whether it was written by the operator.
 ///
-/// Text is data unless whoever made it can say where the operator wrote it ([`Value::written`]). Data is never templated,
+/// Text is data unless whoever made it can say where the operator wrote it ([`Value::from_operator`]). Data is never templated,
 /// whatever it looks like.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct OperatorText {
@@ -190,7 +190,7 @@ pub fn write<T>(shared: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 
 impl Value {
     /// Text that the operator wrote: it may hold templates, which run on the controller. `source` says where it stands.
-    pub fn written(text: impl Into<Arc<str>>, source: TextOrigin<'_>) -> Self {
+    pub fn from_operator(text: impl Into<Arc<str>>, source: TextOrigin<'_>) -> Self {
         let _only_to_be_asked_for = source;
         Self::Str(OperatorText::new(text, true))
     }
@@ -333,16 +333,16 @@ impl Value {
 
     /// A copy in which all text is marked as coming from elsewhere.
     #[must_use]
-    pub fn distrusted(&self) -> Self {
-        self.marked(false)
+    pub fn to_untrusted(&self) -> Self {
+        self.with_trust(false)
     }
 
     /// A copy in which all text is marked as the operator's: for what was made of nothing but such text.
-    pub(crate) fn trusted(&self) -> Self {
-        self.marked(true)
+    pub(crate) fn to_trusted(&self) -> Self {
+        self.with_trust(true)
     }
 
-    fn marked(&self, trusted: bool) -> Self {
+    fn with_trust(&self, trusted: bool) -> Self {
         match self {
             Self::Str(text) => Self::Str(OperatorText {
                 trusted,
@@ -351,17 +351,17 @@ impl Value {
             Self::List(items) => Self::list(
                 read(items)
                     .iter()
-                    .map(|item| item.marked(trusted))
+                    .map(|item| item.with_trust(trusted))
                     .collect(),
             ),
             Self::Tuple(items) => {
-                Self::tuple(items.iter().map(|item| item.marked(trusted)).collect())
+                Self::tuple(items.iter().map(|item| item.with_trust(trusted)).collect())
             }
             Self::Dict(entries) => {
                 let entries = read(entries);
-                let copies = entries
-                    .iter()
-                    .map(|(key, value)| (Key(key.0.marked(trusted)), value.marked(trusted)));
+                let copies = entries.iter().map(|(key, value)| {
+                    (Key(key.0.with_trust(trusted)), value.with_trust(trusted))
+                });
                 Self::dict(copies.collect())
             }
             other => other.clone(),
@@ -387,14 +387,14 @@ impl Value {
 }
 
 impl From<&str> for Value {
-    /// Data: see [`Value::written`] for text of the operator.
+    /// Data: see [`Value::from_operator`] for text of the operator.
     fn from(text: &str) -> Self {
         Self::untrusted(text)
     }
 }
 
 impl From<String> for Value {
-    /// Data: see [`Value::written`] for text of the operator.
+    /// Data: see [`Value::from_operator`] for text of the operator.
     fn from(text: String) -> Self {
         Self::untrusted(text)
     }

@@ -40,7 +40,7 @@ impl Value {
             Self::Str(text) => text_repr(&text.text, out),
             Self::List(items) => {
                 let address = Arc::as_ptr(items) as usize;
-                let entered = within(address, above, |above| {
+                let entered = guard_recursion(address, above, |above| {
                     write_items(out, '[', &read(items), ']', above);
                 });
                 if !entered {
@@ -55,7 +55,7 @@ impl Value {
             Self::Tuple(items) => write_items(out, '(', items, ')', above),
             Self::Dict(entries) => {
                 let address = Arc::as_ptr(entries) as usize;
-                let entered = within(address, above, |above| {
+                let entered = guard_recursion(address, above, |above| {
                     let entries = read(entries);
                     let entries = entries.iter().map(|(key, value)| (&key.0, value));
                     write_entries(out, entries, above);
@@ -84,7 +84,11 @@ impl Value {
 }
 
 /// Runs the body unless the container at the address is being printed already, or is too deep.
-fn within(address: usize, above: &mut Vec<usize>, body: impl FnOnce(&mut Vec<usize>)) -> bool {
+fn guard_recursion(
+    address: usize,
+    above: &mut Vec<usize>,
+    body: impl FnOnce(&mut Vec<usize>),
+) -> bool {
     if above.contains(&address) || above.len() >= MAX_DEPTH {
         return false;
     }

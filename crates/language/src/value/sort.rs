@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 ///
 /// # Errors
 /// The first one of `order`.
-pub fn sorted<T, E>(
+pub fn try_sort<T, E>(
     mut items: Vec<T>,
     order: &mut impl FnMut(&T, &T) -> Result<Ordering, E>,
 ) -> Result<Vec<T>, E> {
@@ -16,8 +16,8 @@ pub fn sorted<T, E>(
     }
     let right = items.split_off(items.len() / 2);
     let mut merged = Vec::with_capacity(items.len() + right.len());
-    let mut left = sorted(items, order)?.into_iter().peekable();
-    let mut right = sorted(right, order)?.into_iter().peekable();
+    let mut left = try_sort(items, order)?.into_iter().peekable();
+    let mut right = try_sort(right, order)?.into_iter().peekable();
     while let (Some(one), Some(other)) = (left.peek(), right.peek()) {
         merged.extend(match order(one, other)? {
             Ordering::Greater => right.next(),
@@ -44,12 +44,12 @@ mod tests {
             })
             .collect();
         let mut order = |a: &f64, b: &f64| Ok::<_, ()>(a.partial_cmp(b).unwrap_or(Ordering::Equal));
-        assert_eq!(sorted(items, &mut order).expect("sorted").len(), 200);
+        assert_eq!(try_sort(items, &mut order).expect("sorted").len(), 200);
         let words = vec!["b2", "a", "b1", "a"];
         let mut order = |a: &&str, b: &&str| Ok::<_, ()>(a[..1].cmp(&b[..1]));
-        assert_eq!(sorted(words, &mut order), Ok(vec!["a", "a", "b2", "b1"]));
+        assert_eq!(try_sort(words, &mut order), Ok(vec!["a", "a", "b2", "b1"]));
         assert_eq!(
-            sorted(vec![1, 2], &mut |_, _| Err("no order")),
+            try_sort(vec![1, 2], &mut |_, _| Err("no order")),
             Err("no order")
         );
     }

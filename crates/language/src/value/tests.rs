@@ -85,7 +85,7 @@ fn whole_numbers_have_no_bounds() {
 fn joining_loses_trust() {
     let joined = add(&"a".into(), &Value::untrusted("b")).unwrap();
     assert!(joined.holds_untrusted());
-    let own = Value::written("a", TextOrigin::Program);
+    let own = Value::from_operator("a", TextOrigin::Program);
     assert!(!add(&own, &own).unwrap().holds_untrusted());
     assert!(Value::from("a").holds_untrusted() && Value::from("a".to_owned()).holds_untrusted());
     assert!(!Value::name("node-1.example").holds_untrusted());

@@ -87,7 +87,7 @@ impl VaultKeyring {
     }
 
     /// The bytes of a file, decrypted when it is a vault.
-    pub fn decrypted(&self, path: &Path, bytes: Vec<u8>) -> Result<Vec<u8>, Diagnostic> {
+    pub fn decrypt_if_vault(&self, path: &Path, bytes: Vec<u8>) -> Result<Vec<u8>, Diagnostic> {
         if !is_encrypted(&bytes) {
             return Ok(bytes);
         }
@@ -108,7 +108,7 @@ impl VaultKeyring {
     /// # Errors
     /// The outer one: it can't be read. The inner one: it can't be decrypted.
     pub fn read(&self, path: &Path) -> std::io::Result<Result<Vec<u8>, Diagnostic>> {
-        Ok(self.decrypted(path, std::fs::read(path)?))
+        Ok(self.decrypt_if_vault(path, std::fs::read(path)?))
     }
 }
 

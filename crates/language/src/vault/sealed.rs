@@ -26,7 +26,7 @@ impl SealedValue {
     }
 
     /// The sealed value that a value is, if it is one.
-    pub fn of(value: &Value) -> Option<&Self> {
+    pub fn from_value(value: &Value) -> Option<&Self> {
         match value {
             Value::Object(object) => object.as_any()?.downcast_ref(),
             _ => None,

@@ -10,7 +10,7 @@ thread_local! {
 }
 
 /// Calls `read`; `None` when it panics, of which nothing is printed. What it worked on must not be used again then.
-pub(super) fn guarded<T>(read: impl FnOnce() -> T) -> Option<T> {
+pub(super) fn catch_panic<T>(read: impl FnOnce() -> T) -> Option<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let others = take_hook();

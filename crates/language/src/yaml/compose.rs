@@ -1,6 +1,6 @@
 //! From libyaml's events to a tree: anchors, merge keys, tags, duplicate keys, depth.
 
-use super::catch_panics::guarded;
+use super::catch_panics::catch_panic;
 use super::node::{YamlNode, YamlNodeKind};
 use super::resolve::{self, PlainScalar};
 use super::{syntax, timestamp};
@@ -113,7 +113,7 @@ impl<'a> NodeComposer<'a> {
     }
 
     fn event(&mut self) -> Result<Event, Diagnostic> {
-        match guarded(|| self.parser.parse()) {
+        match catch_panic(|| self.parser.parse()) {
             Some(Ok(mut event)) => {
                 self.read = event.end_mark;
                 self.take_added_end(&mut event);
@@ -173,17 +173,17 @@ impl<'a> NodeComposer<'a> {
                 {
                     node.kind = YamlNodeKind::Float(value);
                 }
-                Ok(self.built(anchor, ComposedNode { node, height: 1 }))
+                Ok(self.register_anchor(anchor, ComposedNode { node, height: 1 }))
             }
             EventData::SequenceStart { anchor, tag, .. } => {
                 self.open(anchor.as_ref(), &place);
                 let built = self.sequence(tag.as_deref(), place, depth)?;
-                Ok(self.built(anchor, built))
+                Ok(self.register_anchor(anchor, built))
             }
             EventData::MappingStart { anchor, tag, .. } => {
                 self.open(anchor.as_ref(), &place);
                 let built = self.mapping(tag.as_deref(), place, depth)?;
-                Ok(self.built(anchor, built))
+                Ok(self.register_anchor(anchor, built))
             }
             other => Err(Diagnostic::new(format!("unexpected {other:?} in YAML")).at(&place)),
         }
@@ -231,7 +231,7 @@ impl<'a> NodeComposer<'a> {
         }
     }
 
-    fn built(&mut self, anchor: Option<String>, built: ComposedNode) -> ComposedNode {
+    fn register_anchor(&mut self, anchor: Option<String>, built: ComposedNode) -> ComposedNode {
         if let Some(name) = anchor {
             self.anchors.insert(name, AnchorState::Done(built.clone()));
         }
@@ -325,7 +325,8 @@ impl<'a> NodeComposer<'a> {
         let merged = merged.into_iter().map(|entry| (entry, false));
         let own = own.into_iter().map(|entry| (entry, true));
         for ((key, value), is_own) in merged.chain(own) {
-            let identity = KeyIdentity::of(&key).ok_or_else(|| unhashable(&key, self.text))?;
+            let identity =
+                KeyIdentity::from_node(&key).ok_or_else(|| unhashable(&key, self.text))?;
             match seen.entry(identity) {
                 Entry::Vacant(vacant) => {
                     vacant.insert((entries.len(), is_own));
@@ -405,7 +406,7 @@ enum KeyIdentity {
 
 impl KeyIdentity {
     /// None for containers, which can't be keys.
-    fn of(key: &YamlNode) -> Option<Self> {
+    fn from_node(key: &YamlNode) -> Option<Self> {
         Some(match &key.kind {
             YamlNodeKind::Null => Self::Null,
             YamlNodeKind::Bool(value) => Self::Int(i64::from(*value)),
@@ -438,10 +439,10 @@ fn scalar(
     let mut kept = None;
     let kind =
         match known_tag(tag, &place)? {
-            YamlTag::None if plain => match resolve::plain(&value) {
+            YamlTag::None if plain => match resolve::resolve_plain(&value) {
                 PlainScalar::Timestamp => {
                     kept = Some(Arc::from(YamlNode::TIMESTAMP));
-                    YamlNodeKind::Str(timestamp::printed(&value).into())
+                    YamlNodeKind::Str(timestamp::format_as_python(&value).into())
                 }
                 scalar => kind_of(scalar, value),
             },
@@ -459,7 +460,7 @@ fn scalar(
             }
             YamlTag::Timestamp => {
                 kept = Some(Arc::from(YamlNode::TIMESTAMP));
-                YamlNodeKind::Str(timestamp::printed(&value).into())
+                YamlNodeKind::Str(timestamp::format_as_python(&value).into())
             }
             YamlTag::Binary => YamlNodeKind::Str(binary(&value).ok_or_else(|| {
                 wrong(&place).hint("only base64 of UTF-8 text can be a value here")

@@ -4,7 +4,7 @@
 use super::non_bmp_chars::EscapedChars;
 use super::resolve::{self, PlainScalar};
 use crate::source_location::Diagnostic;
-use crate::value::{Key, Value, sorted};
+use crate::value::{Key, Value, try_sort};
 use indexmap::IndexMap;
 use libyaml_safer::{Break, Emitter, Encoding, Event, MappingStyle, ScalarStyle, SequenceStyle};
 use std::cmp::Ordering;
@@ -245,7 +245,7 @@ impl ValueRepresenter<'_> {
             let mut order = |(one, _): &(Key, Value), (other, _): &(Key, Value)| {
                 Ok::<_, Diagnostic>(compare(&one.0, &other.0).unwrap_or(Ordering::Equal))
             };
-            entries = sorted(entries, &mut order)?;
+            entries = try_sort(entries, &mut order)?;
         }
         let mut nodes = Vec::with_capacity(entries.len());
         for (key, value) in &entries {
@@ -517,7 +517,7 @@ fn scalar_event(anchor: Option<&str>, tag: &str, text: &str, style: Option<char>
 /// The tag that PyYAML would give this text if it were plain. Its `$` also matches before a final line break.
 fn resolved_tag(text: &str) -> &'static str {
     let text = text.strip_suffix('\n').unwrap_or(text);
-    match resolve::plain(text) {
+    match resolve::resolve_plain(text) {
         PlainScalar::Null => NULL,
         PlainScalar::Bool(_) => BOOL,
         PlainScalar::Int(_) | PlainScalar::BigInt(_) => INT,

@@ -148,7 +148,7 @@ impl ContainerConversion {
             YamlNodeKind::Str(text) => Value::Str(OperatorText::new(Arc::clone(text), trusted)),
             YamlNodeKind::Seq(items) => {
                 let address = Arc::as_ptr(items).cast::<()>() as usize;
-                self.shared(address, Arc::strong_count(items), trusted, |this| {
+                self.convert_shared(address, Arc::strong_count(items), trusted, |this| {
                     let items = items.iter().map(|item| this.value(item, trusted));
                     let items: Vec<Value> = items.collect::<Result<_, _>>()?;
                     Ok(match node.tag.as_deref() {
@@ -159,7 +159,7 @@ impl ContainerConversion {
             }
             YamlNodeKind::Map(entries) => {
                 let address = Arc::as_ptr(entries).cast::<()>() as usize;
-                self.shared(address, Arc::strong_count(entries), trusted, |this| {
+                self.convert_shared(address, Arc::strong_count(entries), trusted, |this| {
                     let mut dict = IndexMap::with_capacity(entries.len());
                     for (key, value) in entries.iter() {
                         let key = this.value(key, trusted)?;
@@ -172,7 +172,7 @@ impl ContainerConversion {
     }
 
     /// Converts a container once. Only one that several nodes hold can come again.
-    fn shared(
+    fn convert_shared(
         &mut self,
         address: usize,
         holders: usize,

@@ -25,7 +25,7 @@ const INT_DIGITS: usize = 4300;
 /// Types an untagged plain scalar.
 ///
 /// Order of the rules as in PyYAML: bool, float, int, merge, null, timestamp. PyYAML refuses `=`; here it is text.
-pub fn plain(text: &str) -> PlainScalar {
+pub fn resolve_plain(text: &str) -> PlainScalar {
     let Some(&first) = text.as_bytes().first() else {
         return PlainScalar::Null;
     };
@@ -230,11 +230,11 @@ fn int(text: &str) -> Option<PlainScalar> {
     let value = if radix == 10 && body.contains(':') {
         let mut value = BigInt::ZERO;
         for part in body.split(':') {
-            value = value * 60 + unsigned(part, 10)?;
+            value = value * 60 + parse_unsigned(part, 10)?;
         }
         value
     } else {
-        unsigned(body, radix)?
+        parse_unsigned(body, radix)?
     };
     let value = if negative { -value } else { value };
     Some(match i64::try_from(&value) {
@@ -243,7 +243,7 @@ fn int(text: &str) -> Option<PlainScalar> {
     })
 }
 
-fn unsigned(digits: &str, radix: u32) -> Option<BigInt> {
+fn parse_unsigned(digits: &str, radix: u32) -> Option<BigInt> {
     if digits.starts_with(['-', '+']) {
         return None;
     }
@@ -330,18 +330,18 @@ mod tests {
     #[test]
     fn words() {
         for text in ["yes", "Yes", "YES", "on", "True", "TRUE"] {
-            assert_eq!(plain(text), PlainScalar::Bool(true), "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Bool(true), "{text}");
         }
         for text in ["no", "No", "off", "OFF", "false"] {
-            assert_eq!(plain(text), PlainScalar::Bool(false), "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Bool(false), "{text}");
         }
         for text in ["y", "n", "yEs", "nullx", "True ", "=", "oN"] {
-            assert_eq!(plain(text), PlainScalar::Str, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Str, "{text}");
         }
         for text in ["", "~", "null", "Null", "NULL"] {
-            assert_eq!(plain(text), PlainScalar::Null, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Null, "{text}");
         }
-        assert_eq!(plain("<<"), PlainScalar::Merge);
+        assert_eq!(resolve_plain("<<"), PlainScalar::Merge);
     }
 
     #[test]
@@ -362,19 +362,19 @@ mod tests {
             ("9223372036854775807", i64::MAX),
             ("-9223372036854775808", i64::MIN),
         ] {
-            assert_eq!(plain(text), PlainScalar::Int(value), "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Int(value), "{text}");
         }
         for text in [
             "09", "0o17", "1:60", "01:30", "0:30", "1__a", "0x", "0b2", "-", "+", "1-2", "0x_",
             "1:2:", "_1",
         ] {
-            assert_eq!(plain(text), PlainScalar::Str, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Str, "{text}");
         }
         assert!(matches!(
-            plain("9223372036854775808"),
+            resolve_plain("9223372036854775808"),
             PlainScalar::BigInt(_)
         ));
-        assert_eq!(plain(&"1".repeat(5000)), PlainScalar::Str);
+        assert_eq!(resolve_plain(&"1".repeat(5000)), PlainScalar::Str);
     }
 
     #[test]
@@ -391,13 +391,13 @@ mod tests {
             ("0644.0", 644.0),
             ("-.inf", f64::NEG_INFINITY),
         ] {
-            assert_eq!(plain(text), PlainScalar::Float(value), "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Float(value), "{text}");
         }
-        assert!(matches!(plain(".nan"), PlainScalar::Float(value) if value.is_nan()));
+        assert!(matches!(resolve_plain(".nan"), PlainScalar::Float(value) if value.is_nan()));
         for text in [
             "1e3", "1.5e3", ".", "-.5", "1.2.3", "10.0.0.1", ".inF", "-.nan", "1.e", "+.",
         ] {
-            assert_eq!(plain(text), PlainScalar::Str, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Str, "{text}");
         }
     }
 
@@ -410,10 +410,10 @@ mod tests {
             "2001-1-4 1:59:43",
             "2001-12-15 2:59:43.10Z",
         ] {
-            assert_eq!(plain(text), PlainScalar::Timestamp, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Timestamp, "{text}");
         }
         for text in ["2024-1-1", "2024-01-01x", "2024-01", "2024-01-01 10:00"] {
-            assert_eq!(plain(text), PlainScalar::Str, "{text}");
+            assert_eq!(resolve_plain(text), PlainScalar::Str, "{text}");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 /// A timestamp of YAML as `str(datetime)` has it: `2001-12-14t21:59:43.10-5` becomes `2001-12-14 21:59:43.100000-05:00`.
 /// A date stays as it is.
-pub fn printed(text: &str) -> String {
+pub fn format_as_python(text: &str) -> String {
     let Some(at) = text.find(['T', 't', ' ', '\t']) else {
         return text.to_owned();
     };
@@ -44,7 +44,7 @@ fn offset(zone: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::printed;
+    use super::format_as_python;
 
     #[test]
     fn points_in_time_print_as_in_python() {
@@ -58,7 +58,7 @@ mod tests {
             ("2001-12-14 21:59:43.000 -5", "2001-12-14 21:59:43-05:00"),
             ("2001-12-14   21:59:43", "2001-12-14 21:59:43"),
         ] {
-            assert_eq!(printed(written), expected);
+            assert_eq!(format_as_python(written), expected);
         }
     }
 }

@@ -190,7 +190,7 @@ pub async fn newest(
 
 /// Tell all stores that have the set whether it is proven. It is so wherever copies lie: a store that fails is told, and stops
 /// nothing.
-pub async fn prove(places: &BackupLocations, set: &BackupSet, sink: &dyn EventSink) {
+pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: &dyn EventSink) {
     let told = places
         .stores
         .iter()

@@ -51,7 +51,7 @@ pub async fn drill(
         .snapshot
         .as_ref()
         .ok_or_else(|| StepFailure::new("there is no snapshot of etcd in it"))?;
-    sound(site, set).await?;
+    verify_files(site, set).await?;
     match cluster_identity::expected_cluster(site).await? {
         Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
             StepFailure::new(format!("it is of another cluster: {why}"))
@@ -88,19 +88,19 @@ pub async fn drill(
                 seconds,
             };
             set.set_mark(&mark)?;
-            backup_locations::prove(&site.places(), set, sink).await;
+            backup_locations::sync_verification(&site.places(), set, sink).await;
             Ok(mark)
         }
         Err(why) => {
             set.revoke()?;
-            backup_locations::prove(&site.places(), set, sink).await;
+            backup_locations::sync_verification(&site.places(), set, sink).await;
             Err(why)
         }
     }
 }
 
 /// Every file of the set is what the manifest says, the archives of nodes too: a cluster isn't restored from etcd alone.
-async fn sound(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFailure> {
+async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFailure> {
     let (of, keys) = (set.clone(), site.backup_keys.clone());
     let verdict = tokio::task::spawn_blocking(move || snapshot::verify(&of, &keys))
         .await
@@ -200,7 +200,7 @@ pub(crate) async fn place(
     {
         return Ok(TemporaryEtcdHost::Node(node));
     }
-    if let Some(programs) = found.iter().find(|p| p.version.takes(of)) {
+    if let Some(programs) = found.iter().find(|p| p.version.can_start_from(of)) {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
     let there: Vec<String> = found
@@ -239,7 +239,7 @@ async fn on_node(
         .collect();
     for (remote, release) in tries {
         match NodeEtcd::prepare(remote, release).await {
-            Ok(Some(node)) if node.version.takes(of) => return Some(node),
+            Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),
             Ok(Some(node)) => node.stop().await,
             Ok(None) => {}
             Err(error) => note(

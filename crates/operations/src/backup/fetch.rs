@@ -42,7 +42,7 @@ pub fn fetch(
     } else {
         nodes.iter().collect()
     } {
-        let (opened, archive) = set.verified(node, keys)?;
+        let (opened, archive) = set.read_verified_archive(node, keys)?;
         put(&archive.archive, opened.path())?;
     }
     Ok(written)

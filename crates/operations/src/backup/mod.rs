@@ -61,13 +61,13 @@ pub async fn create(
         etcd: &etcd,
         source: &source,
     };
-    let set = of(site, what, origin, uid, sink).await?;
+    let set = take_set(site, what, origin, uid, sink).await?;
     cluster_identity::note_seen(site, &etcd, &source, sink).await;
     Ok(set)
 }
 
 /// A set with this snapshot, and everything else of the hosts.
-pub(crate) async fn of(
+pub(crate) async fn take_set(
     site: &ClusterSite,
     what: &CreateBackupOptions,
     origin: SnapshotSource<'_>,

@@ -25,7 +25,7 @@ impl PrunePlan {
         sets.filter_map(|(set, fate)| Some((set, fate.as_ref()?)))
     }
 
-    pub fn going(&self) -> impl Iterator<Item = &BackupSet> {
+    pub fn sets_to_remove(&self) -> impl Iterator<Item = &BackupSet> {
         let gone = self
             .sets()
             .filter(|(_, fate)| **fate == RetentionDecision::Remove);
@@ -123,7 +123,7 @@ pub async fn remove(
             place: pruning.location_listing.place().to_owned(),
             ..PruneResult::default()
         };
-        for set in pruning.going() {
+        for set in pruning.sets_to_remove() {
             let name = &set.manifest.set;
             let gone = match &pruning.location_listing.store {
                 None => set.remove(),

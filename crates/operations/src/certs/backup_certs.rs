@@ -110,14 +110,14 @@ pub async fn restore(
         true => None,
         false => Some(
             FileLock::take(&site.locks, &site.cluster, holder)
-                .map_err(|error| RestoreFailure::Locked(locked(&error)))?,
+                .map_err(|error| RestoreFailure::Locked(lock_failure(&error)))?,
         ),
     };
     let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
     let set = cluster_identity::newest(site, &what.node, what.set.as_deref()).map_err(refused)?;
     let name = set.manifest.set.clone();
     // What is damaged is told before anything is connected.
-    set.verified(&what.node, &site.backup_keys)
+    set.read_verified_archive(&what.node, &site.backup_keys)
         .map_err(|error| refused(error.into()))?;
     let mut options = what.options.clone();
     options.keys = site.backup_keys.clone();
@@ -166,11 +166,11 @@ pub async fn restore(
     }
     kopsrun_backup::restore(&set, &remote, &live, &options, sink)
         .await
-        .map_err(|halfway| stopped(halfway, changed.len()))?;
+        .map_err(|halfway| partial_restore_failure(halfway, changed.len()))?;
     Ok(restored(false))
 }
 
-fn locked(error: &LockError) -> StepFailure {
+fn lock_failure(error: &LockError) -> StepFailure {
     let failure = StepFailure::new(error.to_string());
     match error {
         LockError::Held { .. } => failure.hint("wait for it to end, or stop it"),
@@ -179,7 +179,7 @@ fn locked(error: &LockError) -> StepFailure {
 }
 
 /// A restore that failed while it wrote `all` files.
-fn stopped(halfway: PartialRestore, all: usize) -> RestoreFailure {
+fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailure {
     let mut failure: StepFailure = halfway.error.into();
     failure.message = format!(
         "{} of {all} files were written, then: {}",

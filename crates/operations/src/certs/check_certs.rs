@@ -37,7 +37,7 @@ pub struct NodeCertificateCheck {
 }
 
 impl NodeCertificateCheck {
-    pub fn bad(&self) -> bool {
+    pub fn has_problems(&self) -> bool {
         self.certificates.iter().any(|c| !c.wrong.is_empty())
     }
 }
@@ -57,7 +57,7 @@ pub async fn check(
         Some(remote) => (Box::new(remote), "the node itself".to_owned()),
         None => {
             let set = newest(site, node, set)?;
-            let (tar, _) = set.verified(node, &site.backup_keys)?;
+            let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
             let archived = ArchivedHost {
                 node: node.to_owned(),
                 tar,

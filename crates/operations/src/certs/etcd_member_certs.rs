@@ -89,7 +89,7 @@ pub(crate) async fn check_member_certificates(
     let mut verdicts = Vec::new();
     for wanted in required_certificates(settings, addresses) {
         let there = read_certificate(host_access, &wanted).await?;
-        verdicts.push(verdict(&wanted, &there, live, Timestamp::now()));
+        verdicts.push(check_file(&wanted, &there, live, Timestamp::now()));
     }
     Ok(verdicts)
 }
@@ -161,7 +161,7 @@ fn required_certificates(
     all
 }
 
-fn verdict(
+fn check_file(
     wanted: &WantedCertificate,
     there: &CertificateFiles,
     live: Option<&CertificateInfo>,
@@ -192,7 +192,7 @@ fn verdict(
                     info.issuer, authority.subject
                 ));
             }
-            if let Some(fault) = ends(authority, now) {
+            if let Some(fault) = expiry_warning(authority, now) {
                 wrong.push(format!("its authority {path}: {fault}"));
             }
             if live.is_some_and(|live| live.spki_sha256 != authority.spki_sha256) {
@@ -217,7 +217,7 @@ pub(crate) fn faults(
     names: &BTreeSet<String>,
     now: Timestamp,
 ) -> Vec<String> {
-    let lacking = names.iter().filter(|name| !info.covers(name));
+    let lacking = names.iter().filter(|name| !info.covers_host(name));
     let lacking: Vec<&str> = lacking.map(String::as_str).collect();
     let names = (!lacking.is_empty()).then(|| {
         format!(
@@ -226,10 +226,10 @@ pub(crate) fn faults(
             info.sans.join(", ")
         )
     });
-    names.into_iter().chain(ends(info, now)).collect()
+    names.into_iter().chain(expiry_warning(info, now)).collect()
 }
 
-fn ends(info: &CertificateInfo, now: Timestamp) -> Option<String> {
+fn expiry_warning(info: &CertificateInfo, now: Timestamp) -> Option<String> {
     let day = info.not_after.strftime("%F");
     match info.not_after {
         end if end < now => Some(format!("it ended on {day}")),

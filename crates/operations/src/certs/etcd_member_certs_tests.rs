@@ -70,7 +70,9 @@ fn what_is_wrong_with_a_certificate_is_said() {
     let good = || there(info(&["IP:10.0.0.3", "IP:10.0.0.4"]));
     let live = good().authority;
     let wrong = |there: &CertificateFiles, now| {
-        verdict(&wanted, there, live.as_ref(), now).wrong.join("; ")
+        check_file(&wanted, there, live.as_ref(), now)
+            .wrong
+            .join("; ")
     };
     assert_eq!(wrong(&good(), now), "");
     assert_eq!(

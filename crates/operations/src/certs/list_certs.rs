@@ -71,7 +71,7 @@ pub struct CertificateListing {
 impl CertificateListing {
     /// Something has to be done: an end that is near, a key that doesn't fit or that others can read, a node that can't be
     /// read.
-    pub fn bad(&self) -> bool {
+    pub fn needs_attention(&self) -> bool {
         let bad = |line: &CertificateLine| {
             line.state >= CertificateState::Critical || !line.problems.is_empty()
         };

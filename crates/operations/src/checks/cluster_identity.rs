@@ -150,7 +150,7 @@ pub(crate) fn last_seen(
 }
 
 /// Runs through this inventory, or through another by which the same cluster was seen; the oldest first.
-pub(crate) fn runs(site: &ClusterSite, meant: Option<&KnownCluster>) -> Vec<RunSummary> {
+pub(crate) fn cluster_runs(site: &ClusterSite, meant: Option<&KnownCluster>) -> Vec<RunSummary> {
     let known = KnownClusters::read(&site.backups).unwrap_or_default();
     let mut runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
     runs.retain(|run| {
@@ -162,7 +162,7 @@ pub(crate) fn runs(site: &ClusterSite, meant: Option<&KnownCluster>) -> Vec<RunS
                 .0
                 .get(&inventory)
                 .zip(meant)
-                .is_some_and(|(seen, meant)| meant.is(&seen.fingerprint))
+                .is_some_and(|(seen, meant)| meant.matches_fingerprint(&seen.fingerprint))
     });
     runs
 }

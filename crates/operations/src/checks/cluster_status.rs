@@ -109,7 +109,12 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     let etcd = etcd.map_err(|why| seen("etcd", why)).ok();
     let unread = listing.unread.iter();
     problems.extend(unread.map(|(host, why)| format!("{host} can't be entered: {why}")));
-    problems.extend(kubernetes.iter().flat_map(|k| &k.nodes).filter_map(unwell));
+    problems.extend(
+        kubernetes
+            .iter()
+            .flat_map(|k| &k.nodes)
+            .filter_map(node_problem),
+    );
     problems.extend(etcd.iter().flat_map(ailing));
     let soon = |line: &&CertificateLine| line.state > CertificateState::Fine;
     let sets = meant
@@ -122,7 +127,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
             None
         }
     };
-    let runs = cluster_identity::runs(site, meant.ok().flatten().as_ref());
+    let runs = cluster_identity::cluster_runs(site, meant.ok().flatten().as_ref());
     let overview = ClusterOverview {
         certificate: listing
             .certificates
@@ -195,7 +200,7 @@ fn roles(node: &Node) -> Vec<String> {
         .collect()
 }
 
-fn unwell(node: &NodeLine) -> Option<String> {
+fn node_problem(node: &NodeLine) -> Option<String> {
     match node.ready.as_str() {
         "True" => None,
         "False" => Some(format!("{} is not ready", node.name)),

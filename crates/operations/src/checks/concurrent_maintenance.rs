@@ -24,11 +24,11 @@ pub async fn find_maintenance(
         kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
     )?;
     let now = Timestamp::now();
-    let mut found = cordoned(nodes);
+    let mut found = foreign_cordons(nodes);
     found.extend(sets.iter().flatten().flat_map(|set| restarts(set, now)));
     found.extend(plans.iter().flatten().filter_map(upgrades));
-    found.extend(machines.iter().flatten().filter_map(leaves));
-    found.extend(kept(nodes));
+    found.extend(machines.iter().flatten().filter_map(machine_deletion));
+    found.extend(managed_by_cluster_api(nodes));
     Ok(found)
 }
 
@@ -42,7 +42,7 @@ pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
     Err(failure.hint("wait until they are done; --despite-others goes on beside them"))
 }
 
-fn cordoned(nodes: &[Node]) -> Vec<String> {
+fn foreign_cordons(nodes: &[Node]) -> Vec<String> {
     let by = |node: &Node| {
         let cordon = cordoned_by(node).filter(|cordon| !cordon.ours)?;
         Some(format!("{} is cordoned by {cordon}", node::name(node)))
@@ -94,14 +94,14 @@ fn upgrades(plan: &Value) -> Option<String> {
     })
 }
 
-fn leaves(machine: &Value) -> Option<String> {
+fn machine_deletion(machine: &Value) -> Option<String> {
     machine["metadata"]["deletionTimestamp"].as_str()?;
     let name = machine["metadata"]["name"].as_str().unwrap_or_default();
     Some(format!("Cluster API removes the machine {name}"))
 }
 
 /// Nodes that Cluster API replaces by itself, whatever is done to them: one sentence for all.
-fn kept(nodes: &[Node]) -> Option<String> {
+fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
     let of_it = |node: &&Node| {
         let mut annotations = node.metadata.annotations.iter().flatten();
         annotations.any(|(key, _)| key == MACHINE) || taints(node).iter().any(|t| t.key == OUTDATED)
@@ -158,9 +158,9 @@ mod tests {
         assert_eq!(upgrades(&plan(&json!([]))), None);
         assert_eq!(upgrades(&plan(&Value::Null)), None);
         let mut machine = json!({ "metadata": { "name": "m-1" } });
-        assert_eq!(leaves(&machine), None);
+        assert_eq!(machine_deletion(&machine), None);
         machine["metadata"]["deletionTimestamp"] = json!("2026-12-01T09:00:00Z");
-        assert!(leaves(&machine).is_some());
+        assert!(machine_deletion(&machine).is_some());
 
         let node = |name: &str, more: Value| -> Node {
             let mut node = json!({ "metadata": { "name": name }, "spec": {} });
@@ -179,10 +179,10 @@ mod tests {
             node("c", cordoned_one),
             node("d", json!({})),
         ];
-        assert!(kept(&nodes).is_some_and(|s| s.contains("a and 1 others")));
-        assert_eq!(kept(&nodes[2..]), None);
-        assert_eq!(cordoned(&nodes), ["c is cordoned by somebody"]);
-        assert!(refuse(&cordoned(&nodes), false).is_err());
-        assert!(refuse(&cordoned(&nodes), true).is_ok() && refuse(&[], false).is_ok());
+        assert!(managed_by_cluster_api(&nodes).is_some_and(|s| s.contains("a and 1 others")));
+        assert_eq!(managed_by_cluster_api(&nodes[2..]), None);
+        assert_eq!(foreign_cordons(&nodes), ["c is cordoned by somebody"]);
+        assert!(refuse(&foreign_cordons(&nodes), false).is_err());
+        assert!(refuse(&foreign_cordons(&nodes), true).is_ok() && refuse(&[], false).is_ok());
     }
 }

@@ -23,7 +23,9 @@ pub(crate) struct PlanPart {
 
 impl PlanPart {
     pub(crate) fn new(notes: Vec<String>, steps: Vec<Box<dyn OperationStep>>) -> Self {
-        let planned = steps.iter().map(|s| engine::planned(s.as_ref(), false));
+        let planned = steps
+            .iter()
+            .map(|s| engine::planned_step(s.as_ref(), false));
         Self {
             planned: planned.collect(),
             notes,
@@ -33,7 +35,11 @@ impl PlanPart {
     }
 
     /// With a file of the run, from which a later one learns what this one set out to do.
-    pub(crate) fn keeps(mut self, name: &'static str, intent: &impl serde::Serialize) -> Self {
+    pub(crate) fn with_intent_file(
+        mut self,
+        name: &'static str,
+        intent: &impl serde::Serialize,
+    ) -> Self {
         self.keeps
             .push((name, serde_json::to_vec_pretty(intent).unwrap_or_default()));
         self
@@ -41,11 +47,11 @@ impl PlanPart {
 
     /// One more step at its end, if there is one.
     pub(crate) fn ends_with(self, step: Option<Box<dyn OperationStep>>) -> Self {
-        self.then(Self::new(Vec::new(), step.into_iter().collect()))
+        self.followed_by(Self::new(Vec::new(), step.into_iter().collect()))
     }
 
     /// This part, and then the other.
-    pub(crate) fn then(mut self, other: Self) -> Self {
+    pub(crate) fn followed_by(mut self, other: Self) -> Self {
         self.notes.extend(other.notes);
         self.planned.extend(other.planned);
         self.steps.extend(other.steps);

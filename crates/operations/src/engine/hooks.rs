@@ -131,12 +131,12 @@ pub fn step(
         host: host.to_owned(),
         ran: AtomicBool::new(false),
     };
-    hook.hooks.check(site, run, hook.occasion())?;
+    hook.hooks.check(site, run, hook.hook_variables())?;
     Ok(Some(Box::new(hook)))
 }
 
 impl HookStep {
-    fn occasion(&self) -> HookVariables<'_> {
+    fn hook_variables(&self) -> HookVariables<'_> {
         HookVariables {
             operation: self.operation,
             host: &self.host,
@@ -176,7 +176,7 @@ impl OperationStep for HookStep {
 
     fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
         Box::pin(async {
-            let of = self.occasion();
+            let of = self.hook_variables();
             self.hooks
                 .run(self.moment, &self.site, &self.run, of)
                 .await?;

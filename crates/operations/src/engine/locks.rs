@@ -18,7 +18,7 @@ pub(crate) fn lock_controller(
     if plan_only {
         return Ok(None);
     }
-    let holder = LockHolder::of(run.meta());
+    let holder = LockHolder::from_run(run.meta());
     let lock = FileLock::take(&site.locks, &site.cluster, &holder).map_err(|error| {
         let failure = StepFailure::new(error.to_string());
         OperationStop::Locked(match error {
@@ -40,7 +40,7 @@ pub(crate) fn lock_controller(
 
 /// What the key in the cluster holds while this run has it. Made once a run: it says since when.
 pub(crate) fn lock_value(run: &RecordedRun) -> String {
-    serde_json::to_string(&LockHolder::of(run.meta())).unwrap_or_default()
+    serde_json::to_string(&LockHolder::from_run(run.meta())).unwrap_or_default()
 }
 
 /// The lock in the cluster, which holds `mark` while it is ours.

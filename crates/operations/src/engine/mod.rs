@@ -41,7 +41,7 @@ impl StepFailure {
         }
     }
 
-    pub fn stopped() -> Self {
+    pub fn stopped_by_operator() -> Self {
         Self::new("stopped by the operator")
     }
 
@@ -109,7 +109,7 @@ pub trait OperationStep: Send + Sync {
 }
 
 /// A step as the plan shows it.
-pub fn planned(step: &dyn OperationStep, done: bool) -> PlannedStep {
+pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
     PlannedStep {
         id: step.id().to_owned(),
         title: step.title(),
@@ -139,7 +139,7 @@ pub async fn run(
 ) -> io::Result<StepsEnd> {
     for (index, step) in steps.iter().enumerate() {
         let (begun, failure) = match stop.is_cancelled() {
-            true => (index, StepFailure::stopped()),
+            true => (index, StepFailure::stopped_by_operator()),
             false => match run_recorded(step.as_ref(), sink).await? {
                 Ok(()) => continue,
                 Err(failure) => (index + 1, failure),

@@ -24,7 +24,7 @@ where
             Err(why) => why,
         };
         if stop.is_cancelled() {
-            return Err(StepFailure::stopped());
+            return Err(StepFailure::stopped_by_operator());
         }
         if begin.elapsed() > limit {
             return Err(late(why));

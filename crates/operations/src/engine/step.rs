@@ -82,7 +82,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
     }
 
     /// The step, ready for the engine.
-    pub(crate) fn on(self, context: &Arc<C>) -> Box<dyn OperationStep> {
+    pub(crate) fn bind_context(self, context: &Arc<C>) -> Box<dyn OperationStep> {
         Box::new(BoundStep(self, Arc::clone(context)))
     }
 }

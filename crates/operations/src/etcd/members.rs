@@ -149,7 +149,7 @@ fn check_rules(
     }
 }
 
-fn after(voters: VoterCount, change: MembershipChange) -> Result<String, StepFailure> {
+fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<String, StepFailure> {
     let then = voters
         .step(change)
         .map_err(|why| StepFailure::new(why.to_string()))?;
@@ -195,7 +195,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
     }
     Ok(vec![
         format!("add {url} as a learner, which doesn't count for the quorum"),
-        after(voters, MembershipChange::AddLearner)?,
+        describe_outcome(voters, MembershipChange::AddLearner)?,
     ])
 }
 
@@ -228,7 +228,7 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
         "remove {}; its data stay on its disk",
         describe_member(&seen.member)
     ));
-    plan.push(after(voters, change)?);
+    plan.push(describe_outcome(voters, change)?);
     Ok(plan)
 }
 
@@ -261,13 +261,13 @@ pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, Ste
 }
 
 /// Before a member stops for a while: a leader that hands over costs no election.
-pub(crate) async fn hand_over(
+pub(crate) async fn move_leader_away(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,
 ) -> Result<(), StepFailure> {
     if view.leader == Some(id)
-        && let Ok(heir) = heir(view, id)
+        && let Ok(heir) = best_successor(view, id)
     {
         etcd.move_leader(heir.id).await?;
     }
@@ -281,7 +281,7 @@ pub(crate) async fn remove_by_id(
     id: u64,
 ) -> Result<(), StepFailure> {
     if view.leader == Some(id) {
-        let heir = heir(view, id)?;
+        let heir = best_successor(view, id)?;
         etcd.move_leader(heir.id).await?;
     }
     Ok(etcd.remove(id).await?)
@@ -310,7 +310,7 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
         .hint("wait until it has caught up")),
         _ => Ok(vec![
             format!("promote {} to a voter", describe_member(&seen.member)),
-            after(voters, MembershipChange::Promote)?,
+            describe_outcome(voters, MembershipChange::Promote)?,
         ]),
     }
 }
@@ -450,7 +450,7 @@ impl CheckedChange {
             Err(LeaseError::Etcd(error)) => return Err(error.into()),
         };
         let done = match self.check_again().await {
-            Ok(()) => self.act(sink).await,
+            Ok(()) => self.apply_change(sink).await,
             Err(why) => Err(why),
         };
         if let Some(lease) = lease {
@@ -478,7 +478,7 @@ impl CheckedChange {
             )
     }
 
-    async fn act(&self, sink: &dyn EventSink) -> Result<String, StepFailure> {
+    async fn apply_change(&self, sink: &dyn EventSink) -> Result<String, StepFailure> {
         let (etcd, view) = (&self.etcd, &self.view);
         match &self.member_change {
             MemberChange::Add(url) => {
@@ -529,7 +529,7 @@ impl CheckedChange {
     ) -> Result<String, StepFailure> {
         let chosen = defragment(&self.view, member, free)?;
         for seen in &chosen {
-            self.all_well().await?;
+            self.wait_until_healthy().await?;
             self.etcd.defragment(&seen.member).await?;
             let now = self.etcd.member_health(seen.member.clone()).await;
             sink.emit(RunEvent::Note {
@@ -538,14 +538,14 @@ impl CheckedChange {
                 host: None,
             });
         }
-        self.all_well().await?;
+        self.wait_until_healthy().await?;
         Ok(match chosen.len() {
             0 => "no database has so much free space".to_owned(),
             count => format!("{count} databases are rewritten"),
         })
     }
 
-    async fn all_well(&self) -> Result<(), StepFailure> {
+    async fn wait_until_healthy(&self) -> Result<(), StepFailure> {
         let begin = Instant::now();
         loop {
             let view = self.etcd.cluster_view().await?;
@@ -611,7 +611,7 @@ impl CheckedChange {
 }
 
 /// The healthy voter that has applied most.
-fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
+fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
     view.members
         .iter()
         .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)
@@ -621,7 +621,7 @@ fn heir(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
 }
 
 /// Whether all members have the same keys and history, by etcd's own hash at one revision.
-pub async fn same_data(site: &ClusterSite) -> Result<(i64, bool, Vec<String>), StepFailure> {
+pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String>), StepFailure> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
     if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {

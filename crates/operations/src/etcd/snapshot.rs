@@ -90,12 +90,12 @@ fn source(view: &ClusterView) -> Result<SnapshotMember, StepFailure> {
         let failure = StepFailure::new("no member answers, so there is nothing to take a snapshot from");
         view.members
             .iter()
-            .fold(failure, |f, s| f.hint(down(s)))
+            .fold(failure, |f, s| f.hint(describe_unhealthy(s)))
             .hint("a data directory that is left on a disk can be copied; see member/snap/db below it")
     })
 }
 
-fn down(seen: &ObservedMember) -> String {
+fn describe_unhealthy(seen: &ObservedMember) -> String {
     match &seen.health {
         kopsrun_cluster::MemberHealth::Sick { reason } => {
             format!("{}: {reason}", seen.member.label())
@@ -117,7 +117,7 @@ pub struct SnapshotVerdict {
 pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
     let mut verdict = SnapshotVerdict::default();
     for archive in &set.manifest.nodes {
-        if let Err(error) = set.verified(&archive.node, keys) {
+        if let Err(error) = set.read_verified_archive(&archive.node, keys) {
             verdict.add(error);
         }
     }

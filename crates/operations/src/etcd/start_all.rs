@@ -79,7 +79,9 @@ pub async fn run(
     ];
     let part = PlanPart::new(
         notes,
-        steps.map(|step| step.point_of_no_return().on(&work)).into(),
+        steps
+            .map(|step| step.point_of_no_return().bind_context(&work))
+            .into(),
     );
     let title = "Start all members of etcd together".to_owned();
     let manner = RunManner {
@@ -147,11 +149,11 @@ fn check_hosts(hosts: &[RestoreHost], all: usize) -> Result<(), StepFailure> {
             _ => None,
         })
         .collect();
-    enough(&clusters, all)
+    check_majority(&clusters, all)
 }
 
 /// Pure: enough hosts, of one cluster.
-fn enough(clusters: &[(String, u64)], all: usize) -> Result<(), StepFailure> {
+fn check_majority(clusters: &[(String, u64)], all: usize) -> Result<(), StepFailure> {
     if let Some((first, id)) = clusters.first()
         && let Some((host, other)) = clusters.iter().find(|(_, other)| other != id)
     {
@@ -190,7 +192,7 @@ impl ColdstartContext {
     }
 
     /// Why it doesn't serve yet; none: all that were started do.
-    async fn unformed(&self) -> Option<String> {
+    async fn why_not_formed(&self) -> Option<String> {
         let view = match status::open(&self.site).await {
             Ok((etcd, _)) => match etcd.cluster_view().await {
                 Ok(view) => view,
@@ -220,11 +222,11 @@ impl ColdstartContext {
     }
 
     async fn check_started(&self) -> Result<StepCheck, StepFailure> {
-        let running = try_join_all(self.hosts.iter().map(RestoreHost::running)).await?;
+        let running = try_join_all(self.hosts.iter().map(RestoreHost::running_processes)).await?;
         if running.iter().any(|running| !running.etcd) {
             return Ok(StepCheck::Needed);
         }
-        Ok(match self.unformed().await {
+        Ok(match self.why_not_formed().await {
             None => StepCheck::Done(format!("{} members serve", self.hosts.len())),
             Some(_) => StepCheck::Needed,
         })
@@ -233,7 +235,7 @@ impl ColdstartContext {
     async fn start(&self) -> Result<(), StepFailure> {
         self.parts("start").await?;
         let look = async || {
-            let Some(why) = self.unformed().await else {
+            let Some(why) = self.why_not_formed().await else {
                 return Ok(Ok(()));
             };
             self.run.emit(RunEvent::Progress {
@@ -296,10 +298,10 @@ mod tests {
                 .map(|(n, id)| (format!("node{n}"), *id))
                 .collect()
         };
-        assert!(enough(&clusters(&[7, 7]), 3).is_ok());
-        let few = enough(&clusters(&[7, 7]), 4).expect_err("2 of 4");
+        assert!(check_majority(&clusters(&[7, 7]), 3).is_ok());
+        let few = check_majority(&clusters(&[7, 7]), 4).expect_err("2 of 4");
         assert!(few.message.contains("3 are needed") && few.hints[0].contains("recover"));
-        let two = enough(&clusters(&[7, 8, 7]), 3).expect_err("two clusters");
+        let two = check_majority(&clusters(&[7, 8, 7]), 3).expect_err("two clusters");
         assert!(two.message.contains("never form one"));
     }
 }

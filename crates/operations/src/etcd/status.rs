@@ -91,7 +91,7 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
         let is_last = Instant::now() > until;
         let view = etcd.cluster_view().await?;
         let voters = view.voters();
-        if is_last || !view.stale && voters.has_quorum() || !view.enough_run() {
+        if is_last || !view.stale && voters.has_quorum() || !view.quorum_is_running() {
             return Ok(view);
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
@@ -111,7 +111,7 @@ pub async fn open(site: &ClusterSite) -> Result<(EtcdCluster, Vec<(String, Strin
 }
 
 /// The same for those who share it, and want a sentence where it fails.
-pub async fn shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, String> {
+pub async fn connect_shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, String> {
     let opened = open_within(&site, Duration::from_secs(4)).await;
     opened
         .map(|(etcd, _)| Arc::new(etcd))

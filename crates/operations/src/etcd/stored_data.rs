@@ -82,6 +82,6 @@ pub(crate) async fn voters(
 pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
     let data = "[ ! -e /var/lib/etcd/member ] || echo data";
     matches!(etcd_settings::settings(remote).await, Ok(None))
-        && !super::restore_etcd::detect_quorum::runs(remote).await
+        && !super::restore_etcd::detect_quorum::may_run_etcd(remote).await
         && remote.script(data).await.is_ok_and(|said| said.is_empty())
 }

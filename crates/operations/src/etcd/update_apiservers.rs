@@ -43,7 +43,7 @@ pub(crate) struct UpdateApiServers {
 }
 
 /// The text with the members that there are; none: it names them already, or only the member of its own host.
-fn pointed(text: &str, members: &BTreeSet<String>) -> Option<String> {
+fn rewrite_etcd_servers(text: &str, members: &BTreeSet<String>) -> Option<String> {
     let at = text.find(FLAG)? + FLAG.len();
     let ends = |c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '\\');
     let length = text[at..].find(ends).unwrap_or(text.len() - at);
@@ -61,7 +61,9 @@ fn pointed(text: &str, members: &BTreeSet<String>) -> Option<String> {
 
 /// An API server runs that was started when the members were others.
 fn is_behind(running: &str, members: &BTreeSet<String>) -> bool {
-    running.lines().any(|line| pointed(line, members).is_some())
+    running
+        .lines()
+        .any(|line| rewrite_etcd_servers(line, members).is_some())
 }
 
 impl UpdateApiServers {
@@ -69,7 +71,7 @@ impl UpdateApiServers {
         StepDefinition::new("etcd-servers", Self::check_servers, Self::point)
             .title("Tell the API servers who the members of etcd are")
             .sentence("their --etcd-servers, one API server at a time, each ready before the next")
-            .on(&Arc::new(self))
+            .bind_context(&Arc::new(self))
     }
 
     fn planes(&self) -> Vec<String> {
@@ -83,14 +85,16 @@ impl UpdateApiServers {
 
     async fn members(&self) -> Result<BTreeSet<String>, StepFailure> {
         let members = self.etcd.members().await?;
-        let voters = members.into_iter().filter(|m| !m.learner && m.started());
+        let voters = members
+            .into_iter()
+            .filter(|m| !m.learner && m.has_started());
         Ok(voters
             .filter_map(|m| m.client_urls.into_iter().next())
             .collect())
     }
 
     /// The file of this host that names others, as it should be.
-    async fn behind(
+    async fn outdated_file(
         &self,
         host: &str,
         members: &BTreeSet<String>,
@@ -101,7 +105,7 @@ impl UpdateApiServers {
         let old = is_behind(&remote.script(RUNNING).await?, members);
         Ok(files.into_iter().find_map(|(path, content)| {
             let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
-            let text = match pointed(&text, members) {
+            let text = match rewrite_etcd_servers(&text, members) {
                 None if old && text.contains(FLAG) => text,
                 changed => changed?,
             };
@@ -113,7 +117,7 @@ impl UpdateApiServers {
         let members = self.members().await?;
         for host in self.planes() {
             // One that can't be entered can't be told anything either.
-            if let Ok(Some(_)) = self.behind(&host, &members).await {
+            if let Ok(Some(_)) = self.outdated_file(&host, &members).await {
                 return Ok(StepCheck::Needed);
             }
         }
@@ -126,7 +130,8 @@ impl UpdateApiServers {
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
         for host in self.planes() {
-            let Ok(Some((remote, path, content, text))) = self.behind(&host, &members).await else {
+            let Ok(Some((remote, path, content, text))) = self.outdated_file(&host, &members).await
+            else {
                 continue;
             };
             let [mode, owner, group] = &content.rights();
@@ -140,14 +145,14 @@ impl UpdateApiServers {
                     .run(remote.task("systemd", args), IndexMap::new())
                     .await?;
             }
-            self.restarted(&remote, &members).await?;
-            api::serves(&self.site, &host, SERVES, &self.stop).await?;
+            self.wait_for_restart(&remote, &members).await?;
+            api::wait_for_apiserver(&self.site, &host, SERVES, &self.stop).await?;
         }
         Ok(())
     }
 
     /// Until then the old one answers that it is ready.
-    async fn restarted(
+    async fn wait_for_restart(
         &self,
         remote: &RemoteHost,
         members: &BTreeSet<String>,
@@ -182,16 +187,16 @@ mod tests {
         };
         let unit =
             "ExecStart=/x --etcd-servers=https://10.0.0.1:2379,https://10.0.0.2:2379 --v=2\n";
-        let now = pointed(unit, &urls(&[1, 3])).expect("a change");
+        let now = rewrite_etcd_servers(unit, &urls(&[1, 3])).expect("a change");
         assert_eq!(now, unit.replace("10.0.0.2", "10.0.0.3"));
-        assert_eq!(pointed(unit, &urls(&[1, 2])), None);
+        assert_eq!(rewrite_etcd_servers(unit, &urls(&[1, 2])), None);
         let manifest = "    - --etcd-servers=https://127.0.0.1:2379\n";
         assert_eq!(
-            pointed(manifest, &urls(&[1, 2])),
+            rewrite_etcd_servers(manifest, &urls(&[1, 2])),
             None,
             "its own member is enough for it"
         );
-        assert_eq!(pointed("no flag", &urls(&[1])), None);
-        assert_eq!(pointed(unit, &urls(&[])), None);
+        assert_eq!(rewrite_etcd_servers("no flag", &urls(&[1])), None);
+        assert_eq!(rewrite_etcd_servers(unit, &urls(&[])), None);
     }
 }

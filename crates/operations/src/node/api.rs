@@ -36,7 +36,7 @@ fn unready(told: &str) -> String {
 }
 
 /// Returns when the API server of the host says that it is ready.
-pub async fn serves(
+pub async fn wait_for_apiserver(
     site: &ClusterSite,
     host: &str,
     limit: Duration,

@@ -44,7 +44,7 @@ else case $(systemctl is-enabled "$u" 2>/dev/null) in enabled*) echo "ended $n $
 exit 0"#;
 
 impl ControlPlane {
-    pub(crate) async fn of(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
         Ok(Self::read(&remote.script(LOOK).await?))
     }
 
@@ -79,7 +79,7 @@ impl ControlPlane {
     }
 
     /// Why it isn't at work; none: it is, or there is none.
-    pub(crate) async fn lacks(&self, remote: &RemoteHost) -> Option<String> {
+    pub(crate) async fn why_not_serving(&self, remote: &RemoteHost) -> Option<String> {
         if let Some((name, _)) = self.ended.first() {
             return Some(format!("{name} doesn't run"));
         }
@@ -105,17 +105,23 @@ impl ControlPlane {
 }
 
 /// Why the control plane of this host isn't at work; none: it is, or there is none.
-pub(crate) async fn lacks(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
-    Ok(ControlPlane::of(remote).await?.lacks(remote).await)
+pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+    Ok(ControlPlane::read_from_host(remote)
+        .await?
+        .why_not_serving(remote)
+        .await)
 }
 
 /// Start what should run and doesn't, and wait until it is at work.
-pub(crate) async fn serves(
+pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
-    ControlPlane::of(remote).await?.start(remote).await?;
-    let look = async || Ok(lacks(remote).await?.map_or(Ok(()), Err));
+    ControlPlane::read_from_host(remote)
+        .await?
+        .start(remote)
+        .await?;
+    let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
     let late = |why| {
         StepFailure::new(format!(
             "{}: {why}, after {} s",

@@ -54,7 +54,7 @@ impl EtcdPrograms {
     }
 
     /// What was brought before.
-    pub(crate) fn brought(into: &Path) -> Option<Self> {
+    pub(crate) fn from_cache(into: &Path) -> Option<Self> {
         let told: Value = serde_json::from_slice(&fs::read(into.join(TOLD)).ok()?).ok()?;
         let restorer = ["etcdutl", "etcdctl"]
             .into_iter()
@@ -70,7 +70,7 @@ impl EtcdPrograms {
     }
 
     /// Copies of a host's programs in `into`; None where it lacks one.
-    pub(crate) async fn of(
+    pub(crate) async fn copy_from_host(
         remote: &RemoteHost,
         release: &str,
         into: &Path,
@@ -95,7 +95,7 @@ impl EtcdPrograms {
         let path = into.join(TOLD);
         fs::write(&path, told.to_string())
             .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;
-        Ok(Self::brought(into))
+        Ok(Self::from_cache(into))
     }
 }
 

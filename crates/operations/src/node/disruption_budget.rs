@@ -32,7 +32,7 @@ impl FromStr for BudgetShare {
 
 impl BudgetShare {
     /// At least one: a budget of none would end nothing.
-    pub fn of(self, nodes: usize) -> usize {
+    pub fn count_out_of(self, nodes: usize) -> usize {
         match self {
             Self::Nodes(count) => count,
             Self::Percent(share) => (nodes * share / 100).max(1),
@@ -71,7 +71,7 @@ impl DisruptionLimit {
     /// The nodes that may be worked on next, together. Those that are out of service already come first: they cost nothing.
     /// None although some wait: others that are out use up the budget.
     pub fn wave(&self, nodes: &[BudgetNode]) -> Vec<String> {
-        let most = self.total.of(nodes.len());
+        let most = self.total.count_out_of(nodes.len());
         let mut out = nodes.iter().filter(|node| !node.serves).count();
         let mut zones: BTreeMap<&str, usize> = BTreeMap::new();
         for node in nodes.iter().filter(|node| !node.serves) {

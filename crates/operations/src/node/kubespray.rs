@@ -20,7 +20,7 @@ pub(crate) struct KubesprayCheckout(PathBuf);
 
 impl KubesprayCheckout {
     /// The checkout that the inventory names for this host.
-    pub(crate) fn of(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+    pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
         let dir = PathBuf::from((site.variable)(host, "kubespray_dir").unwrap_or_default());
         match dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
             true => Ok(Self(dir)),

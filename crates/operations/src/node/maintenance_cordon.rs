@@ -21,18 +21,18 @@ pub fn by_a_run(cordon: &NodeCordon) -> bool {
 }
 
 /// A run has put this label on a node, for as long as it works there.
-pub fn is_ours((key, value): (&str, &str)) -> bool {
+pub fn is_maintenance_label((key, value): (&str, &str)) -> bool {
     (key, value) == (BALANCERS, OURS)
 }
 
-fn labelled(node: &Node) -> Option<&str> {
+fn balancer_label(node: &Node) -> Option<&str> {
     let labels = node.metadata.labels.as_ref()?;
     labels.get(BALANCERS).map(String::as_str)
 }
 
 /// A run holds the node.
 pub fn is_held(node: &Node) -> bool {
-    labelled(node) == Some(OURS) || cordoned_by(node).as_ref().is_some_and(by_a_run)
+    balancer_label(node) == Some(OURS) || cordoned_by(node).as_ref().is_some_and(by_a_run)
 }
 
 /// The id of the run that keeps pods off the node.
@@ -50,7 +50,7 @@ async fn label(kube: &KubeClient, node: &str, value: Option<&str>) -> Result<(),
 pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result<(), StepFailure> {
     let gone = || StepFailure::new(format!("the node {name} has gone"));
     let node = kube.node(name).await?.ok_or_else(gone)?;
-    if labelled(&node).is_none() {
+    if balancer_label(&node).is_none() {
         label(kube, name, Some(OURS)).await?;
     }
     if cordoned_by(&node).as_ref().is_none_or(by_a_run) {
@@ -60,7 +60,7 @@ pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result
 }
 
 /// What this run keeps out of service stays so when it has ended, as its person's wish.
-pub async fn hand_over(
+pub async fn keep_cordon(
     kube: &KubeClient,
     name: &str,
     run: &RecordedRun,
@@ -80,7 +80,7 @@ pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailur
     let Some(node) = kube.node(name).await? else {
         return Ok(format!("there is no node {name} any more"));
     };
-    if labelled(&node) == Some(OURS) {
+    if balancer_label(&node) == Some(OURS) {
         label(kube, name, None).await?;
     }
     match cordoned_by(&node) {

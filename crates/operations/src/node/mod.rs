@@ -128,7 +128,11 @@ pub fn is_plane(node: &Node) -> bool {
 }
 
 /// Groups say what a host is. One that is of the control plane and isn't in its group would be handled as a worker.
-pub fn is_told(site: &ClusterSite, node: &Node, host: &str) -> Result<(), StepFailure> {
+pub fn check_inventory_groups(
+    site: &ClusterSite,
+    node: &Node,
+    host: &str,
+) -> Result<(), StepFailure> {
     match is_plane(node) && !planes(site).iter().any(|plane| plane == host) {
         false => Ok(()),
         true => Err(StepFailure::new(format!(
@@ -177,7 +181,7 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
 }
 
 /// The node lives on this machine, not on an earlier one at its address.
-pub async fn is_at_home(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
+pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
     let told = machine.script(KUBELET).await?;
     let mut lines = told.lines();
     Ok(is_on(node, lines.next().unwrap_or_default().trim()) && lines.next().is_some())

@@ -45,11 +45,11 @@ pub(crate) struct PodProbe<'a> {
 }
 
 impl PodProbe<'_> {
-    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works`] said before the cluster was changed.
+    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
     ///
     /// # Errors
     /// After `limit` the probe still fails on this host, though it can work in this cluster.
-    pub(crate) async fn prove(
+    pub(crate) async fn verify_node(
         &self,
         host: &str,
         limit: Duration,
@@ -63,11 +63,12 @@ impl PodProbe<'_> {
         let (level, text) = match self.probe(host, node, DOUBT.min(limit)).await {
             Ok(shown) => (MessageLevel::Info, shown),
             Err(_)
-                if worked_before == Some(true) || worked_before.is_none() && self.works().await =>
+                if worked_before == Some(true)
+                    || worked_before.is_none() && self.works_on_other_nodes().await =>
             {
                 (MessageLevel::Info, self.probe(host, node, limit).await?)
             }
-            Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped()),
+            Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
             Err(why) => (
                 MessageLevel::Warning,
                 format!("not proven, because the test works on no other node either: {why}"),
@@ -86,7 +87,7 @@ impl PodProbe<'_> {
     }
 
     /// On one of two nodes that are in service.
-    pub(crate) async fn works(&self) -> bool {
+    pub(crate) async fn works_on_other_nodes(&self) -> bool {
         let nodes = self.kube.nodes().await.unwrap_or_default();
         let serving = nodes
             .iter()
@@ -119,7 +120,7 @@ impl PodProbe<'_> {
         self.kube.create_pod(&pod).await?;
         let look = || async {
             Ok(self
-                .ask(&remote, node::name(node), &mark)
+                .probe_from_pod(&remote, node::name(node), &mark)
                 .await
                 .map_err(|why| why.message))
         };
@@ -133,7 +134,7 @@ impl PodProbe<'_> {
     }
 
     /// DNS pods are the ones that network policies let everybody reach.
-    async fn ask(
+    async fn probe_from_pod(
         &self,
         remote: &RemoteHost,
         node: &str,

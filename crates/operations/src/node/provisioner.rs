@@ -18,7 +18,7 @@ pub(crate) enum NodeProvisioner {
 
 impl NodeProvisioner {
     /// The one that the inventory names for this host, if any. `choices` tells a person what may stand there.
-    pub(crate) fn of(
+    pub(crate) fn for_host(
         site: &ClusterSite,
         host: &str,
         choices: &str,
@@ -28,7 +28,7 @@ impl NodeProvisioner {
             "" => return Ok(None),
             "binaries" => Self::Binaries,
             "kubeadm" => Self::Kubeadm,
-            "kubespray" => Self::Kubespray(KubesprayCheckout::of(site, host)?),
+            "kubespray" => Self::Kubespray(KubesprayCheckout::for_host(site, host)?),
             path if path.starts_with('/') => Self::Own(path.to_owned()),
             other => {
                 let why = format!("{host}: there is no provisioner '{other}'");

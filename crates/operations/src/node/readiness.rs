@@ -91,7 +91,7 @@ pub async fn wait(
     let (begin, mut in_a_row, mut said) = (Instant::now(), 0, String::new());
     while in_a_row < SAMPLES {
         if stop.is_cancelled() {
-            return Err(StepFailure::stopped());
+            return Err(StepFailure::stopped_by_operator());
         }
         // An API server may start anew meanwhile: that is no fault of the node.
         let why = match unmet_condition(kube, name, wanted).await {

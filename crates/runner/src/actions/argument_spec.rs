@@ -101,7 +101,7 @@ fn check(level: &OptionLevel<'_>, given: &JsonObject, path: &str, errors: &mut V
     }
     rules_of_presence(level, given, &within, errors);
     for (name, option, value) in &values {
-        nested(name, option, value, path, errors);
+        check_suboptions(name, option, value, path, errors);
     }
     let known = |name: &String| {
         level
@@ -157,7 +157,7 @@ fn types(name: &str, option: &Json, value: &Json, path: &str, errors: &mut Vec<S
     let Some(elements) = option.get("elements").and_then(Json::as_str) else {
         return;
     };
-    for item in listed(value) {
+    for item in to_list(value) {
         if let Err(why) = convert(elements, &item) {
             errors.push(format!(
                 "Elements value for option '{name}'{} is of type {} and we were unable to convert to {elements}: {why}",
@@ -201,7 +201,7 @@ fn choices(name: &str, option: &Json, value: &Json, within: &str, errors: &mut V
 }
 
 /// Options of an option: a mapping, or a list of them.
-fn nested(name: &str, option: &Json, value: &Json, path: &str, errors: &mut Vec<String>) {
+fn check_suboptions(name: &str, option: &Json, value: &Json, path: &str, errors: &mut Vec<String>) {
     let Some(Json::Object(inner)) = option.get("options") else {
         return;
     };
@@ -367,7 +367,7 @@ fn is_true(value: Option<&Json>) -> bool {
 }
 
 /// What a list is made from: a list, text cut at commas, or a number.
-fn listed(value: &Json) -> Vec<Json> {
+fn to_list(value: &Json) -> Vec<Json> {
     match value {
         Json::Array(items) => items.clone(),
         Json::String(text) => text.split(',').map(Json::from).collect(),

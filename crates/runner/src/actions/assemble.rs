@@ -28,7 +28,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         Ok(BlobContent::File(path)) => std::fs::read(path),
         Err(fault) => Err(std::io::Error::other(fault.message)),
     };
-    let content = match fragments.joined(&dir, read) {
+    let content = match fragments.join_fragments(&dir, read) {
         Ok(content) => content,
         Err(failure) => return Ok(TaskResult::failed(failure.message)),
     };

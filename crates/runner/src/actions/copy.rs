@@ -179,7 +179,7 @@ async fn tree(
 ) -> Result<TaskResult, TaskProblem> {
     let mut args = match host::spec("copy").map(|spec| host::normalise(spec, &args)) {
         Some(Ok(args)) => args,
-        Some(Err(error)) => return Ok(call.refused(error)),
+        Some(Err(error)) => return Ok(call.argument_failure(error)),
         None => args,
     };
     args.retain(|name, _| !OF_ONE_FILE.contains(&name.as_str()));

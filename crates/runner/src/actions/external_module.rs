@@ -25,7 +25,7 @@ pub(crate) async fn request(
 ) -> Result<(Map<String, Json>, Vec<u8>), TaskProblem> {
     let (text, at, style) = match module.style {
         ArgumentStyle::Packed => {
-            let (text, at) = packed(call, module).await?;
+            let (text, at) = pack_module(call, module).await?;
             (text, at, "packed")
         }
         ArgumentStyle::Json => (read(call, module)?, 0, "json"),
@@ -55,7 +55,7 @@ fn arguments(call: &ModuleCall<'_>, module: &ExternalModule) -> Map<String, Json
         "_ansible_no_log": false,
         "_ansible_debug": false,
         "_ansible_verbosity": request.verbosity,
-        "_ansible_version": crate::task_variables::followed(),
+        "_ansible_version": crate::task_variables::ansible_version(),
         "_ansible_module_name": module.name,
         "_ansible_syslog_facility": "LOG_USER",
         "_ansible_selinux_special_fs": ["fuse", "nfs", "vboxsf", "ramfs", "9p", "vfat"],
@@ -74,7 +74,7 @@ fn arguments(call: &ModuleCall<'_>, module: &ExternalModule) -> Map<String, Json
     args
 }
 
-async fn packed(
+async fn pack_module(
     call: &ModuleCall<'_>,
     module: &Arc<ExternalModule>,
 ) -> Result<(Vec<u8>, usize), TaskProblem> {

@@ -30,7 +30,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     let before = checksum(&target);
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     let begin = format!(".{name}.{}.", call.host());
-    sweep(parent, &begin);
+    remove_stale_temporaries(parent, &begin);
     let beside = parent.join(format!("{begin}{}", std::process::id()));
     let mut args = Map::new();
     args.insert("src".to_owned(), src.as_str().into());
@@ -39,7 +39,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         call.flag("fail_on_missing", true).into(),
     );
     let task = call.task("fetch", args)?;
-    let at = call.whereabouts()?;
+    let at = call.host_target()?;
     let run = &call.attempt.batch.run;
     let outcome = match run.connect.fetch(&at, task, beside.clone()).await {
         Ok(outcome) => outcome,
@@ -58,7 +58,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
 }
 
 /// Removes what an earlier fetch of this file left whose process was killed: its number is the end of the name.
-fn sweep(dir: &Path, begin: &str) {
+fn remove_stale_temporaries(dir: &Path, begin: &str) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let process = name.to_str().and_then(|name| name.strip_prefix(begin));

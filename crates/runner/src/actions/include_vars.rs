@@ -6,7 +6,7 @@ use crate::task_result::{TaskEffect, TaskProblem, TaskResult};
 use crate::task_variables::fault;
 use indexmap::IndexMap;
 use kopsrun_language::source_location::Diagnostic;
-use kopsrun_language::value::{Key, Value, merged};
+use kopsrun_language::value::{Key, Value, merge_deep};
 use serde_json::{Map, Value as Json};
 use std::path::{Path, PathBuf};
 
@@ -56,7 +56,7 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     if call.text("hash_behaviour").as_deref() == Some("merge") {
         for (name, value) in &mut vars {
             if let Some(known) = call.templar.variable(name).map_err(fault)? {
-                *value = merged(&known, value);
+                *value = merge_deep(&known, value);
             }
         }
     }
@@ -104,7 +104,7 @@ fn list_vars_files(call: &ModuleCall<'_>, dir: &str) -> Result<Vec<PathBuf>, Dia
         pattern,
     };
     let mut found = Vec::new();
-    walk.down(&root, 1, &mut found)?;
+    walk.collect_files(&root, 1, &mut found)?;
     Ok(found)
 }
 
@@ -130,7 +130,12 @@ struct VarsDirectoryWalk {
 }
 
 impl VarsDirectoryWalk {
-    fn down(&self, dir: &Path, level: usize, found: &mut Vec<PathBuf>) -> Result<(), Diagnostic> {
+    fn collect_files(
+        &self,
+        dir: &Path,
+        level: usize,
+        found: &mut Vec<PathBuf>,
+    ) -> Result<(), Diagnostic> {
         let unreadable = |error: std::io::Error| {
             Diagnostic::new(format!("{} can't be read: {error}", dir.display()))
         };
@@ -180,7 +185,7 @@ impl VarsDirectoryWalk {
         }
         if self.depth == 0 || level < self.depth {
             for dir in dirs {
-                self.down(&dir, level + 1, found)?;
+                self.collect_files(&dir, level + 1, found)?;
             }
         }
         Ok(())

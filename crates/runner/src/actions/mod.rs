@@ -70,7 +70,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     if task.args.doubtful
         && let Some(error) = wrong_arguments(&call.does, &call.json_args())
     {
-        return Ok(call.refused(error));
+        return Ok(call.argument_failure(error));
     }
     if let Some(module) = &call.attempt.task.args.foreign {
         return external_module::run(call, module).await;
@@ -103,7 +103,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
             call.module("setup", args, BlobsByName::new()).await
         }
         "group_by" => groups::group_by(call),
-        "include_role" | "include_tasks" => super::include::ask(call),
+        "include_role" | "include_tasks" => super::include::resolve_include(call),
         "include_vars" => include_vars::run(call),
         "k8s" => k8s::run(call).await,
         "openssl_privatekey_pipe" => call.on_controller("openssl_privatekey_pipe").await,

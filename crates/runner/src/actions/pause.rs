@@ -38,7 +38,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
             );
             tokio::time::sleep(Duration::from_secs_f64(wait)).await;
         }
-        None => answer = asked(call, echo).await?,
+        None => answer = read_answer(call, echo).await?,
     }
     let took = began.elapsed();
     let (unit, amount) = match seconds {
@@ -74,7 +74,7 @@ fn amount(call: &ModuleCall<'_>, name: &str) -> Result<Option<f64>, Diagnostic> 
 }
 
 /// What the operator typed; nothing where nobody can be asked.
-async fn asked(call: &ModuleCall<'_>, echo: bool) -> Result<String, Diagnostic> {
+async fn read_answer(call: &ModuleCall<'_>, echo: bool) -> Result<String, Diagnostic> {
     let prompt = call.text("prompt").unwrap_or_else(|| PRESS.to_owned());
     let Some(asker) = call.attempt.batch.run.request.asker.clone() else {
         let text = "Not waiting for response to prompt as stdin is not interactive";
@@ -84,7 +84,7 @@ async fn asked(call: &ModuleCall<'_>, echo: bool) -> Result<String, Diagnostic> 
     let hidden = if echo { "" } else { " (output is hidden)" };
     let question = format!("[{}]\n{prompt}{hidden}:", call.attempt.name);
     let asker = Arc::clone(&asker);
-    let answer = tokio::task::spawn_blocking(move || asker.ask(&question, echo)).await;
+    let answer = tokio::task::spawn_blocking(move || asker.read_answer(&question, echo)).await;
     answer
         .map_err(std::io::Error::other)
         .and_then(|answer| answer)

@@ -3,6 +3,7 @@
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use crate::transport::BlobsByName;
+use kopsrun_cluster::quote;
 
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let line = call.free.clone().unwrap_or_default();
@@ -19,13 +20,13 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     }
     let mut command = String::new();
     for (name, value) in &task.environment {
-        command.push_str(&format!("{name}={} ", quoted(value)));
+        command.push_str(&format!("{name}={} ", quote(value)));
     }
     match call.text("executable") {
-        Some(shell) => command.push_str(&format!("{shell} -c {}", quoted(&line))),
+        Some(shell) => command.push_str(&format!("{shell} -c {}", quote(&line))),
         None => command.push_str(&line),
     }
-    let at = call.whereabouts()?;
+    let at = call.host_target()?;
     let run = &call.attempt.batch.run;
     let output = run.connect.exec(&at, command, None).await?;
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -54,9 +55,4 @@ async fn as_another(call: &ModuleCall<'_>, line: String) -> Result<TaskResult, T
         done.result.shift_remove(name);
     }
     Ok(done)
-}
-
-/// One word for a POSIX shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }

@@ -4,6 +4,7 @@ use crate::keywords::number;
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use crate::transport::{BlobsByName, HostTarget};
+use kopsrun_cluster::quote;
 use kopsrun_language::source_location::Diagnostic;
 use serde_json::{Map, Value as Json};
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ struct RebootArgs {
 }
 
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
-    let at = call.whereabouts()?;
+    let at = call.host_target()?;
     let nothing = |done: TaskResult| done.with("elapsed", 0).with("rebooted", false);
     if at.connection == "local" {
         return Ok(nothing(TaskResult::failed(
@@ -39,7 +40,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
             .with("elapsed", 0)
             .with("rebooted", true));
     }
-    let wanted = RebootArgs::of(call)?;
+    let wanted = RebootArgs::from_call(call)?;
     let began = Instant::now();
     let (rc, boot) = shell(call, &wanted.boot).await?;
     if rc != 0 {
@@ -82,7 +83,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
 }
 
 impl RebootArgs {
-    fn of(call: &ModuleCall<'_>) -> Result<Self, Diagnostic> {
+    fn from_call(call: &ModuleCall<'_>) -> Result<Self, Diagnostic> {
         let seconds = |names: &[&str], default: f64| -> Result<Duration, Diagnostic> {
             let given = names
                 .iter()
@@ -111,8 +112,8 @@ impl RebootArgs {
         let command = call.text("reboot_command").unwrap_or_else(|| {
             format!(
                 "PATH={}:$PATH shutdown -r {before} {}",
-                quoted(&paths),
-                quoted(&message)
+                quote(&paths),
+                quote(&message)
             )
         });
         Ok(Self {
@@ -179,9 +180,4 @@ async fn shell(call: &ModuleCall<'_>, line: &str) -> Result<(i64, String), TaskP
         text("msg").clone_into(&mut said);
     }
     Ok((rc.unwrap_or(-1), said))
-}
-
-/// One word for a POSIX shell.
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }

@@ -9,7 +9,7 @@ use kopsrun_language::value::{TextOrigin, Value};
 use serde_json::{Map, Value as Json};
 
 /// Ansible's classic rule: text that says yes or no is a switch, however it was quoted.
-fn switched(value: &Value) -> Value {
+fn coerce_boolean(value: &Value) -> Value {
     let word = value.as_str().map(str::to_ascii_lowercase);
     match word.as_deref() {
         Some("yes" | "true") => Value::Bool(true),
@@ -35,7 +35,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             continue;
         }
         let var = InventoryVar {
-            value: Value::written(name.as_str(), TextOrigin::File(call.place(&name))),
+            value: Value::from_operator(name.as_str(), TextOrigin::File(call.place(&name))),
             place: call.place(&name).clone(),
         };
         let rendered = render(call.templar, &var).map_err(TaskProblem::Unready)?;
@@ -50,7 +50,11 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
                     .into(),
             );
         }
-        let value = if native { value } else { switched(&value) };
+        let value = if native {
+            value
+        } else {
+            coerce_boolean(&value)
+        };
         shown.insert(name.clone(), value.to_json());
         facts.insert(name, value);
     }

@@ -30,18 +30,18 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         std::fs::read_to_string(&path)
             .map_err(|error| format!("{} can't be read: {error}", path.display()))
     };
-    let spec = kopsrun_language::playbook::documented();
+    let spec = kopsrun_language::playbook::documented_specs();
     let spec = spec.into_iter().find(|spec| spec.name == "synchronize");
     let args = match spec.map(|spec| host::normalise(spec, &args)) {
         Some(Ok(args)) => args,
-        Some(Err(error)) => return Ok(call.refused(error)),
+        Some(Err(error)) => return Ok(call.argument_failure(error)),
         None => args,
     };
     let options = match options(&args, &read) {
         Ok(options) => options,
         Err(why) => return Ok(TaskResult::failed(why).with("rc", 1)),
     };
-    let (source, dest, arrow) = ends(call, &args)?;
+    let (source, dest, arrow) = transfer_ends(call, &args)?;
     let sync = SyncTransfer {
         call,
         options,
@@ -53,7 +53,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
 }
 
 /// Where from, where to, and how rsync draws a transfer between them.
-fn ends(
+fn transfer_ends(
     call: &ModuleCall<'_>,
     args: &Map<String, Json>,
 ) -> Result<(TransferEnd, TransferEnd, char), TaskProblem> {
@@ -77,9 +77,9 @@ fn ends(
         }
     }
     let home = call.without_delegation();
-    let there = home.whereabouts()?;
+    let there = home.host_target()?;
     let here = match call.delegated_to() {
-        Some(_) => call.whereabouts()?,
+        Some(_) => call.host_target()?,
         None => HostTarget::controller(),
     };
     // Rights are for the host; where both ends are one machine, for both of them.
@@ -143,20 +143,20 @@ impl SyncTransfer<'_, '_> {
         let options = serde_json::to_value(&self.options).unwrap_or_default();
         let list = json!({"src": self.source.path, "options": options});
         let listed = self
-            .at(&self.source, "_sync_list", list, BlobsByName::new())
+            .run_at_end(&self.source, "_sync_list", list, BlobsByName::new())
             .await?;
         if listed.failed {
-            return Ok(failed(listed));
+            return Ok(failure_result(listed));
         }
         let mut put = json!({
             "dest": self.dest.path, "manifest": listed.data["manifest"], "options": options,
             "arrow": self.arrow.to_string(), "plan": true,
         });
         let planned = self
-            .at(&self.dest, "_sync_put", put.clone(), BlobsByName::new())
+            .run_at_end(&self.dest, "_sync_put", put.clone(), BlobsByName::new())
             .await?;
         if planned.failed {
-            return Ok(failed(planned));
+            return Ok(failure_result(planned));
         }
         let mut lines = strings(&listed.data["said"]);
         lines.extend(strings(&planned.data["lines"]));
@@ -169,10 +169,12 @@ impl SyncTransfer<'_, '_> {
             put["plan"] = false.into();
             put["bundled"] = content.bundled.into();
             put["single"] = content.single.into();
-            let done = self.at(&self.dest, "_sync_put", put, content.blobs).await?;
+            let done = self
+                .run_at_end(&self.dest, "_sync_put", put, content.blobs)
+                .await?;
             self.mark_pulled(&planned, &listed.data["manifest"]);
             if done.failed {
-                return Ok(failed(done));
+                return Ok(failure_result(done));
             }
         }
         let mut message: String = lines.join("\n");
@@ -207,7 +209,7 @@ impl SyncTransfer<'_, '_> {
     }
 
     /// Runs a module at one end.
-    async fn at(
+    async fn run_at_end(
         &self,
         end: &TransferEnd,
         module: &str,
@@ -356,6 +358,6 @@ fn strings(value: &Json) -> Vec<String> {
         .collect()
 }
 
-fn failed(outcome: ModuleOutcome) -> TaskResult {
+fn failure_result(outcome: ModuleOutcome) -> TaskResult {
     TaskResult::from_outcome(outcome)
 }

@@ -43,7 +43,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     super::copy::keep_mode(call, &path, &mut args)?;
     let blobs = BlobsByName::from([(
         "content".to_owned(),
-        BlobContent::Bytes(Arc::from(encoded(call, text)?)),
+        BlobContent::Bytes(Arc::from(encode_output(call, text)?)),
     )]);
     super::copy::send(call, args, blobs).await
 }
@@ -56,9 +56,9 @@ pub(super) fn render(call: &ModuleCall<'_>, src: &str, path: &Path) -> Result<St
     let bytes = bytes.map_err(|error| unreadable(&error))??;
     let text = String::from_utf8(bytes).map_err(|_| unreadable(&"it isn't UTF-8 text"))?;
     let options = options(call)?;
-    let templar = call.templar.with(about_file(call, src, path));
+    let templar = call.templar.with_locals(about_file(call, src, path));
     let rendered = templar.render_file_as(&text, options).map_err(|error| {
-        let (line, column) = error.at().unwrap_or((0, 0));
+        let (line, column) = error.position().unwrap_or((0, 0));
         let file: Arc<Path> = Arc::from(path);
         let mut fault = fault(error);
         // It is the action that fails, not the rendering of its arguments.
@@ -80,7 +80,7 @@ pub(super) fn render(call: &ModuleCall<'_>, src: &str, path: &Path) -> Result<St
 }
 
 /// The text in `output_encoding`.
-fn encoded(call: &ModuleCall<'_>, text: String) -> Result<Vec<u8>, Diagnostic> {
+fn encode_output(call: &ModuleCall<'_>, text: String) -> Result<Vec<u8>, Diagnostic> {
     let Some(name) = call.text("output_encoding") else {
         return Ok(text.into_bytes());
     };
@@ -112,7 +112,7 @@ fn options(call: &ModuleCall<'_>) -> Result<SyntaxOptions, Diagnostic> {
 
 /// Variables that the file has of itself; as in Ansible 2.18 they win over those of the playbook.
 fn about_file(call: &ModuleCall<'_>, src: &str, path: &Path) -> IndexMap<String, Value> {
-    let managed = call.templar.settings().managed();
+    let managed = call.templar.settings().ansible_managed();
     let dest = call.text("dest");
-    template::about(src, &absolute(path), dest.as_deref(), managed.as_deref())
+    template::template_variables(src, &absolute(path), dest.as_deref(), managed.as_deref())
 }

@@ -19,7 +19,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     if call.check {
         return Ok(TaskResult::skipped("check mode").with("elapsed", 0));
     }
-    let at = call.whereabouts()?;
+    let at = call.host_target()?;
     let connect = &call.attempt.batch.run.connect;
     let started = Instant::now();
     tokio::time::sleep(duration("delay", 0.0)).await;

@@ -1,6 +1,6 @@
 //! Healing: incidents, and pauses.
 
-use super::{ApiResult, answer, sent, with};
+use super::{ApiResult, answer, json_response, parse_body};
 use crate::http::users::AuthenticatedUser;
 use crate::service::ClusterService;
 use axum::Extension;
@@ -58,10 +58,10 @@ pub async fn pause(
     Extension(guest): Extension<AuthenticatedUser>,
     body: Bytes,
 ) -> ApiResult {
-    let wanted: PauseBody = sent(&body)?;
+    let wanted: PauseBody = parse_body(&body)?;
     let pause = wanted.pause(&guest);
     cluster_service.pause_healing(&pause).await?;
-    Ok(with(StatusCode::ACCEPTED, &pause))
+    Ok(json_response(StatusCode::ACCEPTED, &pause))
 }
 
 #[derive(Deserialize)]
@@ -72,10 +72,10 @@ struct NodeSelector {
 }
 
 pub async fn resume(State(cluster_service): State<Arc<ClusterService>>, body: Bytes) -> ApiResult {
-    let NodeSelector { node } = sent(&body)?;
+    let NodeSelector { node } = parse_body(&body)?;
     let scope = node.clone().map(PauseScope::Node);
     cluster_service.resume_healing(scope.as_ref()).await?;
-    Ok(with(
+    Ok(json_response(
         StatusCode::ACCEPTED,
         &serde_json::json!({ "node": node }),
     ))

@@ -58,7 +58,7 @@ pub fn router() -> Router<Arc<ClusterService>> {
         .route("/healing", get(healing::show))
         .route("/healing/pause", post(healing::pause))
         .route("/healing/resume", post(healing::resume))
-        .fallback(|| async { refused(StatusCode::NOT_FOUND, "there is nothing here") })
+        .fallback(|| async { error_response(StatusCode::NOT_FOUND, "there is nothing here") })
 }
 
 /// JSON that was made before.
@@ -67,30 +67,30 @@ fn raw(text: Bytes) -> Response {
 }
 
 fn answer(value: &impl Serialize) -> Response {
-    with(StatusCode::OK, value)
+    json_response(StatusCode::OK, value)
 }
 
-fn with(status: StatusCode, value: &impl Serialize) -> Response {
+fn json_response(status: StatusCode, value: &impl Serialize) -> Response {
     match serde_json::to_vec(value) {
         Ok(text) => (status, raw(text.into())).into_response(),
-        Err(error) => refused(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+        Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }
 }
 
 /// Every answer that isn't what was asked for: `{"error": "a sentence"}`.
-pub fn refused(status: StatusCode, why: &str) -> Response {
+pub fn error_response(status: StatusCode, why: &str) -> Response {
     let text = json!({ "error": why }).to_string();
     (status, raw(text.into())).into_response()
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        refused(self.0, &self.1)
+        error_response(self.0, &self.1)
     }
 }
 
 /// What was sent: an object. Nothing at all is an empty one.
-fn sent<T: DeserializeOwned>(body: &Bytes) -> Result<T, ApiError> {
+fn parse_body<T: DeserializeOwned>(body: &Bytes) -> Result<T, ApiError> {
     let object: serde_json::Result<Map<String, Value>> = match body.is_empty() {
         true => Ok(Map::new()),
         false => serde_json::from_slice(body),

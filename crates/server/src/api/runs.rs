@@ -1,6 +1,6 @@
 //! Runs: what was done, what goes on, and what may be started.
 
-use super::{ApiResult, answer, refused, sent, with};
+use super::{ApiResult, answer, error_response, json_response, parse_body};
 use crate::event_stream;
 use crate::http::users::{AuthenticatedUser, UserRole};
 use crate::service::ClusterService;
@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 #[derive(Deserialize)]
 pub struct PageLimit {
-    #[serde(default = "hundred")]
+    #[serde(default = "default_limit")]
     limit: u16,
 }
 
-fn hundred() -> u16 {
+fn default_limit() -> u16 {
     100
 }
 
@@ -34,8 +34,8 @@ pub async fn list(
     most: Result<Query<PageLimit>, QueryRejection>,
 ) -> ApiResult {
     match most {
-        Ok(Query(most)) => Ok(answer(&cluster_service.runs(most.limit.into()).await?)),
-        Err(why) => Ok(refused(StatusCode::BAD_REQUEST, &why.body_text())),
+        Ok(Query(most)) => Ok(answer(&cluster_service.list_runs(most.limit.into()).await?)),
+        Err(why) => Ok(error_response(StatusCode::BAD_REQUEST, &why.body_text())),
     }
 }
 
@@ -55,11 +55,11 @@ pub async fn start(
     Extension(guest): Extension<AuthenticatedUser>,
     body: Bytes,
 ) -> ApiResult {
-    let wanted: StartRunBody = sent(&body)?;
+    let wanted: StartRunBody = parse_body(&body)?;
     let started = cluster_service
         .start(&wanted.operation, &wanted.values, wanted.plan, &guest)
         .await?;
-    Ok(with(StatusCode::ACCEPTED, &started))
+    Ok(json_response(StatusCode::ACCEPTED, &started))
 }
 
 pub async fn show(
@@ -91,7 +91,7 @@ pub async fn cancel(
     Path(id): Path<String>,
 ) -> ApiResult {
     cluster_service.cancel(&id).await?;
-    Ok(with(
+    Ok(json_response(
         StatusCode::ACCEPTED,
         &serde_json::json!({ "run": id }),
     ))
@@ -102,7 +102,7 @@ pub async fn resume(
     Extension(guest): Extension<AuthenticatedUser>,
     Path(id): Path<String>,
 ) -> ApiResult {
-    Ok(with(
+    Ok(json_response(
         StatusCode::ACCEPTED,
         &cluster_service.resume(&id, &guest).await?,
     ))
@@ -123,7 +123,7 @@ mod tests {
         ];
         let all = catalog(&["/srv/site.yml".into()]);
         fuzz_support::feed("bodies", &samples, |input| {
-            let Ok(wanted) = sent::<StartRunBody>(&Bytes::copy_from_slice(input)) else {
+            let Ok(wanted) = parse_body::<StartRunBody>(&Bytes::copy_from_slice(input)) else {
                 return;
             };
             let Some(offer) = all.iter().find(|offer| offer.name == wanted.operation) else {

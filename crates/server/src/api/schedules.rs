@@ -1,6 +1,6 @@
 //! Schedules: what is done again and again, and how it went.
 
-use super::{ApiResult, answer, sent, with};
+use super::{ApiResult, answer, json_response, parse_body};
 use crate::http::users::AuthenticatedUser;
 use crate::service::ClusterService;
 use axum::Extension;
@@ -16,7 +16,7 @@ pub async fn list(State(cluster_service): State<Arc<ClusterService>>) -> ApiResu
 }
 
 fn schedule_response(name: &str) -> Response {
-    with(
+    json_response(
         StatusCode::ACCEPTED,
         &serde_json::json!({ "schedule": name }),
     )
@@ -47,7 +47,7 @@ pub async fn pause(
     Path(name): Path<String>,
     body: Bytes,
 ) -> ApiResult {
-    let SkipReason { why } = sent(&body)?;
+    let SkipReason { why } = parse_body(&body)?;
     let by = match why.as_str() {
         "" => guest.name,
         why => format!("{}: {why}", guest.name),

@@ -100,7 +100,7 @@ impl Authenticator {
     ) -> Result<HeaderValue, (StatusCode, String)> {
         let now = Timestamp::now();
         let guest = self.people.by_token(token.trim(), now);
-        let guest = self.proven(guest, peer, "signs in");
+        let guest = self.throttle_failures(guest, peer, "signs in");
         let guest = guest.map_err(|AccessRefusal(status, why)| (status, why))?;
         let event = json!({
             "who": guest.name,
@@ -130,13 +130,13 @@ impl Authenticator {
     }
 
     /// Whoever guesses is slowed down.
-    fn proven(
+    fn throttle_failures(
         &self,
         guest: Result<AuthenticatedUser, String>,
         peer: &ClientPeer,
         what: &str,
     ) -> Result<AuthenticatedUser, AccessRefusal> {
-        guest.map_err(|why| match self.refused(None, peer, what, &why) {
+        guest.map_err(|why| match self.audit_refusal(None, peer, what, &why) {
             true => AccessRefusal(StatusCode::UNAUTHORIZED, why),
             false => AccessRefusal(
                 StatusCode::TOO_MANY_REQUESTS,
@@ -147,7 +147,7 @@ impl Authenticator {
 
     /// Write down that somebody may not do what he tries. Returns whether his address hasn't tried too often: beyond that
     /// nothing is written, or he could fill the disk.
-    fn refused(&self, who: Option<&str>, peer: &ClientPeer, what: &str, why: &str) -> bool {
+    fn audit_refusal(&self, who: Option<&str>, peer: &ClientPeer, what: &str, why: &str) -> bool {
         if self.wrong.len() > MANY {
             self.wrong.retain_recent();
         }
@@ -169,7 +169,7 @@ impl Authenticator {
         true
     }
 
-    fn guest(
+    fn identify_user(
         &self,
         headers: &HeaderMap,
         peer: &ClientPeer,
@@ -180,13 +180,15 @@ impl Authenticator {
         let shown = headers.get(AUTHORIZATION);
         let token = shown.and_then(|shown| shown.to_str().ok()?.strip_prefix("Bearer "));
         if let Some(token) = token {
-            return self.proven(self.people.by_token(token, now), peer, what);
+            return self.throttle_failures(self.people.by_token(token, now), peer, what);
         }
         let refused = |why| Err(AccessRefusal(StatusCode::UNAUTHORIZED, why));
         let session = session(headers).map(|session| self.people.by_session(&session, now));
         match (session, &peer.certificate) {
             (Some(Ok(guest)), _) => Ok(guest),
-            (_, Some(name)) => self.proven(self.people.by_certificate(name, now), peer, what),
+            (_, Some(name)) => {
+                self.throttle_failures(self.people.by_certificate(name, now), peer, what)
+            }
             (Some(Err(why)), None) => refused(why),
             (None, None) => refused("sign in, or send a token".to_owned()),
         }
@@ -208,8 +210,8 @@ impl Authenticator {
             return Ok(None);
         }
         let what = format!("{} {}", request.method(), request.uri().path());
-        let guest = self.guest(request.headers(), peer, &what)?;
-        if only_looks(request.method()) {
+        let guest = self.identify_user(request.headers(), peer, &what)?;
+        if is_read_only(request.method()) {
             return Ok(Some(guest));
         }
         let why = if guest.by == AuthMethod::Browser && !is_same_origin(request.headers()) {
@@ -219,7 +221,7 @@ impl Authenticator {
         } else {
             return Ok(Some(guest));
         };
-        self.refused(Some(&guest.name), peer, &what, &why);
+        self.audit_refusal(Some(&guest.name), peer, &what, &why);
         Err(AccessRefusal(StatusCode::FORBIDDEN, why))
     }
 
@@ -227,12 +229,12 @@ impl Authenticator {
     async fn admit(&self, request: Request, peer: &ClientPeer) -> Result<Request, AccessRefusal> {
         let guest = self.authenticate(&request, peer)?;
         let (mut parts, body) = request.into_parts();
-        let sent = match only_looks(&parts.method) {
+        let sent = match is_read_only(&parts.method) {
             true => Bytes::new(),
             false => read_body(body).await?,
         };
         if let Some(guest) = guest {
-            if !only_looks(&parts.method) {
+            if !is_read_only(&parts.method) {
                 self.note(&json!({
                     "who": guest.name,
                     "from": peer.address.to_string(),
@@ -269,7 +271,7 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
-fn only_looks(method: &Method) -> bool {
+fn is_read_only(method: &Method) -> bool {
     [Method::GET, Method::HEAD].contains(method)
 }
 
@@ -340,7 +342,7 @@ pub async fn authorize(
             let to = to.unwrap_or(HeaderValue::from_static("/login"));
             (StatusCode::SEE_OTHER, [(LOCATION, to)]).into_response()
         }
-        Err(AccessRefusal(status, why)) => crate::api::refused(status, &why),
+        Err(AccessRefusal(status, why)) => crate::api::error_response(status, &why),
     };
     let headers = response.headers_mut();
     for (name, value) in [
@@ -361,7 +363,7 @@ pub async fn authorize(
 }
 
 /// A cookie and where to go on.
-pub fn signed(cookie: HeaderValue, to: &str) -> Response {
+pub fn redirect_with_cookie(cookie: HeaderValue, to: &str) -> Response {
     let to = HeaderValue::from_str(to).unwrap_or(HeaderValue::from_static("/"));
     (
         StatusCode::SEE_OTHER,

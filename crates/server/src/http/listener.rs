@@ -69,12 +69,12 @@ struct ConnectionPermit {
 }
 
 impl ConnectionLimiter {
-    fn taken(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn lock_counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn take(self: &Arc<Self>, of: IpAddr) -> Option<ConnectionPermit> {
-        let mut taken = self.taken();
+        let mut taken = self.lock_counts();
         let all: usize = taken.values().sum();
         let its = taken.get(&of).copied().unwrap_or_default();
         let each = match self.limits.proxy {
@@ -94,7 +94,7 @@ impl ConnectionLimiter {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut taken = self.places.taken();
+        let mut taken = self.places.lock_counts();
         match taken.get_mut(&self.of) {
             Some(its) if *its > 1 => *its -= 1,
             _ => {
@@ -137,7 +137,7 @@ pub async fn serve(
         let (acceptor, router, cancel) = (acceptor.clone(), router.clone(), cancel.clone());
         open.spawn(async move {
             let _place = place;
-            talk(stream, address, acceptor, router, limits.patience, &cancel).await;
+            serve_connection(stream, address, acceptor, router, limits.patience, &cancel).await;
         });
     }
     let all_gone = async { while open.join_next().await.is_some() {} };
@@ -145,7 +145,7 @@ pub async fn serve(
 }
 
 /// One connection, until either side has enough of it.
-async fn talk(
+async fn serve_connection(
     stream: TcpStream,
     address: SocketAddr,
     acceptor: Option<TlsAcceptor>,

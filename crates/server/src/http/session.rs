@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, KeyInit, Mac};
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_healing::notify::same;
+use kopsrun_healing::notify::tokens_match;
 use rand::Rng;
 use sha2::Sha256;
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ impl SessionStore {
     fn read(&self, session: &str, now: Timestamp) -> Option<(String, i64)> {
         let (text, signature) = session.rsplit_once('.')?;
         let right = self.sign(text)?;
-        if !same(signature.as_bytes(), right.as_bytes()) {
+        if !tokens_match(signature.as_bytes(), right.as_bytes()) {
             return None;
         }
         let (name, end) = text.split_once('.')?;

@@ -44,10 +44,10 @@ pub fn config(
     };
     let (certificate, key) = files;
     let chain = certificates(&certificate)?;
-    let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| at(&key, &error))?;
+    let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| file_error(&key, &error))?;
     let first = chain
         .first()
-        .ok_or_else(|| at(&certificate, &"it holds no certificate"))?;
+        .ok_or_else(|| file_error(&certificate, &"it holds no certificate"))?;
     let sha256 = hex::encode(Sha256::digest(first));
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
@@ -59,7 +59,7 @@ pub fn config(
             for authority in certificates(file)? {
                 authorities
                     .add(authority)
-                    .map_err(|error| at(file, &error))?;
+                    .map_err(|error| file_error(file, &error))?;
             }
             let provider = Arc::new(ring::default_provider());
             let verifier =
@@ -67,25 +67,25 @@ pub fn config(
                     // Others may have a token.
                     .allow_unauthenticated()
                     .build()
-                    .map_err(|error| at(file, &error))?;
+                    .map_err(|error| file_error(file, &error))?;
             builder.with_client_cert_verifier(verifier)
         }
     };
     let mut config = builder
         .with_single_cert(chain, key)
-        .map_err(|error| at(&certificate, &error))?;
+        .map_err(|error| file_error(&certificate, &error))?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(ServerCertificate { config, sha256 })
 }
 
-fn at(path: &Path, why: &dyn std::fmt::Display) -> String {
+fn file_error(path: &Path, why: &dyn std::fmt::Display) -> String {
     format!("{}: {why}", path.display())
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all = CertificateDer::pem_file_iter(path).map_err(|error| at(path, &error))?;
+    let all = CertificateDer::pem_file_iter(path).map_err(|error| file_error(path, &error))?;
     all.collect::<Result<_, _>>()
-        .map_err(|error| at(path, &error))
+        .map_err(|error| file_error(path, &error))
 }
 
 /// A certificate that this daemon has made for itself, the same after each start.
@@ -103,6 +103,6 @@ fn self_signed(listen: SocketAddr, host: &str, dir: &Path) -> Result<(PathBuf, P
     let made = rcgen::generate_simple_self_signed(names).map_err(|error| error.to_string())?;
     put(&files.1, made.signing_key.serialize_pem().as_bytes(), 0o600)
         .and_then(|()| put(&files.0, made.cert.pem().as_bytes(), 0o644))
-        .map_err(|error| at(dir, &error))?;
+        .map_err(|error| file_error(dir, &error))?;
     Ok(files)
 }

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use kopsrun_healing::notify::same;
+use kopsrun_healing::notify::tokens_match;
 use rand::Rng;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -59,7 +59,7 @@ fn end<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, 
 
 impl ConfiguredUser {
     /// What is wrong with what is written.
-    pub fn wrong(&self) -> Option<String> {
+    pub fn find_problem(&self) -> Option<String> {
         let name = &self.name;
         match &self.token {
             None if !self.certificate => Some(format!(
@@ -82,12 +82,12 @@ fn is_hash(text: &str) -> bool {
 pub fn new_token() -> (String, String) {
     let bytes: [u8; 32] = rand::rng().random();
     let token = format!("kops_{}", URL_SAFE_NO_PAD.encode(bytes));
-    let hash = hashed(&token);
+    let hash = hash_token(&token);
     (token, hash)
 }
 
 /// Tokens are long and random, so one round is enough.
-pub fn hashed(token: &str) -> String {
+pub fn hash_token(token: &str) -> String {
     format!("{HASH}{}", hex::encode(Sha256::digest(token)))
 }
 
@@ -120,7 +120,7 @@ impl UserDirectory {
         }
     }
 
-    fn guest(
+    fn check_expiry(
         person: &ConfiguredUser,
         by: AuthMethod,
         now: Timestamp,
@@ -145,16 +145,16 @@ impl UserDirectory {
         if token.is_empty() {
             return Err("no token was sent".to_owned());
         }
-        let hash = hashed(token);
+        let hash = hash_token(token);
         let mut found = None;
         for person in &self.all {
             let theirs = person.token.as_deref().unwrap_or_default();
-            if same(theirs.to_ascii_lowercase().as_bytes(), hash.as_bytes()) {
+            if tokens_match(theirs.to_ascii_lowercase().as_bytes(), hash.as_bytes()) {
                 found = Some(person);
             }
         }
         let person = found.ok_or_else(|| "nobody has this token".to_owned())?;
-        Self::guest(person, AuthMethod::Token, now)
+        Self::check_expiry(person, AuthMethod::Token, now)
     }
 
     fn find_user(&self, name: &str) -> Result<&ConfiguredUser, String> {
@@ -167,7 +167,7 @@ impl UserDirectory {
     pub fn by_certificate(&self, name: &str, now: Timestamp) -> Result<AuthenticatedUser, String> {
         let person = self.find_user(name)?;
         match person.certificate {
-            true => Self::guest(person, AuthMethod::Browser, now),
+            true => Self::check_expiry(person, AuthMethod::Browser, now),
             false => Err(format!("{name} may not come in by a certificate")),
         }
     }
@@ -175,7 +175,7 @@ impl UserDirectory {
     pub fn by_session(&self, session: &str, now: Timestamp) -> Result<AuthenticatedUser, String> {
         let name = self.sessions.name(session, now);
         let name = name.ok_or_else(|| "sign in again".to_owned())?;
-        Self::guest(self.find_user(&name)?, AuthMethod::Browser, now)
+        Self::check_expiry(self.find_user(&name)?, AuthMethod::Browser, now)
     }
 
     pub fn end_session(&self, session: &str, now: Timestamp) {
@@ -203,7 +203,7 @@ mod tests {
             r#"{{"name":"alice","role":"viewer","token":"{hash}","expires":"2026-12-31"}}"#
         );
         let alice = person(&text);
-        assert_eq!(alice.wrong(), None);
+        assert_eq!(alice.find_problem(), None);
         let people = UserDirectory::new(vec![alice]);
         let time = |text: &str| text.parse::<Timestamp>().expect("a time");
         let (then, later) = (time("2026-12-31T23:00:00Z"), time("2027-01-01T00:00:00Z"));
@@ -232,15 +232,19 @@ mod tests {
 
     #[test]
     fn somebody_without_a_proof_is_a_mistake() {
-        assert!(person(r#"{"name":"a","role":"viewer"}"#).wrong().is_some());
+        assert!(
+            person(r#"{"name":"a","role":"viewer"}"#)
+                .find_problem()
+                .is_some()
+        );
         assert!(
             person(r#"{"name":"a","role":"viewer","token":"secret"}"#)
-                .wrong()
+                .find_problem()
                 .is_some()
         );
         assert!(
             person(r#"{"name":"a","role":"viewer","certificate":true}"#)
-                .wrong()
+                .find_problem()
                 .is_none()
         );
     }

@@ -1,6 +1,6 @@
 //! What the buttons of pages do. Each ends with the page that shows what came of it.
 
-use super::{CurrentUser, show, trouble};
+use super::{CurrentUser, error_page, show};
 use crate::api::healing::PauseBody;
 use crate::service::{ApiError, ClusterService, StartedRun};
 use axum::Extension;
@@ -65,7 +65,7 @@ pub(super) async fn start(
             }
             show_result(started, &query, &uri, &guest)
         }
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn run(
     };
     match done {
         Ok(started) => show_result(started, "", &uri, &guest),
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) async fn schedule(
     };
     match done {
         Ok(()) => Redirect::to("/schedules").into_response(),
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }
 
@@ -157,6 +157,6 @@ pub(super) async fn healing(
     };
     match done {
         Ok(()) => Redirect::to("/healing").into_response(),
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }

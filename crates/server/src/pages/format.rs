@@ -14,9 +14,9 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
             |time| time.strftime("%F %H:%M").to_string(),
         )
     });
-    environment.add_filter("long", long);
+    environment.add_filter("long", format_duration);
     environment.add_filter("bytes", bytes);
-    environment.add_filter("plain", plain);
+    environment.add_filter("plain", shorten_command);
 }
 
 fn ago(then: Timestamp, now: Timestamp) -> String {
@@ -36,7 +36,7 @@ fn ago(then: Timestamp, now: Timestamp) -> String {
 }
 
 /// Of seconds: `0.4 s`, `3 min 20 s`, `2 h 5 min`.
-fn long(seconds: f64) -> String {
+fn format_duration(seconds: f64) -> String {
     let whole = seconds.round() as u64;
     match whole {
         0..10 => format!("{seconds:.1} s"),
@@ -57,7 +57,7 @@ fn bytes(count: Value) -> String {
 }
 
 /// What was meant, without the words that all of a daemon's runs have.
-pub(super) fn plain(line: &str) -> String {
+pub(super) fn shorten_command(line: &str) -> String {
     const COMMON: [&str; 9] = [
         "--inventory=",
         "--backups-dir=",
@@ -96,12 +96,16 @@ mod tests {
             ["5 seconds ago", "1 minute ago", "2 hours ago", "2 days ago"]
         );
         assert_eq!(
-            [long(0.42), long(200.0), long(7500.0)],
+            [
+                format_duration(0.42),
+                format_duration(200.0),
+                format_duration(7500.0)
+            ],
             ["0.4 s", "3 min 20 s", "2 h 5 min"]
         );
         assert_eq!(bytes(Value::from(5_242_880)), "5.0 MiB");
         assert_eq!(
-            plain("drain node4 -i x.yml --plan --user=ops"),
+            shorten_command("drain node4 -i x.yml --plan --user=ops"),
             "drain node4 --plan"
         );
     }

@@ -55,12 +55,12 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
 /// All pages, and what they need.
 pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
     let login = Router::new()
-        .route("/login", get(ask).post(sign_in))
+        .route("/login", get(login_page).post(sign_in))
         .route("/logout", post(sign_out))
         .with_state(gate);
     Router::new()
         .route("/", get(views::cluster))
-        .route("/runs", get(views::runs))
+        .route("/runs", get(views::runs_page))
         .route("/runs/{id}", get(views::run))
         .route("/runs/{id}/{verb}", post(actions::run))
         .route("/operations", get(views::operations))
@@ -108,7 +108,7 @@ fn draw(name: &str, values: Value) -> Response {
     }
 }
 
-fn trouble(uri: &Uri, guest: &AuthenticatedUser, ApiError(status, why): ApiError) -> Response {
+fn error_page(uri: &Uri, guest: &AuthenticatedUser, ApiError(status, why): ApiError) -> Response {
     let page = show(
         "trouble.html",
         uri,
@@ -132,7 +132,7 @@ fn local_page(next: &str) -> &str {
     if is_own { next } else { "/" }
 }
 
-async fn ask(Query(back): Query<ReturnPath>) -> Response {
+async fn login_page(Query(back): Query<ReturnPath>) -> Response {
     draw("login.html", context! { next => local_page(&back.next) })
 }
 
@@ -159,7 +159,7 @@ async fn sign_in(
         )),
     };
     match signed {
-        Ok(cookie) => auth::signed(cookie, next),
+        Ok(cookie) => auth::redirect_with_cookie(cookie, next),
         Err((status, why)) => {
             let page = draw("login.html", context! { next => next, why => why });
             (status, page).into_response()
@@ -168,7 +168,7 @@ async fn sign_in(
 }
 
 async fn sign_out(State(gate): State<Arc<Authenticator>>, headers: HeaderMap) -> Response {
-    auth::signed(gate.sign_out(&headers), "/login")
+    auth::redirect_with_cookie(gate.sign_out(&headers), "/login")
 }
 
 async fn file(Path(name): Path<String>) -> Response {
@@ -176,7 +176,7 @@ async fn file(Path(name): Path<String>) -> Response {
         "style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
         "live.js" => ("text/javascript; charset=utf-8", include_str!("live.js")),
         "icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
-        _ => return super::api::refused(StatusCode::NOT_FOUND, "there is nothing here"),
+        _ => return super::api::error_response(StatusCode::NOT_FOUND, "there is nothing here"),
     };
     (
         [

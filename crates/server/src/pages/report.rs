@@ -20,7 +20,7 @@ pub fn report(
     let mut details = from_events(run, records);
     let plan = details.plan.as_ref();
     let curve = plan.and_then(|plan| charts::curve(&plan.steps));
-    details.run.line = format::plain(&details.run.line);
+    details.run.line = format::shorten_command(&details.run.line);
     let plays = std::mem::take(&mut details.plays);
     let name = match form {
         WrittenReport::Html => "run.html",
@@ -38,7 +38,7 @@ pub fn report(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run_details::recorded;
+    use crate::run_details::read_finished_run;
     use kopsrun_journal::{RunEnd, RunMeta};
 
     #[test]
@@ -49,7 +49,7 @@ mod tests {
                 {"id":"delete","title":"Delete","sentence":"It is gone","done":false,"point_of_no_return":true}]}
             {"event":"step_failed","step":"delete","message":"<script>alert(1)</script>","hints":[],"duration":1.5}
             {"event":"run_finished","end":"failed","exit_code":2,"message":"it failed","next":["kopsrun resume"]}"#;
-        let (run, records) = recorded(meta, lines, RunEnd::Failed);
+        let (run, records) = read_finished_run(meta, lines, RunEnd::Failed);
         let html = report(&run, &records, WrittenReport::Html).expect("a page");
         for word in ["src=", "href=\"/", "<script", "<form", "<b>"] {
             assert!(!html.contains(word), "{word} in {html}");

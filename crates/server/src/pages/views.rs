@@ -1,6 +1,6 @@
 //! What pages show.
 
-use super::{ApiError, CurrentUser, charts, format, show, trouble};
+use super::{ApiError, CurrentUser, charts, error_page, format, show};
 use crate::cluster_cache::ClusterSnapshot;
 use crate::run_details::RunRow;
 use crate::service::ClusterService;
@@ -36,7 +36,7 @@ pub(super) async fn cluster(
 ) -> Response {
     let seen = cluster_service.cluster_cache.latest();
     // The runs are no reason not to see the cluster.
-    let runs: Vec<RunRow> = cluster_service.runs(5).await.unwrap_or_default();
+    let runs: Vec<RunRow> = cluster_service.list_runs(5).await.unwrap_or_default();
     let more = seen
         .as_ref()
         .map_or_else(|| context! {}, |seen| overview(seen, wants_all(&asked)));
@@ -84,14 +84,14 @@ fn overview(seen: &ClusterSnapshot, all: bool) -> Value {
     }
 }
 
-pub(super) async fn runs(
+pub(super) async fn runs_page(
     State(cluster_service): State<Arc<ClusterService>>,
     Extension(guest): CurrentUser,
     uri: Uri,
 ) -> Response {
-    match cluster_service.runs(200).await {
+    match cluster_service.list_runs(200).await {
         Ok(runs) => show("runs.html", &uri, &guest, context! { runs => Serde(&runs) }),
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }
 
@@ -104,7 +104,7 @@ pub(super) async fn run(
 ) -> Response {
     let mut details = match cluster_service.run(&id).await {
         Ok(details) => details,
-        Err(why) => return trouble(&uri, &guest, why),
+        Err(why) => return error_page(&uri, &guest, why),
     };
     let mut earlier = 0;
     if !wants_all(&asked) {
@@ -126,7 +126,7 @@ pub(super) async fn run(
         details.exit_code,
         &asked,
     );
-    details.run.line = format::plain(&details.run.line);
+    details.run.line = format::shorten_command(&details.run.line);
     let plays = std::mem::take(&mut details.plays);
     let more = context! {
         run => Serde(&details),
@@ -192,7 +192,7 @@ pub(super) async fn backups(
             &guest,
             context! { backups => Serde(backups.as_ref()) },
         ),
-        Err(why) => trouble(&uri, &guest, why),
+        Err(why) => error_page(&uri, &guest, why),
     }
 }
 
@@ -206,7 +206,7 @@ struct CertificateCopies<'a> {
     places: Vec<(&'a str, &'a str)>,
 }
 
-fn together(lines: &[Certificate]) -> Vec<CertificateCopies<'_>> {
+fn group_copies(lines: &[Certificate]) -> Vec<CertificateCopies<'_>> {
     let mut all: IndexMap<_, CertificateCopies<'_>> = IndexMap::new();
     for line in lines {
         let one = &line.found.certificate;
@@ -238,7 +238,7 @@ pub(super) async fn certificates(
             let listing = &seen.certificates;
             context! {
                 axis => Serde(charts::axis(&listing.certificates)),
-                certificates => Serde(together(&listing.certificates)),
+                certificates => Serde(group_copies(&listing.certificates)),
                 unread => Serde(&listing.unread),
             }
         },
@@ -256,8 +256,11 @@ pub(super) async fn schedules(
         Ok(schedules) => (schedules, None),
         Err(ApiError(_, why)) => (cluster_service.plans(), Some(why)),
     };
-    let leader = cluster_service.leader_status.leads().is_some();
-    let other = cluster_service.leader_status.other();
+    let leader = cluster_service
+        .leader_status
+        .leadership_deadline()
+        .is_some();
+    let other = cluster_service.leader_status.other_leader();
     let more = context! {
         schedules => Serde(&schedules), unknown => unknown, leader => leader, other => other,
     };

@@ -29,11 +29,11 @@ impl EtcdStore {
         if let Some(etcd) = &*open {
             return Ok(Arc::clone(etcd));
         }
-        let etcd = status::shared(self.site.clone()).await?;
+        let etcd = status::connect_shared(self.site.clone()).await?;
         Ok(Arc::clone(open.insert(etcd)))
     }
 
-    async fn ask<T, F>(&self, call: impl FnOnce(Arc<EtcdCluster>) -> F) -> Result<T, String>
+    async fn call_etcd<T, F>(&self, call: impl FnOnce(Arc<EtcdCluster>) -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, EtcdError>>,
     {
@@ -49,7 +49,9 @@ impl ScheduleStore for EtcdStore {
     fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<String>, String>> {
         async move {
             let key = format!("{PREFIX}{key}");
-            let found = self.ask(|etcd| async move { etcd.get(&key).await }).await?;
+            let found = self
+                .call_etcd(|etcd| async move { etcd.get(&key).await })
+                .await?;
             Ok(found.map(|text| String::from_utf8_lossy(&text).into_owned()))
         }
         .boxed()
@@ -59,7 +61,7 @@ impl ScheduleStore for EtcdStore {
         async move {
             let prefix = format!("{PREFIX}{prefix}");
             let found = self
-                .ask(|etcd| async move { etcd.list_prefix(&prefix).await })
+                .call_etcd(|etcd| async move { etcd.list_prefix(&prefix).await })
                 .await?;
             let short = |key: String| key.strip_prefix(PREFIX).unwrap_or(&key).to_owned();
             Ok(found
@@ -81,7 +83,7 @@ impl ScheduleStore for EtcdStore {
             let put = |etcd: Arc<EtcdCluster>| async move {
                 etcd.compare_and_swap(&key, before, after).await
             };
-            self.ask(put).await
+            self.call_etcd(put).await
         }
         .boxed()
     }

@@ -95,7 +95,7 @@ impl ScheduleStore for FileStore {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{amend, read};
+    use super::super::{read, update_value};
     use super::*;
 
     #[tokio::test]
@@ -109,7 +109,7 @@ mod tests {
             files.list("a/").await,
             Ok(vec![("a/b".to_owned(), "2".to_owned())])
         );
-        let before: u32 = amend(&files, "a/b", |n: &mut u32| std::mem::replace(n, 7))
+        let before: u32 = update_value(&files, "a/b", |n: &mut u32| std::mem::replace(n, 7))
             .await
             .expect("written");
         assert_eq!(before, 2);

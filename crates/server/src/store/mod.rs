@@ -42,7 +42,7 @@ pub async fn read<T: DeserializeOwned + Default>(
 }
 
 /// Change a value as it is now, whoever else changes it; what `change` gives back, from the try that was written.
-pub async fn amend<T, R>(
+pub async fn update_value<T, R>(
     store: &dyn ScheduleStore,
     key: &str,
     change: impl Fn(&mut T) -> R + Send,

@@ -72,7 +72,7 @@ impl EtcdVersion {
     }
 
     /// Whether this etcd may start from data of `other`: the same minor version or the next one.
-    pub fn takes(self, other: Self) -> bool {
+    pub fn can_start_from(self, other: Self) -> bool {
         self.major == other.major && (self.minor == other.minor || self.minor == other.minor + 1)
     }
 }
@@ -445,8 +445,8 @@ mod tests {
         assert_eq!(old.to_string(), "3.4.23");
         assert_eq!(version("3.6.0-rc.1").minor, 6);
         let new = version("v3.5.16");
-        assert!(new.takes(old) && new.takes(new) && old.takes(old));
-        assert!(!old.takes(new) && !version("3.6.1").takes(old));
+        assert!(new.can_start_from(old) && new.can_start_from(new) && old.can_start_from(old));
+        assert!(!old.can_start_from(new) && !version("3.6.1").can_start_from(old));
         assert_eq!(EtcdVersion::parse("etcd"), None);
     }
 }

@@ -50,7 +50,7 @@ impl NodeEtcd {
         release: &str,
     ) -> Result<Option<Self>, RemoteHostError> {
         let (prefix, me) = (prefix(), std::process::id());
-        Self::sweep(remote, &prefix).await?;
+        Self::clean_up_killed(remote, &prefix).await?;
         let script = format!(
             "release='{release}'; {FIND_PROGRAMS} [ -x $found/etcdctl ] || exit 0; umask 077; \
              t=$(mktemp -d {prefix}.{me}.XXXXXXXX) || exit 1; \
@@ -81,7 +81,7 @@ impl NodeEtcd {
     }
 
     /// Ends what runs of this machine have left there that were killed.
-    async fn sweep(remote: &RemoteHost, prefix: &str) -> Result<(), RemoteHostError> {
+    async fn clean_up_killed(remote: &RemoteHost, prefix: &str) -> Result<(), RemoteHostError> {
         let script = format!("for d in {prefix}.*; do [ ! -d $d ] || echo $d; done");
         for dir in remote.script(&script).await?.lines().map(str::trim) {
             let Some(rest) = dir.strip_prefix(prefix) else {
@@ -114,17 +114,19 @@ impl NodeEtcd {
              --initial-cluster drill={PEER} --initial-advertise-peer-urls {PEER} --initial-cluster-token kopsrun-drill \
              >restore.log 2>&1 || {{ tail -n 3 restore.log >&2; exit 1; }}; rm -f snapshot.db"
         );
-        self.inside(&restore).await?;
+        self.run_in_directory(&restore).await?;
         self.launch("").await
     }
 
     /// Start etcd as the only member of a copy of the data in this directory of the node.
     pub async fn start_from_data_dir(&mut self, data_dir: &str) -> Result<(), RemoteHostError> {
         let from = quote(&format!("{data_dir}/member"));
-        let size = self.inside(&format!("du -sk {from} | cut -f1")).await?;
+        let size = self
+            .run_in_directory(&format!("du -sk {from} | cut -f1"))
+            .await?;
         let size = size.trim().parse::<u64>().unwrap_or(u64::MAX / 1024);
         self.has_room(size.saturating_mul(1024 * 2))?;
-        self.inside(&format!("mkdir data && cp -a {from} data/"))
+        self.run_in_directory(&format!("mkdir data && cp -a {from} data/"))
             .await?;
         self.launch("--force-new-cluster").await
     }
@@ -159,28 +161,28 @@ impl NodeEtcd {
              if {CTL} get health >/dev/null 2>&1; then exit 0; fi; \
              kill -0 $(cat pid) 2>/dev/null || break; sleep 0.2; done; tail -n 3 log >&2; exit 1"
         );
-        self.inside(&script).await.map(drop)
+        self.run_in_directory(&script).await.map(drop)
     }
 
     /// The revision, and how many keys there are at it; read linearizably.
     pub async fn count(&self) -> Result<(i64, u64), RemoteHostError> {
         // etcdctl 3.4 has no --count-only; the count is of all keys, whatever the limit.
         let script = format!("{CTL} get '' --from-key --keys-only --limit=1 --write-out=fields");
-        let told = self.inside(&script).await?;
+        let told = self.run_in_directory(&script).await?;
         let field = |name: &str| {
             let line = told.lines().find(|line| line.starts_with(name))?;
             line.rsplit(' ').next()?.parse::<i64>().ok()
         };
         match (field("\"Revision\""), field("\"Count\"")) {
             (Some(revision), Some(count)) => Ok((revision, count.unsigned_abs())),
-            _ => Err(self.strange(&told)),
+            _ => Err(self.unreadable_answer(&told)),
         }
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
     pub async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), RemoteHostError> {
         let script = format!("{CTL} endpoint hashkv --rev={revision} --write-out=json");
-        let told = self.inside(&script).await?;
+        let told = self.run_in_directory(&script).await?;
         let found: Json = serde_json::from_str(&told).unwrap_or_default();
         let found = &found[0]["HashKV"];
         let hash = found["hash"]
@@ -188,19 +190,19 @@ impl NodeEtcd {
             .and_then(|hash| u32::try_from(hash).ok());
         match hash {
             Some(hash) => Ok((hash, found["compact_revision"].as_i64().unwrap_or_default())),
-            None => Err(self.strange(&told)),
+            None => Err(self.unreadable_answer(&told)),
         }
     }
 
     /// Forget the history before `revision`.
     pub async fn compact(&self, revision: i64) -> Result<(), RemoteHostError> {
         let script = format!("{CTL} compact {revision} --physical");
-        self.inside(&script).await.map(drop)
+        self.run_in_directory(&script).await.map(drop)
     }
 
     /// Bring a snapshot of it to `into` on this machine.
     pub async fn snapshot(&self, into: &Path) -> Result<(), RemoteHostError> {
-        self.inside(&format!("{CTL} snapshot save saved.db >/dev/null"))
+        self.run_in_directory(&format!("{CTL} snapshot save saved.db >/dev/null"))
             .await?;
         let failed = |error: std::io::Error| RemoteHostError {
             message: format!("{}: {error}", into.display()),
@@ -231,13 +233,13 @@ impl NodeEtcd {
         let _swept_later = self.remote.script(&script).await;
     }
 
-    async fn inside(&self, script: &str) -> Result<String, RemoteHostError> {
+    async fn run_in_directory(&self, script: &str) -> Result<String, RemoteHostError> {
         let dir = quote(&self.dir);
         let script = format!("cd {dir} || exit 1; umask 077; export ETCDCTL_API=3; {script}");
         self.remote.script(&script).await
     }
 
-    fn strange(&self, told: &str) -> RemoteHostError {
+    fn unreadable_answer(&self, told: &str) -> RemoteHostError {
         RemoteHostError {
             message: format!(
                 "{}: etcdctl gave no answer that can be read: {told:.200?}",

@@ -65,7 +65,7 @@ pub(super) async fn stack(keystone: &KeystoneClient, id: &str) -> Result<HeatSta
         .and_then(|place| place.to_str().ok());
     let (name, id) = place
         .and_then(identity)
-        .ok_or_else(|| answer.strange("it points to no stack"))?;
+        .ok_or_else(|| answer.unexpected_answer("it points to no stack"))?;
     let answer = keystone
         .get(ServiceType::Orchestration, &["stacks", name, id], &[])
         .await?;

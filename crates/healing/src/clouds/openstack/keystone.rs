@@ -1,7 +1,9 @@
 //! Who we are to OpenStack, and where its services are. A token that has expired is renewed once.
 
 use super::super::CloudError;
-use super::super::http::{CloudHttpClient, CloudRequest, CloudResponse, hidden, join_url};
+use super::super::http::{
+    CloudHttpClient, CloudRequest, CloudResponse, join_url, sensitive_header,
+};
 use super::OpenStackSettings;
 use kopsrun_safe_types::secret::Secret;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
@@ -197,9 +199,9 @@ impl KeystoneClient {
         let answer = self.http.send(&request).await?;
         let token = answer.headers.get("x-subject-token");
         let token = token.and_then(|token| token.to_str().ok());
-        let token = token.ok_or_else(|| answer.strange("it has no X-Subject-Token"))?;
+        let token = token.ok_or_else(|| answer.unexpected_answer("it has no X-Subject-Token"))?;
         Ok(KeystoneSession {
-            token: hidden(&Secret::new(token.to_owned()))?,
+            token: sensitive_header(&Secret::new(token.to_owned()))?,
             catalog: answer.read::<TokenBody>()?.token.catalog,
         })
     }

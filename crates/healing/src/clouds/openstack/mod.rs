@@ -7,7 +7,9 @@ mod magnum;
 mod nova;
 mod replace;
 
-use super::{CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, sick_node};
+use super::{
+    CloudError, CloudMachine, CloudProvider, PowerState, ReplacementProgress, retry_if_transient,
+};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
 use keystone::{KeystoneAuth, KeystoneClient};
@@ -142,7 +144,7 @@ impl CloudProvider for MagnumCloud {
         &self.name
     }
 
-    fn closed(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
+    fn blocking_reason(&self) -> BoxFuture<'_, Result<Option<String>, CloudError>> {
         Box::pin(async {
             let cluster = magnum::cluster(&self.keystone, &self.cluster).await?;
             if !cluster.status.ends_with("_COMPLETE") {
@@ -197,7 +199,7 @@ impl CloudProvider for MagnumCloud {
             let (server, control_plane) = (server_id(machine), machine.control_plane);
             let came =
                 replace::replace(&self.keystone, &self.cluster, server, control_plane, ticket);
-            sick_node(ticket, came.await)
+            retry_if_transient(ticket, came.await)
         })
     }
 

@@ -84,7 +84,7 @@ pub(super) async fn reboot(
         "ACTIVE" => json!({ "reboot": { "type": "SOFT" } }),
         _ => json!({ "reboot": { "type": "HARD" } }),
     };
-    match act(keystone, server, action).await {
+    match post_server_action(keystone, server, action).await {
         // It reboots already: after a crash, because we have asked for it.
         Err(CloudError::Refused {
             status: 409, said, ..
@@ -94,10 +94,10 @@ pub(super) async fn reboot(
 }
 
 pub(super) async fn stop(keystone: &KeystoneClient, server: &NovaServer) -> Result<(), CloudError> {
-    act(keystone, server, json!({ "os-stop": null })).await
+    post_server_action(keystone, server, json!({ "os-stop": null })).await
 }
 
-async fn act(
+async fn post_server_action(
     keystone: &KeystoneClient,
     server: &NovaServer,
     action: Value,

@@ -145,7 +145,7 @@ async fn advance(
         return Ok(ReplacementStage::Failed(why));
     }
     if ticket.looks < LOOKS
-        && let Some(what) = quieten(keystone, &ticket.server).await?
+        && let Some(what) = stop_and_detach(keystone, &ticket.server).await?
     {
         ticket.looks += 1;
         return Ok(ReplacementStage::Going(what));
@@ -169,7 +169,10 @@ async fn advance(
 }
 
 /// Stops the server and takes its volumes away, so that pods can have them elsewhere. `None` once that's done.
-async fn quieten(keystone: &KeystoneClient, id: &str) -> Result<Option<String>, CloudError> {
+async fn stop_and_detach(
+    keystone: &KeystoneClient,
+    id: &str,
+) -> Result<Option<String>, CloudError> {
     let Some(server) = nova::server(keystone, id).await? else {
         return Ok(None);
     };

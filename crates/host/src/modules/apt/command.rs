@@ -71,7 +71,7 @@ impl AptGet {
     }
 
     /// The same; an end with another code than 0 is a failure.
-    pub(super) fn succeed(
+    pub(super) fn run_checked(
         &self,
         cx: &ModuleContext,
         arguments: &[impl AsRef<str>],
@@ -101,7 +101,7 @@ fn lock_holder(output: &ProcessOutput) -> Option<String> {
 }
 
 /// What apt-get announces before it does it, as `diff`: it stands between the reading of lists and the first step.
-pub(super) fn prepared(stdout: &str) -> Option<Value> {
+pub(super) fn announced_diff(stdout: &str) -> Option<Value> {
     let lines: Vec<&str> = stdout.lines().collect();
     let start = lines
         .iter()
@@ -171,7 +171,7 @@ mod tests {
         // As apt 2.6 writes it.
         let text = "Reading package lists...\nBuilding dependency tree...\nReading state information...\nThe following NEW packages will be installed:\n  a\n0 upgraded, 1 newly installed, 0 to remove and 0 not upgraded.\nInst a (1.0 localhost [all])\nConf a (1.0 localhost [all])\n";
         assert_eq!(
-            prepared(text),
+            announced_diff(text),
             Some(
                 json!({"prepared": "The following NEW packages will be installed:\n  a\n0 upgraded, 1 newly installed, 0 to remove and 0 not upgraded."})
             )
@@ -180,6 +180,6 @@ mod tests {
         assert!(!announces_changes(
             "0 upgraded, 0 newly installed, 0 to remove\n"
         ));
-        assert_eq!(prepared("nothing"), None);
+        assert_eq!(announced_diff("nothing"), None);
     }
 }

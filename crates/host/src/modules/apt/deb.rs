@@ -67,6 +67,6 @@ impl AptArgs {
         }
         let path = full.to_string_lossy().into_owned();
         let arguments = ["install".to_owned(), "--".to_owned(), path];
-        self.act(cx, apt, &arguments, &before)
+        self.apply_change(cx, apt, &arguments, &before)
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
     ProcessOutput, ReturnSpec, globs,
 };
-use command::{ServicePolicy, announces_changes, prepared};
+use command::{ServicePolicy, announced_diff, announces_changes};
 use names::{PackageName, PackageRequest};
 use serde::Deserialize;
 use status::DpkgStatus;
@@ -205,7 +205,7 @@ impl Module for AptArgs {
         ARGS,
     )
     .rules(&[ArgRule::Exclusive(&["deb", "name", "upgrade"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "cache_updated",
             "Whether the lists of packages were fetched.",
@@ -307,7 +307,7 @@ impl AptArgs {
         let names = self.names();
         let mut outcome = ModuleOutcome::ok();
         if self.clean {
-            let output = self.plain(cx, apt, "clean")?;
+            let output = self.run_without_packages(cx, apt, "clean")?;
             outcome = outcome.msg("").with("stdout", output.stdout_text());
             outcome = outcome.with("stderr", output.stderr_text());
             // As Ansible: a change only when nothing else was asked for.
@@ -330,7 +330,7 @@ impl AptArgs {
         if names.is_empty() {
             // As Ansible: new lists are a change only when nothing else was asked for.
             outcome.changed |= updated;
-            return self.tidy(cx, apt, outcome);
+            return self.run_maintenance(cx, apt, outcome);
         }
         let before = DpkgStatus::read()?;
         let arguments = match self.state.as_str() {
@@ -339,7 +339,7 @@ impl AptArgs {
         };
         match arguments {
             None => Ok(outcome),
-            Some(arguments) => self.act(cx, apt, &arguments, &before),
+            Some(arguments) => self.apply_change(cx, apt, &arguments, &before),
         }
     }
 
@@ -400,7 +400,7 @@ impl AptArgs {
             };
             packages.extend(matching.into_iter().filter(|package| {
                 before.entry(package).is_some_and(|entry| {
-                    name.fits(&entry.version) && (self.purge || !entry.settings_only)
+                    name.matches_version(&entry.version) && (self.purge || !entry.settings_only)
                 })
             }));
         }
@@ -417,7 +417,7 @@ impl AptArgs {
     }
 
     /// What can be asked for without any package.
-    fn tidy(
+    fn run_maintenance(
         &self,
         cx: &ModuleContext,
         apt: &AptGet,
@@ -441,7 +441,7 @@ impl AptArgs {
             );
         }
         for arguments in jobs {
-            let mut done = self.act(cx, apt, &arguments, &before)?;
+            let mut done = self.apply_change(cx, apt, &arguments, &before)?;
             done.changed |= outcome.changed;
             outcome = done;
         }
@@ -449,7 +449,7 @@ impl AptArgs {
     }
 
     /// A command of apt-get without packages.
-    fn plain(
+    fn run_without_packages(
         &self,
         cx: &ModuleContext,
         apt: &AptGet,
@@ -458,7 +458,7 @@ impl AptArgs {
         let simulate = cx.check().then_some("--simulate");
         let arguments: Vec<&str> = simulate.into_iter().chain([command]).collect();
         let _policy = self.service_policy(cx)?;
-        apt.succeed(cx, &arguments)
+        apt.run_checked(cx, &arguments)
     }
 
     fn service_policy(&self, cx: &ModuleContext) -> Result<Option<ServicePolicy>, ModuleFailure> {
@@ -481,13 +481,13 @@ impl AptArgs {
         if self.autoremove {
             arguments.push("--auto-remove".to_owned());
         }
-        let outcome = self.act(cx, apt, &arguments, &DpkgStatus::read()?)?;
+        let outcome = self.apply_change(cx, apt, &arguments, &DpkgStatus::read()?)?;
         let said = outcome.data.get("stdout").cloned().unwrap_or_default();
         Ok(outcome.with("msg", said))
     }
 
     /// Lets apt-get do it, or in check mode say what it would do.
-    fn act(
+    fn apply_change(
         &self,
         cx: &ModuleContext,
         apt: &AptGet,
@@ -500,7 +500,7 @@ impl AptArgs {
             .chain(arguments.iter().cloned())
             .collect();
         let policy = self.service_policy(cx)?;
-        let output = apt.succeed(cx, &arguments)?;
+        let output = apt.run_checked(cx, &arguments)?;
         drop(policy);
         let stdout = output.stdout_text();
         let changed = if cx.check() {
@@ -509,7 +509,7 @@ impl AptArgs {
             DpkgStatus::read()? != *before || stdout.lines().any(|line| line.starts_with("Del "))
         };
         let mut outcome = ModuleOutcome::changed(changed);
-        if let Some(diff) = prepared(&stdout).filter(|_| cx.diff() && changed) {
+        if let Some(diff) = announced_diff(&stdout).filter(|_| cx.diff() && changed) {
             outcome = outcome.with("diff", diff);
         }
         Ok(outcome

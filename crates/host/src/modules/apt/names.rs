@@ -49,7 +49,7 @@ impl<'t> PackageName<'t> {
     }
 
     /// Whether this version is one that is meant.
-    pub(super) fn fits(&self, version: &str) -> bool {
+    pub(super) fn matches_version(&self, version: &str) -> bool {
         match self.version {
             PackageVersion::Any => true,
             PackageVersion::Like(pattern) => globs::fnmatch(pattern, version),
@@ -61,11 +61,11 @@ impl<'t> PackageName<'t> {
     /// one that fits.
     fn is_there(&self, status: &DpkgStatus) -> bool {
         match self.version {
-            PackageVersion::Any => status.has(self.package),
+            PackageVersion::Any => status.has_package(self.package),
             PackageVersion::Like(version) => status.version(self.package) == Some(version),
-            PackageVersion::AtLeast(_) => {
-                status.version(self.package).is_some_and(|is| self.fits(is))
-            }
+            PackageVersion::AtLeast(_) => status
+                .version(self.package)
+                .is_some_and(|is| self.matches_version(is)),
         }
     }
 }
@@ -131,7 +131,7 @@ pub(super) fn expand(cx: &ModuleContext, names: &[&str]) -> Result<Vec<String>, 
             .filter(|line| globs::fnmatch(name.package, line))
             .collect();
         if matching.is_empty() {
-            return Err(advised(format!(
+            return Err(with_update_cache_hint(format!(
                 "No package(s) matching '{text}' available"
             )));
         }
@@ -152,7 +152,7 @@ fn choose(
         return Ok(Some(name.text.to_owned()));
     }
     let Some(policy) = known.get(name.package) else {
-        return Err(advised(format!(
+        return Err(with_update_cache_hint(format!(
             "No package matching '{}' is available",
             name.package
         )));
@@ -163,7 +163,7 @@ fn choose(
     }
     if policy.versions.is_empty() && name.version == PackageVersion::Any {
         // Only others provide it: apt knows which, if there is but one.
-        let there = status.has(name.package);
+        let there = status.has_package(name.package);
         return Ok((!there).then(|| name.package.to_owned()));
     }
     let best = match name.version {
@@ -171,12 +171,12 @@ fn choose(
         _ => policy
             .versions
             .iter()
-            .filter(|(_, version)| name.fits(version))
+            .filter(|(_, version)| name.matches_version(version))
             .max_by(|(p, a), (q, b)| p.cmp(q).then_with(|| compare(a, b)))
             .map(|(_, version)| version.as_str()),
     };
     let Some(best) = best else {
-        return Err(advised(format!(
+        return Err(with_update_cache_hint(format!(
             "no available installation candidate for {}",
             name.text
         )));
@@ -184,7 +184,7 @@ fn choose(
     Ok((installed != Some(best)).then(|| format!("{}={best}", name.package)))
 }
 
-fn advised(message: String) -> ModuleFailure {
+fn with_update_cache_hint(message: String) -> ModuleFailure {
     ModuleFailure::new(message + " (update_cache: true fetches the lists of packages first)")
 }
 

@@ -87,7 +87,7 @@ impl DpkgStatus {
     }
 
     /// Whether the package or one that provides it is installed.
-    pub(super) fn has(&self, package: &str) -> bool {
+    pub(super) fn has_package(&self, package: &str) -> bool {
         self.version(package).is_some() || self.provided.contains(package)
     }
 
@@ -138,7 +138,11 @@ mod tests {
         ] {
             assert_eq!(status.version(name), version, "{name}");
         }
-        assert!(status.has("mail-transport-agent") && status.has("x") && !status.has("nothing"));
+        assert!(
+            status.has_package("mail-transport-agent")
+                && status.has_package("x")
+                && !status.has_package("nothing")
+        );
         assert!(
             status
                 .entry("gone")

@@ -34,14 +34,14 @@ pub struct ArchiveArgs {
 
 const OWN: [ArgSpec; 8] = [
     ArgSpec::new("path", ArgKind::List, "Files, directories and patterns; absolute.")
-        .of(ArgKind::Path)
+        .with_elements(ArgKind::Path)
         .required(),
     ArgSpec::new("dest", ArgKind::Path, "The archive. Needed for more than one file."),
     ArgSpec::new("format", ArgKind::Str, "How it is compressed; tar isn't. A single file is compressed without an archive around it, but for tar and zip.")
         .choices(&["bz2", "gz", "tar", "xz", "zip"])
         .default("gz"),
-    ArgSpec::new("exclude_path", ArgKind::List, "Paths and patterns to leave out of those in path (not of what is below them).").of(ArgKind::Path),
-    ArgSpec::new("exclusion_patterns", ArgKind::List, "Patterns of names in the archive to leave out.").of(ArgKind::Path),
+    ArgSpec::new("exclude_path", ArgKind::List, "Paths and patterns to leave out of those in path (not of what is below them).").with_elements(ArgKind::Path),
+    ArgSpec::new("exclusion_patterns", ArgKind::List, "Patterns of names in the archive to leave out.").with_elements(ArgKind::Path),
     ArgSpec::new("force_archive", ArgKind::Bool, "An archive also of a single file.").default("no"),
     ArgSpec::new("remove", ArgKind::Bool, "Remove what was archived, directories with all that is in them.").default("no"),
     ArgSpec::new("unsafe_writes", ArgKind::Bool, "Has no effect.").default("no"),
@@ -55,7 +55,7 @@ impl Module for ArchiveArgs {
         "Archives files and directories of the host. gz, bz2 and xz need the host's program of that kind, zip its zip and unzip.",
         &ALL,
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("archived", "What is in it."),
         ReturnSpec::new("arcroot", "The directory that names in it are relative to."),
         ReturnSpec::new("missing", "Paths that aren't there."),
@@ -68,7 +68,7 @@ impl Module for ArchiveArgs {
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let targets = PackTargets::find(cx, &self.path, &self.exclude_path)?;
         let single = targets.is_single_file(&self.path) && !self.force_archive;
-        let format = PackFormat::of(&self.format);
+        let format = PackFormat::from_name(&self.format);
         let plain = single && !matches!(format, PackFormat::Tar | PackFormat::Zip);
         let dest = self.destination(cx, &targets, single)?;
         let mut work = PackJob {
@@ -134,7 +134,7 @@ pub(super) enum PackFormat {
 }
 
 impl PackFormat {
-    fn of(name: &str) -> Self {
+    fn from_name(name: &str) -> Self {
         match name {
             "tar" => Self::Tar,
             "zip" => Self::Zip,
@@ -223,7 +223,7 @@ impl PackJob<'_> {
         };
         let room = write::WorkDirectory::new(&dir)?;
         let new = write::write(self.cx, &room, self.format, self.plain, members)?;
-        if there && write::same(self.cx, &room, self.format, self.plain, &new, self.dest)? {
+        if there && write::same_content(self.cx, &room, self.format, self.plain, &new, self.dest)? {
             return Ok(false);
         }
         if !self.cx.check() {

@@ -211,7 +211,7 @@ fn zip(
 }
 
 /// Whether two archives of a format hold the same. One that can't be read is another.
-pub(super) fn same(
+pub(super) fn same_content(
     cx: &ModuleContext,
     room: &WorkDirectory,
     format: PackFormat,

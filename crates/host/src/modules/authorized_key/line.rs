@@ -75,12 +75,12 @@ impl PublicKey {
 
 impl AuthorizedKeysLine {
     /// Whether it holds the same key, whatever its options and its comment are.
-    pub(super) fn is(&self, key: &PublicKey) -> bool {
+    pub(super) fn has_key(&self, key: &PublicKey) -> bool {
         matches!(self, Self::Key(known) if known.blob == key.blob)
     }
 
     /// Whether it holds the same key with the same options, in any order, and the same comment.
-    pub(super) fn says(&self, key: &PublicKey) -> bool {
+    pub(super) fn equals_entry(&self, key: &PublicKey) -> bool {
         let sorted = |key: &PublicKey| {
             let mut options = key.options.clone();
             options.sort();
@@ -125,7 +125,7 @@ pub(super) fn read(text: &str) -> Vec<AuthorizedKeysLine> {
         .collect()
 }
 
-pub(super) fn written(lines: &[AuthorizedKeysLine]) -> String {
+pub(super) fn format_lines(lines: &[AuthorizedKeysLine]) -> String {
     lines
         .iter()
         .map(|line| match line {

@@ -72,7 +72,7 @@ impl Module for AuthorizedKey {
                 .default("no"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("keyfile", "The file."),
         ReturnSpec::new("state", "As given; with path what the file is, beside its mode, owner, group and size."),
         ReturnSpec::new("user, key, key_options, path, exclusive, comment, manage_dir, follow, validate_certs", "As given."),
@@ -108,11 +108,11 @@ impl Module for AuthorizedKey {
         let before = String::from_utf8(before)
             .map_err(|_| ModuleFailure::new(format!("{} is not UTF-8", real.display())))?;
         let old = line::read(&before);
-        let lines = self.edited(old.clone(), &new);
+        let lines = self.edit_lines(old.clone(), &new);
         let changed = lines != old;
         let mut outcome = ModuleOutcome::changed(changed);
         if changed {
-            let after = line::written(&lines);
+            let after = line::format_lines(&lines);
             if cx.diff() {
                 outcome = outcome.diff(&real.to_string_lossy(), &before, &after);
             }
@@ -149,19 +149,19 @@ impl AuthorizedKey {
     }
 
     /// The lines of the file as they shall be. A key that changes goes to the end, as in Ansible.
-    fn edited(
+    fn edit_lines(
         &self,
         mut lines: Vec<AuthorizedKeysLine>,
         new: &[PublicKey],
     ) -> Vec<AuthorizedKeysLine> {
         for key in new {
-            let at = lines.iter().position(|line| line.is(key));
+            let at = lines.iter().position(|line| line.has_key(key));
             if self.state == "absent" {
-                lines.retain(|line| !line.is(key));
+                lines.retain(|line| !line.has_key(key));
                 continue;
             }
             match at {
-                Some(at) if lines[at].says(key) => {}
+                Some(at) if lines[at].equals_entry(key) => {}
                 Some(at) => {
                     lines.remove(at);
                     lines.push(AuthorizedKeysLine::Key(key.clone()));
@@ -170,7 +170,7 @@ impl AuthorizedKey {
             }
         }
         if self.exclusive && self.state == "present" {
-            lines.retain(|line| new.iter().any(|key| line.is(key)));
+            lines.retain(|line| new.iter().any(|key| line.has_key(key)));
         }
         lines
     }

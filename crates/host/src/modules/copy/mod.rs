@@ -179,7 +179,7 @@ impl Module for CopyArgs {
     const SPEC: ModuleSpec =
         ModuleSpec::new("copy", "Copies files and content to the host.", &COPY_ARGS)
             .rules(&[ArgRule::Exclusive(&["src", "content"])])
-            .returns(&[
+            .with_return_values(&[
                 ReturnSpec::new("dest, src", "The file, and where its content came from."),
                 ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
                 ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
@@ -219,7 +219,7 @@ impl Module for TemplateArgs {
         "Renders a template of the controller to a file of the host.",
         &TEMPLATE_ARGS,
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("dest, src", "The file, and the template."),
         ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
         ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
@@ -398,7 +398,7 @@ impl CopyArgs {
                 diffs.push(diff(cx, source, &real, old.as_ref())?);
             }
             if cx.check() {
-                self.rewrite.would(&real)?;
+                self.rewrite.check_writable(&real)?;
             } else {
                 let old = old.as_ref().filter(|old| old.is_file());
                 let attributes = wanted.attributes(old);
@@ -423,7 +423,7 @@ impl CopyArgs {
         if same {
             outcome = outcome.with("path", real.to_string_lossy());
         }
-        let mut changes = OwnershipDiff::of(&real);
+        let mut changes = OwnershipDiff::for_path(&real);
         if same || !cx.check() {
             outcome.changed |= wanted.apply(cx, &real, &mut changes)?;
         }

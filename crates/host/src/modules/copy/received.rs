@@ -4,7 +4,7 @@ use super::place::{create, make};
 use super::{CopyArgs, CopySource, SHARED, is_same, with_preserve};
 use crate::files::{self, AtomicFile, FileBatch};
 use crate::modules::ownership::{OwnershipDiff, ResolvedOwnership};
-use crate::modules::replace_file::{ContentStream, pour, write_failure};
+use crate::modules::replace_file::{ContentStream, copy_content, write_failure};
 use crate::spec::join;
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
 use serde::Deserialize;
@@ -87,7 +87,7 @@ impl Module for ReceivedTree {
                 changed |= wanted.apply(cx, &path, &mut OwnershipDiff::default())?;
             } else {
                 changed = true;
-                self.copy.rewrite.would(&path)?;
+                self.copy.rewrite.check_writable(&path)?;
                 wrong.push(WrongFile {
                     name,
                     path,
@@ -100,14 +100,14 @@ impl Module for ReceivedTree {
             return Ok(ModuleOutcome::changed(changed));
         }
         if self.copy.rewrite.is_plain() {
-            together(cx, &wrong, &mut batch)?;
+            receive_all(cx, &wrong, &mut batch)?;
         } else {
             for file in &wrong {
                 let mut source = CopySource::blob(cx, file.name);
                 self.copy.file(cx, &mut source, &file.path, &file.wanted)?;
             }
         }
-        batch.sync().map_err(misplaced)?;
+        batch.sync().map_err(placement_failure)?;
         Ok(ModuleOutcome::changed(changed))
     }
 }
@@ -140,14 +140,14 @@ impl ReceivedTree {
 }
 
 /// Asks for all contents at once, and puts the files in place when all of them are on the disk.
-fn together(
+fn receive_all(
     cx: &ModuleContext,
     wrong: &[WrongFile<'_>],
     batch: &mut FileBatch,
 ) -> Result<(), ModuleFailure> {
     let dirs: BTreeSet<&Path> = wrong.iter().map(|file| files::parent(&file.path)).collect();
     dirs.into_iter().for_each(files::sweep_all);
-    cx.ask(wrong.iter().map(|file| file.name.to_owned()).collect())?;
+    cx.request_blobs(wrong.iter().map(|file| file.name.to_owned()).collect())?;
     for WrongFile {
         name,
         path,
@@ -166,10 +166,10 @@ fn together(
             input: &mut blob,
             size,
         };
-        pour(&mut content, &mut file, &failed)?;
+        copy_content(&mut content, &mut file, &failed)?;
         batch.add(file).map_err(|(_, error)| failed(&error))?;
     }
-    batch.put().map_err(misplaced)?;
+    batch.put().map_err(placement_failure)?;
     for file in wrong {
         // What isn't set before there is content: flags and labels.
         file.wanted
@@ -178,6 +178,6 @@ fn together(
     Ok(())
 }
 
-fn misplaced((path, error): (PathBuf, io::Error)) -> ModuleFailure {
+fn placement_failure((path, error): (PathBuf, io::Error)) -> ModuleFailure {
     ModuleFailure::io("cannot put in place", &path, &error)
 }

@@ -140,7 +140,7 @@ impl TreeWalk<'_> {
             };
             return make(self.cx, dest, Some(&mode), &own.resolve(self.cx)?);
         }
-        let mut changes = OwnershipDiff::of(dest);
+        let mut changes = OwnershipDiff::for_path(dest);
         self.changed |= own.resolve(self.cx)?.apply(self.cx, dest, &mut changes)?;
         Ok(())
     }

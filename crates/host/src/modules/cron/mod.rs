@@ -70,7 +70,7 @@ impl Module for CronArgs {
             ArgSpec::new("insertbefore", ArgKind::Str, "A new variable stands before this one."),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("jobs", "Names of the jobs that are there afterwards."),
         ReturnSpec::new("envs", "Names of the variables that are there afterwards."),
         ReturnSpec::new("cron_file", "The file, if one was given."),

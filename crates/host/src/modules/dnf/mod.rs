@@ -8,7 +8,7 @@ use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
     ProcessOutput, ReturnSpec,
 };
-use plan::{TransactionPlan, unmatched};
+use plan::{TransactionPlan, unmatched_names};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -112,7 +112,7 @@ impl Module for DnfArgs {
         ArgRule::Exclusive(&["best", "nobest"]),
         ArgRule::Together(&["download_dir", "download_only"]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("results", "`Installed: NEVRA`, `Removed: NEVRA`, `Downloaded: NEVRA`."),
         ReturnSpec::new("rc", "0, or 1 of a failure."),
         ReturnSpec::new("failures", "Packages that there are not, of a failure."),
@@ -251,7 +251,7 @@ impl DnfCommand<'_> {
     fn install(&self, names: &[&str]) -> Result<ModuleOutcome, ModuleFailure> {
         let mut missing = Vec::new();
         for name in names {
-            if !self.installed(name)? {
+            if !self.is_installed(name)? {
                 missing.push(*name);
             }
         }
@@ -268,7 +268,7 @@ impl DnfCommand<'_> {
         }
         let (mut there, mut missing) = (Vec::new(), Vec::new());
         for name in names {
-            if self.installed(name)? {
+            if self.is_installed(name)? {
                 there.push(*name);
             } else {
                 missing.push(*name);
@@ -296,7 +296,7 @@ impl DnfCommand<'_> {
     fn remove(&self, names: &[&str]) -> Result<ModuleOutcome, ModuleFailure> {
         let (mut there, mut missing) = (Vec::new(), Vec::new());
         for name in names {
-            if name.contains(['*', '?', '[', '@']) || self.installed(name)? {
+            if name.contains(['*', '?', '[', '@']) || self.is_installed(name)? {
                 there.push(*name);
             } else {
                 missing.push(format!("No match for argument: {name}"));
@@ -308,7 +308,7 @@ impl DnfCommand<'_> {
     }
 
     /// Whether rpm knows it: a name, with version or not, a file that a package holds, or something that it provides.
-    fn installed(&self, name: &str) -> Result<bool, ModuleFailure> {
+    fn is_installed(&self, name: &str) -> Result<bool, ModuleFailure> {
         if name.starts_with('@') {
             return Ok(false);
         }
@@ -339,7 +339,7 @@ impl DnfCommand<'_> {
             let (command, plan) = self.plan(command)?;
             if !plan.is_empty() {
                 planned.extend(plan.results());
-                replaced.extend(plan.replaced());
+                replaced.extend(plan.replaced_packages());
                 kept.push(command);
             }
         }
@@ -349,7 +349,7 @@ impl DnfCommand<'_> {
         if self.cx.check() || self.module.download_only {
             for command in kept.iter().filter(|_| !self.cx.check()) {
                 let words: Vec<&str> = command.iter().map(String::as_str).collect();
-                self.succeed(&words)?;
+                self.run_checked(&words)?;
             }
             if !self.module.download_only && !replaced.is_empty() {
                 let names = replaced.iter().map(String::as_str);
@@ -374,7 +374,7 @@ impl DnfCommand<'_> {
         let before = self.packages()?;
         for command in kept {
             let words: Vec<&str> = command.iter().map(String::as_str).collect();
-            self.succeed(&words)?;
+            self.run_checked(&words)?;
         }
         let after = self.packages()?;
         let new = after
@@ -396,9 +396,9 @@ impl DnfCommand<'_> {
             let plan = TransactionPlan::parse(&text);
             let nothing = text.contains("Nothing to do") || text.contains("No packages marked");
             if plan.is_empty() && !output.ok() && !nothing {
-                return Err(failed(output));
+                return Err(dnf_failure(output));
             }
-            let names: Vec<&str> = plan.downgraded().collect();
+            let names: Vec<&str> = plan.downgraded_packages().collect();
             if self.module.allow_downgrade || names.is_empty() || command[0] != "install" {
                 return Ok((command.iter().map(|&word| word.to_owned()).collect(), plan));
             }
@@ -414,12 +414,12 @@ impl DnfCommand<'_> {
         }
     }
 
-    fn succeed(&self, command: &[&str]) -> Result<ProcessOutput, ModuleFailure> {
+    fn run_checked(&self, command: &[&str]) -> Result<ProcessOutput, ModuleFailure> {
         let output = self.dnf(command, &["--assumeyes"])?;
         if output.ok() {
             return Ok(output);
         }
-        Err(failed(output))
+        Err(dnf_failure(output))
     }
 
     /// Runs dnf, waiting for another one.
@@ -440,7 +440,9 @@ impl DnfCommand<'_> {
                 return Ok(output);
             }
             if start.elapsed() >= Duration::from_secs(self.module.lock_timeout) {
-                return Err(failed(output).during("dnf lockfile is held by another process"));
+                return Err(
+                    dnf_failure(output).with_context("dnf lockfile is held by another process")
+                );
             }
             self.cx.sleep(Duration::from_secs(1))?;
         }
@@ -484,9 +486,9 @@ fn dnf_result(changed: bool, results: Vec<String>) -> ModuleOutcome {
 }
 
 /// What dnf says went wrong, in Ansible's words where something isn't there.
-fn failed(output: ProcessOutput) -> ModuleFailure {
+fn dnf_failure(output: ProcessOutput) -> ModuleFailure {
     let said = output.stdout_text() + &output.stderr_text();
-    let missing: Vec<Value> = unmatched(&said)
+    let missing: Vec<Value> = unmatched_names(&said)
         .map(|name| format!("No package {name} available.").into())
         .collect();
     if !missing.is_empty() {

@@ -30,7 +30,7 @@ impl TransactionPlan {
         let mut words: Vec<&str> = Vec::new();
         for line in text.lines() {
             if !line.starts_with(' ') {
-                section = heading(line);
+                section = parse_heading(line);
                 words.clear();
                 continue;
             }
@@ -60,13 +60,13 @@ impl TransactionPlan {
     }
 
     /// Names of packages that would become older.
-    pub(super) fn downgraded(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn downgraded_packages(&self) -> impl Iterator<Item = &str> {
         let older = |row: &&TransactionRow| row.what == TransactionAction::Downgrade;
         self.rows.iter().filter(older).map(|row| row.name.as_str())
     }
 
     /// Names of packages of which there is another version now.
-    pub(super) fn replaced(&self) -> impl Iterator<Item = String> {
+    pub(super) fn replaced_packages(&self) -> impl Iterator<Item = String> {
         let other = |row: &&TransactionRow| {
             matches!(
                 row.what,
@@ -96,7 +96,7 @@ impl TransactionPlan {
     }
 }
 
-fn heading(line: &str) -> Option<TransactionAction> {
+fn parse_heading(line: &str) -> Option<TransactionAction> {
     let line = line.strip_suffix(':')?;
     if line.starts_with("Installing") {
         return Some(TransactionAction::Install);
@@ -110,7 +110,7 @@ fn heading(line: &str) -> Option<TransactionAction> {
 }
 
 /// Names for which dnf found nothing.
-pub(super) fn unmatched(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn unmatched_names(text: &str) -> impl Iterator<Item = &str> {
     text.lines()
         .filter_map(|line| line.strip_prefix("No match for argument: "))
         .map(str::trim)
@@ -136,13 +136,13 @@ mod tests {
                 "Installed: kr-b-1.0-1.noarch",
             ]
         );
-        assert_eq!(plan.downgraded().collect::<Vec<_>>(), ["kr-a"]);
+        assert_eq!(plan.downgraded_packages().collect::<Vec<_>>(), ["kr-a"]);
         assert_eq!(
             TransactionPlan::parse(REMOVE).results(),
             ["Removed: kr-b-1.0-1.noarch", "Removed: kr-lib-1.0-1.noarch"]
         );
         assert!(TransactionPlan::parse(NOTHING).is_empty());
         let missing = "No match for argument: kr-none\nError: Unable to find a match: kr-none\n";
-        assert_eq!(unmatched(missing).collect::<Vec<_>>(), ["kr-none"]);
+        assert_eq!(unmatched_names(missing).collect::<Vec<_>>(), ["kr-none"]);
     }
 }

@@ -1,6 +1,6 @@
 //! `state: absent`: nothing is there.
 
-use super::{FileJob, at, find_metadata};
+use super::{FileJob, failure_with_path, find_metadata};
 use crate::modules::ownership::{OwnershipDiff, state_of};
 use crate::{ModuleFailure, ModuleOutcome, files};
 use serde_json::json;
@@ -26,9 +26,12 @@ impl FileJob<'_> {
             Err(failure) => return Err(failure),
         };
         if path == Path::new("/") {
-            return Err(at("refusing to remove the root of the file system", path));
+            return Err(failure_with_path(
+                "refusing to remove the root of the file system",
+                path,
+            ));
         }
-        let mut changes = OwnershipDiff::of(path);
+        let mut changes = OwnershipDiff::for_path(path);
         changes.add("state", state_of(&meta), "absent");
         // The only part that takes time.
         if self.cx.diff() && meta.is_dir() {
@@ -50,8 +53,11 @@ impl FileJob<'_> {
                 // Somebody else was faster.
                 Err(error) if error.kind() == ErrorKind::NotFound && !path.exists() => {}
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {
-                    return Err(ModuleFailure::io("cannot remove", path, &error)
-                        .during("something is mounted there or below it (unmount it first)"));
+                    return Err(
+                        ModuleFailure::io("cannot remove", path, &error).with_context(
+                            "something is mounted there or below it (unmount it first)",
+                        ),
+                    );
                 }
                 Err(error) => return Err(ModuleFailure::io("cannot remove", path, &error)),
                 Ok(()) => files::sync_parent(path).map_err(|error| {

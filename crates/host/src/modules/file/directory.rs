@@ -1,6 +1,6 @@
 //! `state: directory`: a directory, those above it, and with `recurse` all in it.
 
-use super::{FileJob, at, find_metadata, state_at};
+use super::{FileJob, failure_with_path, find_metadata, state_at};
 use crate::files::umask;
 use crate::modules::ownership::{OwnershipDiff, octal, state_of};
 use crate::{ModuleFailure, ModuleOutcome, files};
@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 impl FileJob<'_> {
     pub(super) fn directory(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
-        let path = &self.followed(path)?;
-        let mut changes = OwnershipDiff::of(path);
+        let path = &self.follow_link(path)?;
+        let mut changes = OwnershipDiff::for_path(path);
         match find_metadata(path)? {
             None => {
                 changes.add("state", "absent", "directory");
@@ -26,7 +26,7 @@ impl FileJob<'_> {
                 }
                 Ok(self.outcome("path", path, changed, changes))
             }
-            Some(meta) => Err(at(
+            Some(meta) => Err(failure_with_path(
                 format!("{} already exists as a {}", path.display(), state_of(&meta)),
                 path,
             )),
@@ -39,7 +39,10 @@ impl FileJob<'_> {
         match fs::metadata(above) {
             Ok(meta) if meta.is_dir() => {}
             Ok(_) => {
-                return Err(at(format!("{} is not a directory", above.display()), path));
+                return Err(failure_with_path(
+                    format!("{} is not a directory", above.display()),
+                    path,
+                ));
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 self.make(above, &mut OwnershipDiff::default())?;
@@ -95,7 +98,7 @@ impl FileJob<'_> {
                 if meta.is_dir() {
                     left.push(path);
                 } else if meta.is_symlink() && self.file.follow {
-                    changed |= self.behind(&path, &mut left)?;
+                    changed |= self.apply_to_link_target(&path, &mut left)?;
                 }
             }
         }
@@ -103,7 +106,11 @@ impl FileJob<'_> {
     }
 
     /// What a link in the tree leads to.
-    fn behind(&self, link: &Path, left: &mut Vec<PathBuf>) -> Result<bool, ModuleFailure> {
+    fn apply_to_link_target(
+        &self,
+        link: &Path,
+        left: &mut Vec<PathBuf>,
+    ) -> Result<bool, ModuleFailure> {
         let Ok(real) = fs::canonicalize(link) else {
             return Ok(false);
         };

@@ -1,6 +1,6 @@
 //! `state: link` and `state: hard`.
 
-use super::{FileJob, at, find_metadata, state_at};
+use super::{FileJob, failure_with_path, find_metadata, state_at};
 use crate::modules::ownership::{OwnershipDiff, state_of};
 use crate::{ModuleFailure, ModuleOutcome, files};
 use std::fs::{self, Metadata};
@@ -15,7 +15,7 @@ impl FileJob<'_> {
         if let Some(old) = &old {
             self.check_place(path, old, "symlink")?;
         }
-        let mut changes = OwnershipDiff::of(path);
+        let mut changes = OwnershipDiff::for_path(path);
         let before = old.as_ref().map_or("absent", state_of);
         if before != "link" {
             changes.add("state", before, "link");
@@ -35,7 +35,7 @@ impl FileJob<'_> {
         if self.cx.check() && (changed || !path.exists()) {
             return Ok(self.outcome("dest", path, changed, changes));
         }
-        let meant = self.followed(path)?;
+        let meant = self.follow_link(path)?;
         if self.file.follow && !meant.exists() {
             if !self.wanted.is_empty() {
                 self.cx.warn(format!(
@@ -56,7 +56,10 @@ impl FileJob<'_> {
             None if old.is_some_and(Metadata::is_symlink) => {
                 fs::read_link(path).map_err(|error| ModuleFailure::io("cannot read", path, &error))
             }
-            None => Err(at("src is required for creating new symlinks", path)),
+            None => Err(failure_with_path(
+                "src is required for creating new symlinks",
+                path,
+            )),
         }
     }
 
@@ -80,7 +83,7 @@ impl FileJob<'_> {
             ));
             return Ok(());
         }
-        Err(at(
+        Err(failure_with_path(
             format!(
                 "src file does not exist, use force: true if you really want to create the link: {}",
                 full.display()
@@ -96,7 +99,7 @@ impl FileJob<'_> {
             return Ok(());
         }
         if !self.file.force {
-            return Err(at(
+            return Err(failure_with_path(
                 format!(
                     "refusing to convert from {} to {what} for {} (force: true does it)",
                     state_of(old),
@@ -107,7 +110,7 @@ impl FileJob<'_> {
         }
         let full = |path: &Path| fs::read_dir(path).is_ok_and(|mut all| all.next().is_some());
         if old.is_dir() && full(path) {
-            return Err(at(
+            return Err(failure_with_path(
                 format!(
                     "the directory {} is not empty, refusing to convert it",
                     path.display()
@@ -120,14 +123,17 @@ impl FileJob<'_> {
 
     pub(super) fn hard_link(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
         let old = find_metadata(path)?;
-        let mut changes = OwnershipDiff::of(path);
+        let mut changes = OwnershipDiff::for_path(path);
         let Some(src) = self.file.src.as_deref().map(|src| self.cx.expand(src)) else {
             return match &old {
                 Some(old) if state_of(old) == "hard" => {
                     let changed = self.finish(path, &mut changes)?;
                     Ok(self.outcome("dest", path, changed, changes))
                 }
-                _ => Err(at("src is required for creating new hardlinks", path)),
+                _ => Err(failure_with_path(
+                    "src is required for creating new hardlinks",
+                    path,
+                )),
             };
         };
         let src = if self.file.follow {
@@ -136,8 +142,10 @@ impl FileJob<'_> {
             src
         };
         let Some(theirs) = find_metadata(&src)? else {
-            return Err(at(format!("src {} does not exist", src.display()), path)
-                .with("src", src.to_string_lossy()));
+            return Err(
+                failure_with_path(format!("src {} does not exist", src.display()), path)
+                    .with("src", src.to_string_lossy()),
+            );
         };
         let before = old.as_ref().map_or("absent", state_of);
         if before != "hard" {
@@ -147,7 +155,7 @@ impl FileJob<'_> {
         let changed = !old.as_ref().is_some_and(is_same);
         if let Some(old) = old.as_ref().filter(|_| changed) {
             if old.is_dir() {
-                return Err(at(
+                return Err(failure_with_path(
                     format!(
                         "{} is a directory; a hard link can't replace it",
                         path.display()

@@ -118,7 +118,7 @@ impl Module for FileArgs {
         "Makes, removes and links files and directories, and sets their modes and owners.",
         &ARGS,
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "path, dest",
             "The file: path for what is there, dest for what was made.",
@@ -133,13 +133,16 @@ impl Module for FileArgs {
         let path = self.path(cx);
         let state = self.state(&path)?;
         if self.recurse && state != "directory" {
-            return Err(at(
+            return Err(failure_with_path(
                 "recurse needs state: directory (the path is no directory now)",
                 &path,
             ));
         }
         if self.src.is_some() && !matches!(state, "link" | "hard") {
-            return Err(at("src needs state: link or state: hard", &path));
+            return Err(failure_with_path(
+                "src needs state: link or state: hard",
+                &path,
+            ));
         }
         let job = FileJob {
             times: PathTimes::new(&self, state)?,
@@ -212,7 +215,7 @@ impl FileJob<'_> {
     }
 
     /// The same for a path that may be a link to what is meant.
-    fn followed(&self, path: &Path) -> Result<PathBuf, ModuleFailure> {
+    fn follow_link(&self, path: &Path) -> Result<PathBuf, ModuleFailure> {
         if !self.file.follow {
             return Ok(path.to_path_buf());
         }
@@ -226,7 +229,7 @@ impl FileJob<'_> {
 
     /// `state: file`: what is there already.
     fn attributes(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
-        let path = &self.followed(path)?;
+        let path = &self.follow_link(path)?;
         match find_metadata(path)? {
             Some(meta) if !meta.is_dir() && !meta.is_symlink() => {}
             found => {
@@ -236,7 +239,7 @@ impl FileJob<'_> {
                 } else {
                     ""
                 };
-                return Err(at(
+                return Err(failure_with_path(
                     format!(
                         "file ({}) is {state}, cannot continue{hint}",
                         path.display()
@@ -246,7 +249,7 @@ impl FileJob<'_> {
                 .with("state", state));
             }
         }
-        let mut changes = OwnershipDiff::of(path);
+        let mut changes = OwnershipDiff::for_path(path);
         let changed = self.finish(path, &mut changes)?;
         Ok(self.outcome("path", path, changed, changes))
     }
@@ -274,7 +277,7 @@ impl FileJob<'_> {
 }
 
 /// A failure that names the path in the result, as Ansible's does.
-fn at(message: impl Into<String>, path: &Path) -> ModuleFailure {
+fn failure_with_path(message: impl Into<String>, path: &Path) -> ModuleFailure {
     let message = message.into();
     let text = path.to_string_lossy();
     let message = if message.contains(&*text) {

@@ -1,6 +1,6 @@
 //! `state: touch`: the file is there, and its times are now (or what is asked for).
 
-use super::{FileJob, at, state_at};
+use super::{FileJob, failure_with_path, state_at};
 use crate::files::{self, AtomicFile};
 use crate::modules::ownership::OwnershipDiff;
 use crate::modules::replace_file::write_failure;
@@ -9,9 +9,9 @@ use std::path::Path;
 
 impl FileJob<'_> {
     pub(super) fn touch(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
-        let real = self.followed(path)?;
+        let real = self.follow_link(path)?;
         let before = state_at(&real)?;
-        let mut changes = OwnershipDiff::of(&real);
+        let mut changes = OwnershipDiff::for_path(&real);
         changes.add("state", before, "touch");
         if before != "absent" {
             let changed = self.finish(&real, &mut changes)?;
@@ -19,7 +19,7 @@ impl FileJob<'_> {
         }
         let dir = files::parent(&real);
         if !dir.is_dir() && !self.cx.check() {
-            return Err(at(
+            return Err(failure_with_path(
                 format!(
                     "could not touch {}: its directory does not exist",
                     real.display()

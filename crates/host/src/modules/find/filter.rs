@@ -117,7 +117,12 @@ pub(super) fn mode(value: Option<&Value>) -> Result<Option<u32>, ModuleFailure> 
 
 impl FindFilter<'_> {
     /// Whether this is one of what is looked for.
-    pub(super) fn takes(&self, path: &Path, name: &OsStr, meta: &Metadata) -> Result<bool, String> {
+    pub(super) fn matches_entry(
+        &self,
+        path: &Path,
+        name: &OsStr,
+        meta: &Metadata,
+    ) -> Result<bool, String> {
         let kind = match self.kind.as_str() {
             "directory" => meta.is_dir(),
             "file" => meta.is_file(),
@@ -189,7 +194,7 @@ impl FindFilter<'_> {
             return regex.is_in(&text);
         }
         for line in text.split_inclusive('\n') {
-            if regex.starts(line)? {
+            if regex.matches_at_start(line)? {
                 return Ok(true);
             }
         }
@@ -201,7 +206,7 @@ fn any(patterns: &[NamePattern], name: &str) -> Result<bool, String> {
     for pattern in patterns {
         let fits = match pattern {
             NamePattern::Glob(glob) => globs::fnmatch(glob, name),
-            NamePattern::Regex(regex) => regex.starts(name)?,
+            NamePattern::Regex(regex) => regex.matches_at_start(name)?,
         };
         if fits {
             return Ok(true);

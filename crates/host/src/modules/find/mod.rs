@@ -43,7 +43,7 @@ pub struct FindArgs {
 const ARGS: &[ArgSpec] = &[
     ArgSpec::new("paths", ArgKind::List, "Directories to look in.")
         .aliases(&["name", "path"])
-        .of(ArgKind::Path)
+        .with_elements(ArgKind::Path)
         .required(),
     ArgSpec::new(
         "patterns",
@@ -122,7 +122,7 @@ const ARGS: &[ArgSpec] = &[
 
 impl Module for FindArgs {
     const SPEC: ModuleSpec = ModuleSpec::new("find", "Finds files, directories and links.", ARGS)
-        .returns(&[
+        .with_return_values(&[
             ReturnSpec::new("files", "What was found, each as stat tells it."),
             ReturnSpec::new("matched, examined", "How many were found, and looked at."),
             ReturnSpec::new("skipped_paths", "Directories that can't be read, and why."),
@@ -248,7 +248,7 @@ impl FindResults<'_> {
                         continue;
                     }
                 };
-                if !self.filter.takes(&entry.path, &entry.name, &meta)? {
+                if !self.filter.matches_entry(&entry.path, &entry.name, &meta)? {
                     continue;
                 }
                 let mut found = crate::modules::stat::identity(&entry.path, &meta);
@@ -264,7 +264,7 @@ impl FindResults<'_> {
             if !self.find.recurse {
                 break;
             }
-            if self.cx.cancelled() {
+            if self.cx.is_cancelled() {
                 return Err("cancelled".to_owned());
             }
         }

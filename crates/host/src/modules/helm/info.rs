@@ -63,7 +63,7 @@ impl Module for HelmInfo {
                 &self.release_namespace,
                 &self.release_name,
             ]);
-            status[part] = helm.succeed(&args, None)?.stdout_text().into();
+            status[part] = helm.run_checked(&args, None)?.stdout_text().into();
         }
         Ok(ModuleOutcome::ok().with("status", status))
     }

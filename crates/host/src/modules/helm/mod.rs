@@ -125,7 +125,7 @@ impl<'c> HelmCommand<'c> {
     }
 
     /// The same; an end with another code than 0 is a failure, in the collection's words.
-    fn succeed(
+    fn run_checked(
         &self,
         args: &[String],
         stdin: Option<&str>,
@@ -158,7 +158,7 @@ impl<'c> HelmCommand<'c> {
 
     /// The answer to a command that writes JSON.
     fn json(&self, args: &[String]) -> Result<Value, ModuleFailure> {
-        let text = self.succeed(args, None)?.stdout_text();
+        let text = self.run_checked(args, None)?.stdout_text();
         if text.trim().is_empty() {
             return Ok(Value::Null);
         }
@@ -182,7 +182,7 @@ impl<'c> HelmCommand<'c> {
             namespace,
             "--filter",
         ]);
-        args.push(format!("^{}$", escaped(name)));
+        args.push(format!("^{}$", escape_dots(name)));
         if states.is_empty() {
             args.extend(strings(&[
                 "--deployed",
@@ -226,6 +226,6 @@ fn strings(words: &[&str]) -> Vec<String> {
 }
 
 /// Names of releases hold nothing that a regular expression would take for more but dots.
-fn escaped(name: &str) -> String {
+fn escape_dots(name: &str) -> String {
     name.replace('.', "\\.")
 }

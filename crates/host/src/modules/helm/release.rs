@@ -95,7 +95,7 @@ const OWN: [ArgSpec; 27] = [
         ArgKind::List,
         "Single values: value (a.b=c), value_type (raw, string, json, file).",
     )
-    .of(ArgKind::Dict),
+    .with_elements(ArgKind::Dict),
     flag(
         "update_repo_cache",
         "Ask the repositories for new charts first.",
@@ -168,7 +168,7 @@ impl Module for HelmRelease {
         self.chart_ref = chart.map(|chart| chart.to_string_lossy().into_owned());
         let helm = HelmCommand::new(cx, &self.connection)?;
         if self.update_repo_cache && !cx.check() {
-            helm.succeed(&strings(&["repo", "update"]), None)?;
+            helm.run_checked(&strings(&["repo", "update"]), None)?;
         }
         let before = helm.status(&self.release_name, &self.release_namespace, &[], false)?;
         if self.release_state == "absent" {
@@ -179,7 +179,9 @@ impl Module for HelmRelease {
             .as_ref()
             .filter(|release| release["status"] != "uninstalled")
         {
-            let same = !self.force && release["status"] == "deployed" && self.same(release, &chart);
+            let same = !self.force
+                && release["status"] == "deployed"
+                && self.matches_release(release, &chart);
             if same {
                 return Ok(ModuleOutcome::ok()
                     .with("status", release.clone())
@@ -198,7 +200,7 @@ impl Module for HelmRelease {
                 .with("status", wanted)
                 .with("command", helm.line(&args)));
         }
-        let output = helm.succeed(&args, None)?;
+        let output = helm.run_checked(&args, None)?;
         let after = helm.status(&self.release_name, &self.release_namespace, &[], false)?;
         Ok(ModuleOutcome::changed(true)
             .with("status", after.unwrap_or_default())
@@ -234,7 +236,7 @@ impl HelmRelease {
         if cx.check() {
             return Ok(ModuleOutcome::changed(true).with("command", helm.line(&args)));
         }
-        let output = helm.succeed(&args, None)?;
+        let output = helm.run_checked(&args, None)?;
         Ok(ModuleOutcome::changed(true)
             .with("stdout", output.stdout_text())
             .with("stderr", output.stderr_text())
@@ -255,7 +257,7 @@ impl HelmRelease {
         let mut args = strings(&["show", "chart"]);
         args.push(self.chart_ref.clone().unwrap_or_default());
         args.extend(self.source());
-        let text = helm.succeed(&args, None)?.stdout_text();
+        let text = helm.run_checked(&args, None)?.stdout_text();
         let field = |name: &str| {
             let line = text
                 .lines()
@@ -282,7 +284,7 @@ impl HelmRelease {
     }
 
     /// Whether the release has this chart and these values. Values in files and single ones can't be compared.
-    fn same(&self, release: &Value, chart: &Value) -> bool {
+    fn matches_release(&self, release: &Value, chart: &Value) -> bool {
         let text = |name: &str| chart[name].as_str().unwrap_or_default();
         let named = format!("{}-{}", text("name"), text("version"));
         let only_here = self.values_files.as_ref().is_none_or(Vec::is_empty)

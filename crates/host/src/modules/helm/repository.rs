@@ -111,7 +111,7 @@ impl Module for HelmRepository {
         if cx.check() {
             return Ok(ModuleOutcome::changed(true));
         }
-        let output = helm.succeed(&args, stdin.as_deref())?;
+        let output = helm.run_checked(&args, stdin.as_deref())?;
         Ok(ModuleOutcome::changed(true)
             .with("stdout", output.stdout_text())
             .with("stderr", output.stderr_text())

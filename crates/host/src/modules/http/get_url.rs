@@ -52,7 +52,7 @@ impl Module for GetUrl {
         "Downloads a file to the host, with the curl of the host.",
         &ALL,
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "dest, src, url",
             "The file, the temporary one, and the address after redirections.",
@@ -75,11 +75,11 @@ impl Module for GetUrl {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dest = cx.expand(&self.dest);
-        let expected = self.expected(cx)?;
+        let expected = self.expected_checksum(cx)?;
         let mut since = None;
         if !dest.is_dir() && dest.exists() {
             let same = match &expected {
-                Some(expected) => Some(expected.fits(&dest)?),
+                Some(expected) => Some(expected.matches_file(&dest)?),
                 None => None,
             };
             if same == Some(true) {
@@ -87,7 +87,7 @@ impl Module for GetUrl {
             }
             // Without a hash the server is asked whether its file is newer.
             if same.is_none() && !self.connection.force {
-                since = modified(&dest);
+                since = last_modified(&dest);
             }
         }
         self.download(cx, &dest, expected.as_ref(), since)
@@ -97,16 +97,16 @@ impl Module for GetUrl {
 impl GetUrl {
     /// The file is there and stays.
     fn keep_file(&self, cx: &ModuleContext, dest: &Path) -> Result<ModuleOutcome, ModuleFailure> {
-        let mut changes = OwnershipDiff::of(dest);
+        let mut changes = OwnershipDiff::for_path(dest);
         let changed = self.ownership.resolve(cx)?.apply(cx, dest, &mut changes)?;
         let outcome = ModuleOutcome::changed(changed)
             .msg("file already exists")
             .with("url", self.connection.url.as_str())
             .with("elapsed", 0);
-        Ok(self.described(outcome, dest))
+        Ok(self.add_dest_facts(outcome, dest))
     }
 
-    fn described(&self, mut outcome: ModuleOutcome, dest: &Path) -> ModuleOutcome {
+    fn add_dest_facts(&self, mut outcome: ModuleOutcome, dest: &Path) -> ModuleOutcome {
         outcome
             .data
             .insert("dest".to_owned(), dest.to_string_lossy().into());
@@ -114,7 +114,7 @@ impl GetUrl {
         outcome
     }
 
-    fn ask(
+    fn send_request(
         &self,
         cx: &ModuleContext,
         connection: &HttpConnection,
@@ -172,7 +172,7 @@ impl GetUrl {
                 .join(format!(".kopsrun-{}", files::random_hex())),
             None => scratch.file("content"),
         };
-        let response = self.ask(cx, &self.connection, method, &temporary, since);
+        let response = self.send_request(cx, &self.connection, method, &temporary, since);
         let result =
             response.and_then(|response| self.place(cx, dest, expected, &response, &temporary));
         // In the directory of the task it isn't removed with the others.
@@ -206,18 +206,18 @@ impl GetUrl {
                     .unwrap_or(response.size)
             ));
         let wanted = self.ownership.resolve(cx)?;
-        let mut changes = OwnershipDiff::of(&dest);
+        let mut changes = OwnershipDiff::for_path(&dest);
         if response.status == 304 {
             let mut outcome = outcome;
             outcome.changed = wanted.apply(cx, &dest, &mut changes)?;
-            return Ok(self.described(outcome, &dest));
+            return Ok(self.add_dest_facts(outcome, &dest));
         }
         if cx.check() {
-            self.rewrite.would(&dest)?;
+            self.rewrite.check_writable(&dest)?;
             // What the content will be isn't known before it is here.
             let mut outcome = outcome;
             outcome.changed = true;
-            return Ok(self.described(outcome, &dest));
+            return Ok(self.add_dest_facts(outcome, &dest));
         }
         // An empty answer makes no file.
         if !temporary.exists() {
@@ -225,13 +225,13 @@ impl GetUrl {
                 .map_err(|error| ModuleFailure::io("cannot write", temporary, &error))?;
         }
         if let Some(expected) = expected
-            && !expected.fits(temporary)?
+            && !expected.matches_file(temporary)?
         {
             return Err(ModuleFailure::new(format!(
                 "The checksum for {} did not match {}; it was {}.",
                 dest.display(),
                 expected.hash,
-                expected.of(temporary)?
+                expected.hash_file(temporary)?
             )));
         }
         let failed = |error: std::io::Error| ModuleFailure::io("cannot read", temporary, &error);
@@ -260,7 +260,7 @@ impl GetUrl {
             outcome.changed = true;
         }
         outcome.changed |= wanted.apply(cx, &dest, &mut changes)?;
-        Ok(self.described(outcome, &dest))
+        Ok(self.add_dest_facts(outcome, &dest))
     }
 
     /// The file that is meant; in a directory its name is the server's or that in the URL.
@@ -285,7 +285,10 @@ impl GetUrl {
         Ok(dest.join(name))
     }
 
-    fn expected(&self, cx: &ModuleContext) -> Result<Option<ExpectedChecksum>, ModuleFailure> {
+    fn expected_checksum(
+        &self,
+        cx: &ModuleContext,
+    ) -> Result<Option<ExpectedChecksum>, ModuleFailure> {
         if self.checksum.is_empty() {
             return Ok(None);
         }
@@ -304,7 +307,7 @@ impl GetUrl {
             .iter()
             .any(|scheme| value.starts_with(scheme));
         let hash = if is_url {
-            self.listed(cx, value)?
+            self.checksum_from_list(cx, value)?
         } else {
             value.to_lowercase()
         };
@@ -317,11 +320,11 @@ impl GetUrl {
     }
 
     /// The hash of the file in a list of hashes.
-    fn listed(&self, cx: &ModuleContext, url: &str) -> Result<String, ModuleFailure> {
+    fn checksum_from_list(&self, cx: &ModuleContext, url: &str) -> Result<String, ModuleFailure> {
         let scratch = RequestDirectory::new()?;
         let output = scratch.file("list");
-        let connection = self.connection.elsewhere(url);
-        self.ask(cx, &connection, "GET", &output, None)?;
+        let connection = self.connection.with_url(url);
+        self.send_request(cx, &connection, "GET", &output, None)?;
         let text = fs::read_to_string(&output).map_err(|error| {
             ModuleFailure::new(format!("the list {url} can't be read: {error}"))
         })?;
@@ -336,7 +339,7 @@ impl GetUrl {
 
 impl HttpConnection {
     /// The same way to another place.
-    fn elsewhere(&self, url: &str) -> Self {
+    fn with_url(&self, url: &str) -> Self {
         Self {
             url: url.to_owned(),
             headers: self.headers.clone(),
@@ -353,7 +356,7 @@ impl HttpConnection {
 }
 
 /// When a file was changed, as HTTP writes times.
-fn modified(file: &Path) -> Option<String> {
+fn last_modified(file: &Path) -> Option<String> {
     let time = fs::metadata(file).and_then(|meta| meta.modified()).ok()?;
     let time = jiff::Timestamp::try_from(time).ok()?;
     Some(time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string())
@@ -388,11 +391,11 @@ struct ExpectedChecksum {
 }
 
 impl ExpectedChecksum {
-    fn fits(&self, file: &Path) -> Result<bool, ModuleFailure> {
-        Ok(self.of(file)? == self.hash)
+    fn matches_file(&self, file: &Path) -> Result<bool, ModuleFailure> {
+        Ok(self.hash_file(file)? == self.hash)
     }
 
-    fn of(&self, file: &Path) -> Result<String, ModuleFailure> {
+    fn hash_file(&self, file: &Path) -> Result<String, ModuleFailure> {
         match self.algorithm.as_str() {
             "md5" => digest::<md5::Md5>(file),
             "sha224" => digest::<sha2::Sha224>(file),

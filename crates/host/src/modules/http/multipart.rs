@@ -52,7 +52,7 @@ pub(super) fn write(
     let failed = |error: io::Error| ModuleFailure::io("cannot write", into, &error);
     let mut out = BufWriter::new(File::create(into).map_err(failed)?);
     for name in names {
-        let part = MultipartField::of(name, &fields[name])?;
+        let part = MultipartField::from_field(name, &fields[name])?;
         write!(out, "--{boundary}\r\n{}", part.head()).map_err(failed)?;
         part.content(cx, &mut out)?;
         out.write_all(b"\r\n").map_err(failed)?;
@@ -74,7 +74,7 @@ struct MultipartField<'a> {
 }
 
 impl<'a> MultipartField<'a> {
-    fn of(name: &'a str, value: &'a Value) -> Result<Self, ModuleFailure> {
+    fn from_field(name: &'a str, value: &'a Value) -> Result<Self, ModuleFailure> {
         let wrong = |what: &str| ModuleFailure::new(format!("the field {name} of body: {what}"));
         let fields = match value {
             Value::String(text) => {
@@ -104,7 +104,7 @@ impl<'a> MultipartField<'a> {
             name,
             filename,
             content,
-            kind: text(fields, "mime_type").unwrap_or_else(|| guessed(filename)),
+            kind: text(fields, "mime_type").unwrap_or_else(|| guess_mime_type(filename)),
             plain: encoding != "base64",
         })
     }
@@ -160,7 +160,7 @@ fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Option<&'a str> {
     text.filter(|text| !text.is_empty())
 }
 
-fn guessed(filename: Option<&str>) -> &'static str {
+fn guess_mime_type(filename: Option<&str>) -> &'static str {
     let name = filename.unwrap_or_default().to_lowercase();
     // How it is compressed isn't what it is.
     let name = [".gz", ".bz2", ".xz"]

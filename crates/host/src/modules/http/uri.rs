@@ -76,7 +76,7 @@ const OWN: [ArgSpec; 13] = [
     .choices(&["all", "no", "none", "safe", "urllib2", "yes"])
     .default("safe"),
     ArgSpec::new("status_code", ArgKind::List, "Answers that are right.")
-        .of(ArgKind::Int)
+        .with_elements(ArgKind::Int)
         .default("200"),
     ArgSpec::new(
         "timeout",
@@ -99,7 +99,7 @@ impl Module for UriArgs {
     )
     .without_check_mode()
     .rules(&[ArgRule::Exclusive(&["body", "src"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "status, msg, url, redirected, elapsed",
             "What the server answered, from where, and in how many seconds.",
@@ -343,7 +343,7 @@ fn form(body: &Value) -> Result<String, ModuleFailure> {
                 Value::Bool(false) => "False".to_owned(),
                 other => other.to_string(),
             };
-            pairs.push(format!("{}={}", encoded(name), encoded(&text)));
+            pairs.push(format!("{}={}", form_encode(name), form_encode(&text)));
         }
     };
     match body {
@@ -362,7 +362,7 @@ fn form(body: &Value) -> Result<String, ModuleFailure> {
     Ok(pairs.join("&"))
 }
 
-fn encoded(text: &str) -> String {
+fn form_encode(text: &str) -> String {
     text.bytes()
         .map(|byte| match byte {
             b' ' => "+".to_owned(),

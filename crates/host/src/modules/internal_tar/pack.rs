@@ -31,7 +31,7 @@ impl Module for PackArgs {
         "Streams files, directories and links as a tar, with modes and owners. Returns `files`, `missing` (paths that aren't there), `left_out` (sockets and the like) and `size`.",
         &[
             ArgSpec::new("paths", ArgKind::List, "What to read, with all below it.")
-                .of(ArgKind::Path)
+                .with_elements(ArgKind::Path)
                 .required(),
             ArgSpec::new(
                 "exclude",
@@ -128,7 +128,7 @@ impl TarPacker<'_> {
             fs::read_link(path).map_err(|error| ModuleFailure::io("cannot read", path, &error))?;
         let mut header = self.header(meta, EntryType::Symlink, 0);
         let result = self.tar.append_link(&mut header, relative(path), &target);
-        self.written(path, result)?;
+        self.check_write(path, result)?;
         let target = json!({"target": target.to_string_lossy()});
         self.list_member("link", path, meta, into_map(target));
         Ok(())
@@ -179,7 +179,7 @@ impl TarPacker<'_> {
     ) -> Result<(), ModuleFailure> {
         let mut header = self.header(meta, kind, size);
         let result = self.tar.append_data(&mut header, relative(path), content);
-        self.written(path, result)
+        self.check_write(path, result)
     }
 
     fn header(&mut self, meta: &Metadata, kind: EntryType, size: u64) -> Header {
@@ -190,7 +190,7 @@ impl TarPacker<'_> {
         header.set_uid(meta.uid().into());
         header.set_gid(meta.gid().into());
         header.set_mtime(u64::try_from(meta.mtime()).unwrap_or(0));
-        let (owner, group) = self.names.of(meta);
+        let (owner, group) = self.names.owner_names(meta);
         // A name that is too long for the format leaves the number.
         header.set_username(&owner).ok();
         header.set_groupname(&group).ok();
@@ -198,7 +198,7 @@ impl TarPacker<'_> {
     }
 
     fn list_member(&mut self, kind: &str, path: &Path, meta: &Metadata, more: Map<String, Value>) {
-        let (owner, group) = self.names.of(meta);
+        let (owner, group) = self.names.owner_names(meta);
         let mut file = into_map(json!({
             "path": path.to_string_lossy(), "kind": kind, "size": 0,
             "mode": format!("{:04o}", meta.mode() & 0o7777),
@@ -209,7 +209,7 @@ impl TarPacker<'_> {
     }
 
     /// What sending says is more than what the tar's error says of it.
-    fn written(&mut self, path: &Path, result: io::Result<()>) -> Result<(), ModuleFailure> {
+    fn check_write(&mut self, path: &Path, result: io::Result<()>) -> Result<(), ModuleFailure> {
         result.map_err(|error| {
             let sent = self.tar.get_mut().get_mut().failure.take();
             sent.unwrap_or_else(|| ModuleFailure::io("cannot archive", path, &error))
@@ -253,7 +253,7 @@ struct PackedOwners {
 
 impl PackedOwners {
     /// User and group; empty where they have no name.
-    fn of(&mut self, meta: &Metadata) -> (String, String) {
+    fn owner_names(&mut self, meta: &Metadata) -> (String, String) {
         let user = self.users.entry(meta.uid()).or_insert_with(|| {
             users::user_by_id(meta.uid()).map_or_else(String::new, |user| user.name)
         });

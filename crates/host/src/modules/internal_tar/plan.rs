@@ -43,7 +43,7 @@ pub(super) fn read(
     Ok(items)
 }
 
-fn refused(path: &Path, why: &str) -> ModuleFailure {
+fn archive_refusal(path: &Path, why: &str) -> ModuleFailure {
     ModuleFailure::new(format!(
         "the archive is refused, nothing was written: {} {why}",
         path.display()
@@ -65,7 +65,7 @@ fn item(
     let header = entry.header().clone();
     let path = absolute(&name)?;
     if !is_below(&path, allowed) {
-        return Err(refused(
+        return Err(archive_refusal(
             &path,
             "is outside of the directories that may be written",
         ));
@@ -79,9 +79,9 @@ fn item(
         }
         EntryType::Symlink => {
             let target = entry.link_name().map_err(broken)?;
-            let target = target.ok_or_else(|| refused(&path, "is a link to nothing"))?;
+            let target = target.ok_or_else(|| archive_refusal(&path, "is a link to nothing"))?;
             if !is_below(&lexical(&path, &target), allowed) {
-                return Err(refused(
+                return Err(archive_refusal(
                     &path,
                     &format!(
                         "is a link to {}, outside of the directories that may be written",
@@ -92,13 +92,13 @@ fn item(
             ArchiveItemKind::Link(target.into_owned())
         }
         other => {
-            return Err(refused(
+            return Err(archive_refusal(
                 &path,
                 &format!("is neither file, directory nor symbolic link ({other:?})"),
             ));
         }
     };
-    let (owner, group) = ids.of(&header).map_err(broken)?;
+    let (owner, group) = ids.owner_ids(&header).map_err(broken)?;
     Ok(Some(ArchiveItem {
         path,
         kind,
@@ -115,7 +115,12 @@ fn absolute(name: &Path) -> Result<PathBuf, ModuleFailure> {
         match part {
             Component::Normal(name) => path.push(name),
             Component::CurDir => {}
-            _ => return Err(refused(name, "is an absolute path or climbs with ..")),
+            _ => {
+                return Err(archive_refusal(
+                    name,
+                    "is an absolute path or climbs with ..",
+                ));
+            }
         }
     }
     Ok(path)
@@ -147,7 +152,7 @@ fn check_as_a_whole(items: &[ArchiveItem]) -> Result<(), ModuleFailure> {
         .collect();
     for item in items {
         if !seen.insert(&*item.path) {
-            return Err(refused(&item.path, "is in it twice"));
+            return Err(archive_refusal(&item.path, "is in it twice"));
         }
         if item
             .path
@@ -155,7 +160,7 @@ fn check_as_a_whole(items: &[ArchiveItem]) -> Result<(), ModuleFailure> {
             .skip(1)
             .any(|above| links.contains(above))
         {
-            return Err(refused(&item.path, "is below a link"));
+            return Err(archive_refusal(&item.path, "is below a link"));
         }
     }
     Ok(())
@@ -169,7 +174,7 @@ struct OwnerIds {
 }
 
 impl OwnerIds {
-    fn of(&mut self, header: &Header) -> std::io::Result<(u32, u32)> {
+    fn owner_ids(&mut self, header: &Header) -> std::io::Result<(u32, u32)> {
         let name =
             |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"")).into_owned();
         let number = |id: u64| {

@@ -9,7 +9,7 @@ use tar::{Builder, EntryType, Header};
 fn archive(paths: &Value) -> (ModuleOutcome, Vec<u8>) {
     let cx = ModuleContext::local(false, false);
     let outcome = crate::modules::run(&task("_archive", json!({"paths": paths})), &cx);
-    (outcome, cx.sent())
+    (outcome, cx.sent_bytes())
 }
 
 fn unarchive(tar: &[u8], args: Value, check: bool) -> ModuleOutcome {

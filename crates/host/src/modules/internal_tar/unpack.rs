@@ -28,14 +28,14 @@ impl Module for UnpackArgs {
         "Puts the files of the tar `content` back. Returns `changed_files`. Refuses, before it writes anything, an archive with absolute paths, `..`, devices, links that lead out, or anything outside of the allowed directories.",
         &[
             ArgSpec::new("allowed", ArgKind::List, "Directories that may be written.")
-                .of(ArgKind::Path)
+                .with_elements(ArgKind::Path)
                 .required(),
             ArgSpec::new(
                 "include",
                 ArgKind::List,
                 "Write only what is at or below these paths.",
             )
-            .of(ArgKind::Path),
+            .with_elements(ArgKind::Path),
             ArgSpec::new("dest", ArgKind::Path, "Directory that stands for the root.").default("/"),
         ],
     );

@@ -33,7 +33,7 @@ impl Module for IptablesArgs {
         &ARGS,
     )
     .rules(&[Need::Exclusive(&["set_dscp_mark", "set_dscp_mark_class"]), Need::Exclusive(&["flush", "policy"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("rule", "The rule as iptables takes it."),
         ReturnSpec::new("chain", "As given; so are table, state, flush, ip_version, chain_management and wait."),
     ]);

@@ -69,8 +69,8 @@ impl KnownHostsEntry {
         let mut fits = false;
         for pattern in self.hosts.split(',') {
             match pattern.strip_prefix('!') {
-                Some(pattern) if like(pattern, name) => return false,
-                None if like(pattern, name) => fits = true,
+                Some(pattern) if matches_ignoring_case(pattern, name) => return false,
+                None if matches_ignoring_case(pattern, name) => fits = true,
                 _ => {}
             }
         }
@@ -95,7 +95,7 @@ impl KnownHostsEntry {
     }
 
     /// The line for one host, with a hash in the place of its name.
-    pub(super) fn hashed(&self, name: &str) -> String {
+    pub(super) fn hashed_line(&self, name: &str) -> String {
         let mut salt = [0; SALT];
         // Without random numbers the hash is as good as any other, only not secret.
         drop(
@@ -111,20 +111,20 @@ impl KnownHostsEntry {
 }
 
 /// A pattern of ssh: `*` and `?`, letters of either size.
-fn like(pattern: &str, name: &str) -> bool {
-    fn fits(pattern: &[u8], name: &[u8]) -> bool {
+fn matches_ignoring_case(pattern: &str, name: &str) -> bool {
+    fn matches_pattern(pattern: &[u8], name: &[u8]) -> bool {
         match pattern.split_first() {
             None => name.is_empty(),
-            Some((b'*', rest)) => (0..=name.len()).any(|skip| fits(rest, &name[skip..])),
-            Some((b'?', rest)) => !name.is_empty() && fits(rest, &name[1..]),
+            Some((b'*', rest)) => (0..=name.len()).any(|skip| matches_pattern(rest, &name[skip..])),
+            Some((b'?', rest)) => !name.is_empty() && matches_pattern(rest, &name[1..]),
             Some((letter, rest)) => {
                 name.first()
                     .is_some_and(|first| first.eq_ignore_ascii_case(letter))
-                    && fits(rest, &name[1..])
+                    && matches_pattern(rest, &name[1..])
             }
         }
     }
-    fits(pattern.as_bytes(), name.as_bytes())
+    matches_pattern(pattern.as_bytes(), name.as_bytes())
 }
 
 /// HMAC with SHA-1 (RFC 2104).
@@ -177,7 +177,7 @@ mod tests {
         assert!(line("*.example.org,!x.example.org").is_about("y.EXAMPLE.org"));
         assert!(!line("*.example.org,!x.example.org").is_about("x.example.org"));
         assert!(line("n?").is_about("n1") && !line("n?").is_about("n"));
-        let hashed = KnownHostsEntry::parse(&line("n1").hashed("n1")).expect("a line");
+        let hashed = KnownHostsEntry::parse(&line("n1").hashed_line("n1")).expect("a line");
         assert!(hashed.is_hashed() && hashed.is_about("n1") && !hashed.is_about("n2"));
     }
 }

@@ -48,7 +48,7 @@ impl Module for KnownHostsModule {
         ],
     )
     .rules(&[ArgRule::If("state", "present", &["key"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("name", "As given; so are key, path and hash_host."),
         ReturnSpec::new("state", "What the file is, beside its mode, owner, group and size."),
     ]);
@@ -70,8 +70,8 @@ impl Module for KnownHostsModule {
             .map(|key| requested_entry(&name, key))
             .transpose()?;
         let after = match (&new, self.state.as_str()) {
-            (Some(new), "present") => self.added(&before, &name, new),
-            (new, _) => removed(&before, &name, new.as_ref()),
+            (Some(new), "present") => self.add_key(&before, &name, new),
+            (new, _) => remove_key(&before, &name, new.as_ref()),
         };
         let changed = after.as_ref().is_some_and(|after| *after != before);
         let mut outcome = ModuleOutcome::changed(changed)
@@ -127,7 +127,7 @@ fn requested_entry(name: &str, key: &str) -> Result<KnownHostsEntry, ModuleFailu
 
 impl KnownHostsModule {
     /// The file with the key; `None` when it has it already. A line of the host with another key of the same type goes.
-    fn added(&self, before: &str, name: &str, new: &KnownHostsEntry) -> Option<String> {
+    fn add_key(&self, before: &str, name: &str, new: &KnownHostsEntry) -> Option<String> {
         let fits = |known: &KnownHostsEntry| known.is_about(name) && known.same_kind(new);
         let found = before
             .lines()
@@ -153,7 +153,7 @@ impl KnownHostsModule {
             after.push('\n');
         }
         after.push_str(&if self.hash_host {
-            new.hashed(name)
+            new.hashed_line(name)
         } else {
             new.text().to_owned()
         });
@@ -164,7 +164,7 @@ impl KnownHostsModule {
 
 /// The file without the key of the host of this type (whichever it is, as in Ansible), or without all of its keys;
 /// `None` when there is none.
-fn removed(before: &str, name: &str, key: Option<&KnownHostsEntry>) -> Option<String> {
+fn remove_key(before: &str, name: &str, key: Option<&KnownHostsEntry>) -> Option<String> {
     let goes = |line: &str| {
         KnownHostsEntry::parse(line)
             .is_some_and(|line| line.is_about(name) && key.is_none_or(|key| line.same_kind(key)))

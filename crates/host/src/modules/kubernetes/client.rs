@@ -211,7 +211,7 @@ impl<'c> KubectlCommand<'c> {
         if text.trim().is_empty() {
             return Ok(None);
         }
-        let mut found = parsed(&text)?;
+        let mut found = parse_output(&text)?;
         // What stands on standard input is a list for kubectl, also when it is one object.
         Ok(match found.get_mut("items").and_then(Value::as_array_mut) {
             Some(items) if items.is_empty() => None,
@@ -222,7 +222,7 @@ impl<'c> KubectlCommand<'c> {
 }
 
 /// What kubectl wrote with `-o json`.
-pub(super) fn parsed(text: &str) -> Result<Value, ModuleFailure> {
+pub(super) fn parse_output(text: &str) -> Result<Value, ModuleFailure> {
     serde_json::from_str(text).map_err(|error| {
         ModuleFailure::new(format!("kubectl wrote something that isn't JSON: {error}"))
     })

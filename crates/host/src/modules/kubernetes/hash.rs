@@ -16,7 +16,7 @@ pub(super) fn append(object: &mut Value) {
         };
         let mut of: Map<String, Value> = keys
             .iter()
-            .map(|&part| (part.to_owned(), sorted(&object[part])))
+            .map(|&part| (part.to_owned(), sort_keys(&object[part])))
             .collect();
         // Behind `kind`, as the text is made where the hash comes from.
         of.shift_insert(2, key.to_owned(), name.into());
@@ -35,7 +35,7 @@ pub(super) fn append(object: &mut Value) {
 }
 
 /// With keys in order; what isn't there is an empty text.
-fn sorted(value: &Value) -> Value {
+fn sort_keys(value: &Value) -> Value {
     match value {
         Value::Null => "".into(),
         Value::Object(entries) => {
@@ -43,7 +43,7 @@ fn sorted(value: &Value) -> Value {
             entries.sort_by_key(|(name, _)| *name);
             let each = |(name, value): (&String, &Value)| {
                 let value = if value.is_object() {
-                    sorted(value)
+                    sort_keys(value)
                 } else {
                     value.clone()
                 };

@@ -1,6 +1,6 @@
 //! `k8s_info`: objects of Kubernetes.
 
-use super::client::{self, KubeConnection, KubectlCommand, parsed};
+use super::client::{self, KubeConnection, KubectlCommand, parse_output};
 use super::k8s::hide;
 use super::wait::{self, WaitOptions};
 use crate::spec::join;
@@ -65,7 +65,7 @@ impl Module for InfoArgs {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let kubectl = KubectlCommand::new(cx, &self.connection)?;
-        let kind = self.qualified();
+        let kind = self.qualified_kind();
         let mut args = vec![
             "get",
             &kind,
@@ -119,7 +119,7 @@ impl Module for InfoArgs {
         let mut objects = if text.trim().is_empty() {
             Vec::new()
         } else {
-            items(parsed(&text)?)
+            items(parse_output(&text)?)
         };
         let namespace: Vec<&str> = self
             .namespace
@@ -145,7 +145,7 @@ impl Module for InfoArgs {
 
 impl InfoArgs {
     /// `Deployment.v1.apps`, by which kubectl knows kind, version and group; the core group has no name.
-    fn qualified(&self) -> String {
+    fn qualified_kind(&self) -> String {
         let (group, version) = self
             .api_version
             .rsplit_once('/')

@@ -1,6 +1,6 @@
 //! `k8s`: objects of Kubernetes as they are to be.
 
-use super::client::{self, KubeConnection, KubectlCommand, parsed};
+use super::client::{self, KubeConnection, KubectlCommand, parse_output};
 use super::hash;
 use super::wait::{self, WaitOptions};
 use crate::spec::join;
@@ -167,7 +167,7 @@ impl Module for K8sArgs {
         let objects: Vec<Value> = self
             .objects()?
             .into_iter()
-            .filter(|object| self.selected(object))
+            .filter(|object| self.matches_selectors(object))
             .collect();
         let several = objects.len() != 1;
         let mut changed = false;
@@ -315,7 +315,7 @@ impl K8sArgs {
         Ok(())
     }
 
-    fn selected(&self, object: &Value) -> bool {
+    fn matches_selectors(&self, object: &Value) -> bool {
         let labels = &object["metadata"]["labels"];
         let holds = |selector: &str| -> bool {
             let has = |key: &str| labels.get(key.trim()).is_some();
@@ -448,7 +448,7 @@ impl K8sArgs {
         let output = kubectl
             .run_with(object, &args)?
             .check(&format!("kubectl {method} failed"))?;
-        ObjectResult::compared(method, before, &output)
+        ObjectResult::from_comparison(method, before, &output)
     }
 
     fn patch(
@@ -477,7 +477,7 @@ impl K8sArgs {
             }
             let output = kubectl.run_with(object, &args)?;
             if output.ok() {
-                return ObjectResult::compared("patch", Some(before), &output);
+                return ObjectResult::from_comparison("patch", Some(before), &output);
             }
             // Objects of other people's kinds know no strategic merge.
             let unsupported = output.stderr_text().contains("not supported")
@@ -586,12 +586,12 @@ impl ObjectResult {
     }
 
     /// The object that kubectl wrote, compared with the one before.
-    fn compared(
+    fn from_comparison(
         method: &'static str,
         before: Option<Value>,
         output: &ProcessOutput,
     ) -> Result<Self, ModuleFailure> {
-        let result = parsed(&output.stdout_text())?;
+        let result = parse_output(&output.stdout_text())?;
         let changed = match &before {
             Some(before) => without_server_fields(before) != without_server_fields(&result),
             None => true,

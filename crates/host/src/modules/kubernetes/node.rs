@@ -1,6 +1,6 @@
 //! `kube_node`: a node of Kubernetes: cordoned, drained, labelled, tainted, waited for, removed.
 
-use super::client::{self, KubeConnection, KubectlCommand, parsed};
+use super::client::{self, KubeConnection, KubectlCommand, parse_output};
 use super::wait::is_ready;
 use crate::spec::join;
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
@@ -126,11 +126,11 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             cx,
             kubectl,
             name,
-            object: parsed(&text)?,
+            object: parse_output(&text)?,
         }))
     }
 
-    fn act(&self, args: &[&str]) -> Result<bool, ModuleFailure> {
+    fn run_change(&self, args: &[&str]) -> Result<bool, ModuleFailure> {
         if !self.cx.check() {
             let what = format!("kubectl {} failed", args[0]);
             self.kubectl.run(args)?.check(&what)?;
@@ -138,16 +138,16 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
         Ok(true)
     }
 
-    fn cordoned(&self) -> bool {
+    fn is_cordoned(&self) -> bool {
         self.object["spec"]["unschedulable"] == true
     }
 
     /// Whether that changed something.
     pub(super) fn cordon(&self, cordoned: bool) -> Result<bool, ModuleFailure> {
-        if self.cordoned() == cordoned {
+        if self.is_cordoned() == cordoned {
             return Ok(false);
         }
-        self.act(&[if cordoned { "cordon" } else { "uncordon" }, self.name])
+        self.run_change(&[if cordoned { "cordon" } else { "uncordon" }, self.name])
     }
 
     /// Cordons the node and gives its pods away; those of daemon sets and of the kubelet itself stay.
@@ -156,7 +156,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
         how: &DrainOptions,
         selectors: &[String],
     ) -> Result<bool, ModuleFailure> {
-        if self.cordoned() && !self.has_pods(selectors)? {
+        if self.is_cordoned() && !self.has_pods(selectors)? {
             return Ok(false);
         }
         let mut args = vec!["drain".to_owned(), self.name.to_owned()];
@@ -180,7 +180,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             args.push(format!("--pod-selector={}", selectors.join(",")));
         }
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        self.act(&args)
+        self.run_change(&args)
     }
 
     fn has_pods(&self, selectors: &[String]) -> Result<bool, ModuleFailure> {
@@ -202,13 +202,13 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             .kubectl
             .run(&args)?
             .check("kubectl can't list the pods of the node")?;
-        let pods = parsed(&output.stdout_text())?;
+        let pods = parse_output(&output.stdout_text())?;
         let pods = pods["items"].as_array().cloned().unwrap_or_default();
-        Ok(pods.iter().any(leaves))
+        Ok(pods.iter().any(is_evicted_by_drain))
     }
 
     fn delete(&self) -> Result<bool, ModuleFailure> {
-        self.act(&["delete", "node", self.name])
+        self.run_change(&["delete", "node", self.name])
     }
 
     fn label(&self, labels: Option<&Map<String, Value>>) -> Result<bool, ModuleFailure> {
@@ -245,7 +245,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             .as_array()
             .into_iter()
             .flatten()
-            .map(TaintSpec::of)
+            .map(TaintSpec::from_json)
             .collect();
         let mut args = vec![
             "taint".to_owned(),
@@ -283,7 +283,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             return Ok(false);
         }
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        self.act(&args)
+        self.run_change(&args)
     }
 
     fn wait(&self, limit: Duration) -> Result<(), ModuleFailure> {
@@ -307,7 +307,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
 }
 
 /// Whether a pod leaves a node that is drained.
-fn leaves(pod: &Value) -> bool {
+fn is_evicted_by_drain(pod: &Value) -> bool {
     let annotations = &pod["metadata"]["annotations"];
     let owners = pod["metadata"]["ownerReferences"].as_array();
     let of_daemon_set = owners
@@ -325,7 +325,7 @@ struct TaintSpec {
 }
 
 impl TaintSpec {
-    fn of(object: &Value) -> Self {
+    fn from_json(object: &Value) -> Self {
         let text = |name: &str| object[name].as_str().unwrap_or_default().to_owned();
         Self {
             key: text("key"),

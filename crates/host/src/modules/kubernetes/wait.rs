@@ -83,14 +83,14 @@ impl WaitOptions {
 
     fn is_ready(&self, object: &Value) -> bool {
         match &self.wait_condition {
-            Some(condition) => condition.holds(object),
+            Some(condition) => condition.is_met_by(object),
             None => is_ready(object),
         }
     }
 }
 
 impl WaitCondition {
-    fn holds(&self, object: &Value) -> bool {
+    fn is_met_by(&self, object: &Value) -> bool {
         let Some(kind) = &self.kind else {
             return true;
         };
@@ -195,6 +195,6 @@ mod tests {
             reason: Some("Paused".to_owned()),
         };
         let paused = json!({"status": {"conditions": [{"type": "Progressing", "status": "Unknown", "reason": "Paused"}]}});
-        assert!(condition.holds(&paused) && !condition.holds(&json!({})));
+        assert!(condition.is_met_by(&paused) && !condition.is_met_by(&json!({})));
     }
 }

@@ -20,11 +20,11 @@ impl FstabEntry {
         }
         let mut fields = text.split_whitespace();
         let entry = Self {
-            src: plain(fields.next()?),
-            point: plain(fields.next()?),
-            fstype: plain(fields.next()?),
+            src: unescape_field(fields.next()?),
+            point: unescape_field(fields.next()?),
+            fstype: unescape_field(fields.next()?),
             // A field that is left out differs from one that is given, as in Ansible: the line is completed.
-            opts: plain(fields.next().unwrap_or_default()),
+            opts: unescape_field(fields.next().unwrap_or_default()),
             dump: fields.next().unwrap_or_default().to_owned(),
             passno: fields.next().unwrap_or_default().to_owned(),
         };
@@ -37,10 +37,10 @@ impl FstabEntry {
     fn text(&self) -> String {
         format!(
             "{} {} {} {} {} {}\n",
-            escaped(&self.src),
-            escaped(&self.point),
-            escaped(&self.fstype),
-            escaped(&self.opts),
+            escape_field(&self.src),
+            escape_field(&self.point),
+            escape_field(&self.fstype),
+            escape_field(&self.opts),
             self.dump,
             self.passno
         )
@@ -54,7 +54,7 @@ impl FstabEntry {
 }
 
 /// `a b` → `a\040b`.
-fn escaped(field: &str) -> String {
+fn escape_field(field: &str) -> String {
     field
         .replace('\\', "\\134")
         .replace(' ', "\\040")
@@ -63,7 +63,7 @@ fn escaped(field: &str) -> String {
 }
 
 /// `a\040b` → `a b`.
-pub(super) fn plain(field: &str) -> String {
+pub(super) fn unescape_field(field: &str) -> String {
     let bytes = field.as_bytes();
     let mut text = Vec::with_capacity(bytes.len());
     let mut at = 0;
@@ -86,7 +86,7 @@ pub(super) fn plain(field: &str) -> String {
 }
 
 /// The text with the entry: in the place of the line of its mount point, else at the end.
-pub(super) fn with(text: &str, wanted: &FstabEntry) -> String {
+pub(super) fn with_entry(text: &str, wanted: &FstabEntry) -> String {
     let mut new = String::with_capacity(text.len() + 128);
     let mut found = false;
     for line in text.split_inclusive('\n') {
@@ -112,7 +112,7 @@ pub(super) fn with(text: &str, wanted: &FstabEntry) -> String {
 }
 
 /// The text without the lines of the mount point.
-pub(super) fn without(text: &str, wanted: &FstabEntry) -> String {
+pub(super) fn without_entry(text: &str, wanted: &FstabEntry) -> String {
     let is_other = |line: &&str| !FstabEntry::parse(line).is_some_and(|entry| entry.is_for(wanted));
     text.split_inclusive('\n').filter(is_other).collect()
 }
@@ -132,10 +132,10 @@ mod tests {
             dump: "0".to_owned(),
             passno: "0".to_owned(),
         };
-        assert_eq!(with(text, &wanted("/dev/b")), text);
-        assert!(with(text, &wanted("/dev/c")).ends_with("/dev/c none swap sw 0 0\n"));
-        assert_eq!(without(text, &wanted("/dev/a")).lines().count(), 2);
-        assert_eq!(plain("a\\040b\\"), "a b\\");
-        assert_eq!(plain(&escaped("a b\t\\")), "a b\t\\");
+        assert_eq!(with_entry(text, &wanted("/dev/b")), text);
+        assert!(with_entry(text, &wanted("/dev/c")).ends_with("/dev/c none swap sw 0 0\n"));
+        assert_eq!(without_entry(text, &wanted("/dev/a")).lines().count(), 2);
+        assert_eq!(unescape_field("a\\040b\\"), "a b\\");
+        assert_eq!(unescape_field(&escape_field("a b\t\\")), "a b\t\\");
     }
 }

@@ -62,7 +62,7 @@ impl Module for MountArgs {
         ArgRule::If("state", "present", &["src", "fstype"]),
         ArgRule::If("state", "ephemeral", &["src", "fstype"]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("name", "The mount point."),
         ReturnSpec::new("src", "As in fstab; so are fstype, opts, dump, passno, boot and fstab, if they were given."),
         ReturnSpec::new("backup_file", "The copy of fstab, with backup when it changed; else empty."),
@@ -80,10 +80,10 @@ impl Module for MountArgs {
         let outcome = match self.state.as_str() {
             "present" => work.edit(true)?,
             "absent_from_fstab" => work.edit(false)?,
-            "mounted" => work.mounted()?,
-            "unmounted" => work.unmounted()?,
+            "mounted" => work.ensure_mounted()?,
+            "unmounted" => work.ensure_unmounted()?,
             "absent" => work.absent()?,
-            "remounted" => work.remounted()?,
+            "remounted" => work.ensure_remounted()?,
             _ => work.ephemeral()?,
         };
         Ok(self.describe(outcome, &work))
@@ -159,9 +159,9 @@ impl MountJob<'_> {
             .map_err(|_| ModuleFailure::new(format!("{} is not UTF-8", self.fstab.display())))?;
         let entry = self.mount.entry(&self.point);
         let after = if present {
-            fstab::with(&before, &entry)
+            fstab::with_entry(&before, &entry)
         } else {
-            fstab::without(&before, &entry)
+            fstab::without_entry(&before, &entry)
         };
         let changed = after != before;
         let mut outcome = ModuleOutcome::changed(changed);
@@ -185,10 +185,10 @@ impl MountJob<'_> {
     }
 
     fn is_mounted(&self) -> Result<bool, ModuleFailure> {
-        Ok(now::at(&self.point)?.is_some())
+        Ok(now::mount_at(&self.point)?.is_some())
     }
 
-    fn mounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
+    fn ensure_mounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
         let is_new = !self.point.exists();
         if is_new && !self.cx.check() {
             fs::create_dir_all(&self.point).map_err(|error| {
@@ -237,7 +237,7 @@ impl MountJob<'_> {
         failure
     }
 
-    fn unmounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
+    fn ensure_unmounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
         if !self.is_mounted()? {
             return Ok(ModuleOutcome::ok());
         }
@@ -266,7 +266,7 @@ impl MountJob<'_> {
         Ok(outcome)
     }
 
-    fn remounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
+    fn ensure_remounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
         if !self.cx.check() {
             self.remount()?;
         }
@@ -276,7 +276,7 @@ impl MountJob<'_> {
     /// Mounts without fstab. Another source that is mounted there stays.
     fn ephemeral(&self) -> Result<ModuleOutcome, ModuleFailure> {
         let src = self.mount.src.as_deref().unwrap_or_default();
-        let there = now::at(&self.point)?;
+        let there = now::mount_at(&self.point)?;
         if let Some(there) = &there
             && !there.is_of(src)
         {
@@ -343,7 +343,7 @@ impl MountJob<'_> {
             return output.check(&why).map(drop);
         }
         self.unmount()?;
-        self.by_fstab().map_err(|failure| failure.during(why))
+        self.by_fstab().map_err(|failure| failure.with_context(why))
     }
 
     fn unmount(&self) -> Result<(), ModuleFailure> {

@@ -1,6 +1,6 @@
 //! What is mounted: /proc/self/mountinfo (proc(5)).
 
-use super::fstab::plain;
+use super::fstab::unescape_field;
 use crate::ModuleFailure;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ fn device(src: &str) -> String {
 }
 
 /// What is mounted there last, on top of all others.
-pub(super) fn at(point: &Path) -> Result<Option<CurrentMount>, ModuleFailure> {
+pub(super) fn mount_at(point: &Path) -> Result<Option<CurrentMount>, ModuleFailure> {
     let text = fs::read(FILE).map_err(|error| ModuleFailure::io("cannot read", FILE, &error))?;
     let point = fs::canonicalize(point).unwrap_or_else(|_| point.to_path_buf());
     Ok(find(&String::from_utf8_lossy(&text), &point))
@@ -50,11 +50,11 @@ fn find(text: &str, point: &Path) -> Option<CurrentMount> {
     text.lines().rev().find_map(|line| {
         let (before, after) = line.split_once(" - ")?;
         let mut fields = before.split(' ').skip(3);
-        let root = plain(fields.next()?);
-        if Path::new(&plain(fields.next()?)) != point {
+        let root = unescape_field(fields.next()?);
+        if Path::new(&unescape_field(fields.next()?)) != point {
             return None;
         }
-        let source = plain(after.split(' ').nth(1)?);
+        let source = unescape_field(after.split(' ').nth(1)?);
         Some(CurrentMount { source, root })
     })
 }
@@ -75,6 +75,6 @@ mod tests {
         );
         assert!(found.is_of("/dev/sdb") && !found.is_of("one"));
         assert!(find(text, Path::new("/mnt")).is_none());
-        assert!(at(Path::new("/proc")).expect("read").is_some());
+        assert!(mount_at(Path::new("/proc")).expect("read").is_some());
     }
 }

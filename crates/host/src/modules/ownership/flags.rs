@@ -52,7 +52,7 @@ impl FileFlags {
         Ok(Self { operator, bits })
     }
 
-    fn of(&self, now: u32) -> u32 {
+    fn apply_to(&self, now: u32) -> u32 {
         match self.operator {
             '+' => now | self.bits,
             '-' => now & !self.bits,
@@ -74,7 +74,7 @@ impl FileFlags {
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
         let now = ioctl_getflags(&file).map_err(|error| failed(&error.into()))?;
-        let after = self.of(now.bits());
+        let after = self.apply_to(now.bits());
         if after == now.bits() {
             return Ok(false);
         }
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn flags_are_read_as_chattr_reads_them() {
-        let of = |text: &str, now| FileFlags::parse(text).expect("sound").of(now);
+        let of = |text: &str, now| FileFlags::parse(text).expect("sound").apply_to(now);
         assert_eq!(of("+i", 0x80000), 0x80010);
         assert_eq!(of("-ia", 0x80030), 0x80000);
         assert_eq!(of("=e", 0x10), 0x80000);

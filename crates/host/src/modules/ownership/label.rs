@@ -45,7 +45,7 @@ impl SelinuxLabel {
         let now = String::from_utf8_lossy(&buffer[..size])
             .trim_end_matches('\0')
             .to_owned();
-        let after = self.of(&now);
+        let after = self.apply_to(&now);
         if after == now {
             return Ok(false);
         }
@@ -57,7 +57,7 @@ impl SelinuxLabel {
     }
 
     /// A level may hold colons itself.
-    fn of(&self, now: &str) -> String {
+    fn apply_to(&self, now: &str) -> String {
         let mut parts = now.splitn(4, ':');
         self.0
             .iter()
@@ -81,10 +81,13 @@ mod tests {
         };
         let now = "system_u:object_r:etc_t:s0:c1,c2";
         assert_eq!(
-            label(["", "", "bin_t", ""]).of(now),
+            label(["", "", "bin_t", ""]).apply_to(now),
             "system_u:object_r:bin_t:s0:c1,c2"
         );
-        assert_eq!(label(["u", "", "", "s0"]).of(now), "u:object_r:etc_t:s0");
-        assert_eq!(label(["", "", "", ""]).of("a:b:c"), "a:b:c");
+        assert_eq!(
+            label(["u", "", "", "s0"]).apply_to(now),
+            "u:object_r:etc_t:s0"
+        );
+        assert_eq!(label(["", "", "", ""]).apply_to("a:b:c"), "a:b:c");
     }
 }

@@ -87,7 +87,7 @@ impl OwnerName {
         }
     }
 
-    fn is(&self, id: u32) -> bool {
+    fn has_id(&self, id: u32) -> bool {
         *self == Self::Known(id)
     }
 }
@@ -128,15 +128,15 @@ impl OwnershipArgs {
         let label = SelinuxLabel::new([&self.seuser, &self.serole, &self.setype, &self.selevel])?;
         Ok(ResolvedOwnership {
             mode,
-            owner: who(cx, "user", "chown", self.owner.as_deref(), users::uid_of)?,
-            group: who(cx, "group", "chgrp", self.group.as_deref(), users::gid_of)?,
+            owner: resolve_owner(cx, "user", "chown", self.owner.as_deref(), users::uid_of)?,
+            group: resolve_owner(cx, "group", "chgrp", self.group.as_deref(), users::gid_of)?,
             flags,
             label,
         })
     }
 }
 
-fn who(
+fn resolve_owner(
     cx: &ModuleContext,
     kind: &str,
     doing: &str,
@@ -168,7 +168,7 @@ pub(crate) struct OwnershipDiff {
 
 impl OwnershipDiff {
     /// A diff that names the path on both sides.
-    pub(crate) fn of(path: &Path) -> Self {
+    pub(crate) fn for_path(path: &Path) -> Self {
         let mut new = Self::default();
         new.add("path", path.to_string_lossy(), path.to_string_lossy());
         new
@@ -268,8 +268,8 @@ impl ResolvedOwnership {
         path: &Path,
         changes: &mut OwnershipDiff,
     ) -> Result<bool, ModuleFailure> {
-        let owner = self.owner.as_ref().filter(|who| !who.is(meta.uid()));
-        let group = self.group.as_ref().filter(|who| !who.is(meta.gid()));
+        let owner = self.owner.as_ref().filter(|who| !who.has_id(meta.uid()));
+        let group = self.group.as_ref().filter(|who| !who.has_id(meta.gid()));
         for (key, now, who) in [("owner", meta.uid(), owner), ("group", meta.gid(), group)] {
             match who {
                 Some(OwnerName::Known(id)) => changes.add(key, now, *id),

@@ -1,6 +1,6 @@
 //! `apt_key`: keys that apt trusts, through the host's gpg; apt-key itself is gone from newer systems.
 
-use super::fetched;
+use super::fetch_content;
 use super::gpg::{ArmoredKey, GpgCommand};
 use crate::files::{self, FileAttributes};
 use crate::{
@@ -44,7 +44,7 @@ impl Module for AptKey {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let gpg = GpgCommand::new(cx)?;
-        let before = self.trusted(&gpg)?;
+        let before = self.trusted_keys(&gpg)?;
         let given = self.id.as_deref().map(KeyId::parse).transpose()?;
         if self.state == "absent" {
             let id = given.ok_or_else(|| {
@@ -53,7 +53,7 @@ impl Module for AptKey {
             return self.remove(cx, &gpg, &id, &before);
         }
         // A key that is there needn't be fetched.
-        if let Some(id) = given.as_ref().filter(|id| has(&before, id)) {
+        if let Some(id) = given.as_ref().filter(|id| contains_key(&before, id)) {
             return Ok(key_result(false, id, &before));
         }
         let content = self.content(cx, &gpg)?;
@@ -65,10 +65,10 @@ impl Module for AptKey {
             Some(id) => id,
             None => KeyId::parse(&first.id)?,
         };
-        if has(&before, &id) {
+        if contains_key(&before, &id) {
             return Ok(key_result(false, &id, &before));
         }
-        if !keys.iter().any(|key| id.is(key)) {
+        if !keys.iter().any(|key| id.matches_key(key)) {
             return Err(ModuleFailure::new(format!(
                 "key does not seem to have been added: what was given holds {}, not {}",
                 numbers(&keys, &id).join(", "),
@@ -80,7 +80,7 @@ impl Module for AptKey {
             return Ok(outcome);
         }
         self.import(&gpg, &content)?;
-        Ok(outcome.with("after", numbers(&self.trusted(&gpg)?, &id)))
+        Ok(outcome.with("after", numbers(&self.trusted_keys(&gpg)?, &id)))
     }
 }
 
@@ -108,7 +108,7 @@ impl KeyId {
         })
     }
 
-    fn is(&self, key: &ArmoredKey) -> bool {
+    fn matches_key(&self, key: &ArmoredKey) -> bool {
         key.fingerprint.ends_with(&self.digits) || key.id.ends_with(&self.digits)
     }
 
@@ -117,8 +117,8 @@ impl KeyId {
     }
 }
 
-fn has(keys: &[ArmoredKey], id: &KeyId) -> bool {
-    keys.iter().any(|key| id.is(key))
+fn contains_key(keys: &[ArmoredKey], id: &KeyId) -> bool {
+    keys.iter().any(|key| id.matches_key(key))
 }
 
 /// Numbers of keys, as long as the one that was asked for.
@@ -159,7 +159,7 @@ impl AptKey {
         parts
     }
 
-    fn trusted(&self, gpg: &GpgCommand<'_>) -> Result<Vec<ArmoredKey>, ModuleFailure> {
+    fn trusted_keys(&self, gpg: &GpgCommand<'_>) -> Result<Vec<ArmoredKey>, ModuleFailure> {
         let mut keys = Vec::new();
         for file in self.files() {
             let content = match fs::read(&file) {
@@ -179,9 +179,9 @@ impl AptKey {
     fn content(&self, cx: &ModuleContext, gpg: &GpgCommand<'_>) -> Result<Vec<u8>, ModuleFailure> {
         match (&self.data, &self.file, &self.url, &self.keyserver) {
             (Some(data), ..) => Ok(data.clone().into_bytes()),
-            (_, Some(file), ..) => fetched(cx, file, true),
-            (_, _, Some(url), _) => fetched(cx, url, self.validate_certs)
-                .map_err(|failure| failure.during("Failed to download key")),
+            (_, Some(file), ..) => fetch_content(cx, file, true),
+            (_, _, Some(url), _) => fetch_content(cx, url, self.validate_certs)
+                .map_err(|failure| failure.with_context("Failed to download key")),
             (.., Some(server)) => gpg.receive(server, self.id.as_deref().unwrap_or_default()),
             _ => Err(ModuleFailure::new(
                 "the key isn't there, and none of data, file, url and keyserver says where it is",
@@ -192,7 +192,7 @@ impl AptKey {
     fn import(&self, gpg: &GpgCommand<'_>, content: &[u8]) -> Result<(), ModuleFailure> {
         let target = PathBuf::from(self.keyring.as_deref().unwrap_or(KEYRING));
         let before = fs::read(&target).unwrap_or_default();
-        let after = gpg.changed(&before, &["--import", "-"], content)?;
+        let after = gpg.edit_keyring(&before, &["--import", "-"], content)?;
         put(&target, &after)
     }
 
@@ -203,7 +203,7 @@ impl AptKey {
         id: &KeyId,
         before: &[ArmoredKey],
     ) -> Result<ModuleOutcome, ModuleFailure> {
-        let doomed: Vec<&ArmoredKey> = before.iter().filter(|key| id.is(key)).collect();
+        let doomed: Vec<&ArmoredKey> = before.iter().filter(|key| id.matches_key(key)).collect();
         let outcome = key_result(!doomed.is_empty(), id, before);
         if doomed.is_empty() || cx.check() {
             return Ok(outcome);
@@ -214,13 +214,13 @@ impl AptKey {
             let others = gpg.keys_in(&content)?.len() > 1;
             if others {
                 let delete = ["--yes", "--delete-keys", &key.fingerprint];
-                put(&key.file, &gpg.changed(&content, &delete, &[])?)?;
+                put(&key.file, &gpg.edit_keyring(&content, &delete, &[])?)?;
             } else {
                 fs::remove_file(&key.file)
                     .map_err(|error| ModuleFailure::io("cannot remove", &key.file, &error))?;
             }
         }
-        Ok(outcome.with("after", numbers(&self.trusted(gpg)?, id)))
+        Ok(outcome.with("after", numbers(&self.trusted_keys(gpg)?, id)))
     }
 }
 

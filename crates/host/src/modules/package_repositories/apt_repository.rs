@@ -199,7 +199,7 @@ impl AptRepository {
                 }
                 there = true;
                 if !line.enabled {
-                    *text = line.written();
+                    *text = line.enabled_line();
                     changed = true;
                 }
             }
@@ -241,7 +241,7 @@ impl AptRepository {
         if !after.is_empty() && !after.ends_with('\n') {
             after.push('\n');
         }
-        after += &(wanted.written() + "\n");
+        after += &(wanted.enabled_line() + "\n");
         FileChange {
             path,
             before,

@@ -1,6 +1,6 @@
 //! `deb822_repository`: a file of sources in the format of deb822(5).
 
-use super::fetched;
+use super::fetch_content;
 use crate::files::{self, FileAttributes};
 use crate::modules::ownership::{OwnershipArgs, OwnershipDiff, describe};
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
@@ -120,8 +120,8 @@ impl Deb822Args {
         let mut key = Value::Null;
         let mut signed_by = self.signed_by.clone();
         if let Some(url) = self.signed_by.as_deref().filter(|text| is_url(text)) {
-            let content = fetched(cx, url, true)
-                .map_err(|failure| failure.during("Could not fetch signed_by key"))?;
+            let content = fetch_content(cx, url, true)
+                .map_err(|failure| failure.with_context("Could not fetch signed_by key"))?;
             let path = key_file(slug, &content);
             changed |= write(cx, &path, &content, "0644")?;
             key = path.to_string_lossy().into();

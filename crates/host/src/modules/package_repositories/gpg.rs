@@ -58,7 +58,7 @@ impl<'c> GpgCommand<'c> {
     }
 
     /// A keyring after a command of gpg. Both are in the format without a database, the only one that apt reads.
-    pub(super) fn changed(
+    pub(super) fn edit_keyring(
         &self,
         before: &[u8],
         command: &[&str],

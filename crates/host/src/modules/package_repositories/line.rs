@@ -29,7 +29,7 @@ impl SourceLine {
     }
 
     /// The same line, not commented out.
-    pub(super) fn written(&self) -> String {
+    pub(super) fn enabled_line(&self) -> String {
         let source = self.source.as_deref().unwrap_or_default();
         if self.comment.is_empty() {
             source.to_owned()
@@ -94,7 +94,7 @@ mod tests {
                 "{text}"
             );
             if source.is_some() {
-                assert_eq!(line.written(), written, "{text}");
+                assert_eq!(line.enabled_line(), written, "{text}");
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::{ModuleContext, ModuleFailure};
 use std::fs;
 
 /// The content of a URL, or of a file of the host.
-fn fetched(
+fn fetch_content(
     cx: &ModuleContext,
     place: &str,
     validate_certs: bool,

@@ -1,6 +1,6 @@
 //! `ppa:OWNER/NAME`: an archive of Launchpad, whose key Ubuntu's servers know.
 
-use super::fetched;
+use super::fetch_content;
 use super::gpg::GpgCommand;
 use crate::{ModuleContext, ModuleFailure};
 use serde_json::Value;
@@ -59,8 +59,8 @@ impl PersonalArchive {
         validate_certs: bool,
     ) -> Result<(PathBuf, String), ModuleFailure> {
         let url = format!("{ABOUT}/~{}/+archive/{}", self.owner, self.name);
-        let about = fetched(cx, &url, validate_certs)
-            .map_err(|failure| failure.during("failed to fetch PPA information"))?;
+        let about = fetch_content(cx, &url, validate_certs)
+            .map_err(|failure| failure.with_context("failed to fetch PPA information"))?;
         let about: Value = serde_json::from_slice(&about).unwrap_or_default();
         let fingerprint = about["signing_key_fingerprint"].as_str().ok_or_else(|| {
             ModuleFailure::new(format!("{url} doesn't tell the fingerprint of the key"))

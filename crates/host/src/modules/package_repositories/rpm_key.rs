@@ -1,6 +1,6 @@
 //! `rpm_key`: keys that rpm trusts.
 
-use super::fetched;
+use super::fetch_content;
 use super::gpg::{ArmoredKey, GpgCommand};
 use crate::modules::http::RequestDirectory;
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
@@ -59,10 +59,10 @@ impl Module for RpmKey {
             .args(["-q", "gpg-pubkey", "--qf", "%{VERSION}\n"])
             .system()
             .run()?;
-        let known = installed(&output.stdout_text());
+        let known = installed_key_ids(&output.stdout_text());
         let there: Vec<&String> = numbers
             .iter()
-            .filter(|number| known.contains(&short(number)))
+            .filter(|number| known.contains(&short_key_id(number)))
             .collect();
         let present = self.state == "present";
         let changed = if present {
@@ -81,7 +81,7 @@ impl Module for RpmKey {
             for number in there {
                 cx.process("rpm")
                     .args(["--erase", "--allmatches"])
-                    .arg(format!("gpg-pubkey-{}", short(number)))
+                    .arg(format!("gpg-pubkey-{}", short_key_id(number)))
                     .system()
                     .run()?
                     .check("cannot remove the key")?;
@@ -141,7 +141,7 @@ impl RpmKey {
         &self,
         cx: &ModuleContext,
     ) -> Result<(Vec<String>, Option<GivenKeys>), ModuleFailure> {
-        let content = fetched(cx, &self.key, self.validate_certs)?;
+        let content = fetch_content(cx, &self.key, self.validate_certs)?;
         let keys = GpgCommand::new(cx)?.keys_in(&content)?;
         if keys.is_empty() {
             return Err(ModuleFailure::new(format!("Not a valid key {}", self.key)));
@@ -152,16 +152,16 @@ impl RpmKey {
 }
 
 /// The last eight digits, by which rpm names a key.
-fn short(number: &str) -> String {
+fn short_key_id(number: &str) -> String {
     number[number.len().saturating_sub(8)..].to_owned()
 }
 
 /// `%{VERSION}` of every `gpg-pubkey`; without one rpm says so in words.
-fn installed(text: &str) -> Vec<String> {
+fn installed_key_ids(text: &str) -> Vec<String> {
     text.lines()
         .map(str::trim)
         .filter(|line| line.len() >= 8 && line.chars().all(|digit| digit.is_ascii_hexdigit()))
-        .map(short)
+        .map(short_key_id)
         .collect()
 }
 
@@ -172,8 +172,11 @@ mod tests {
     #[test]
     fn answers_of_rpm_are_read() {
         // As rpm 4.16 of Rocky Linux 9 answers, with two keys and without any.
-        assert_eq!(installed("350d275d\n3228467c\n"), ["350d275d", "3228467c"]);
-        assert!(installed("package gpg-pubkey is not installed\n").is_empty());
+        assert_eq!(
+            installed_key_ids("350d275d\n3228467c\n"),
+            ["350d275d", "3228467c"]
+        );
+        assert!(installed_key_ids("package gpg-pubkey is not installed\n").is_empty());
         let key = |key: &str| {
             RpmKey {
                 key: key.to_owned(),
@@ -185,6 +188,6 @@ mod tests {
         };
         assert_eq!(key("0x350D275D").as_deref(), Some("350d275d"));
         assert_eq!(key("/etc/pki/rpm-gpg/RPM-GPG-KEY-Rocky-9"), None);
-        assert_eq!(short("702d426d350d275d"), "350d275d");
+        assert_eq!(short_key_id("702d426d350d275d"), "350d275d");
     }
 }

@@ -157,7 +157,7 @@ impl Module for YumRepository {
         if self.state == "present" {
             after.0.push((self.name.clone(), self.section()?));
         }
-        let (old, new) = (before.sorted(), after.sorted());
+        let (old, new) = (before.sorted_text(), after.sorted_text());
         let mut changed = old != new;
         let wanted = self.ownership.resolve(cx)?;
         if changed && !cx.check() {
@@ -195,7 +195,7 @@ impl YumRepository {
             .options
             .iter()
             .filter(|(name, _)| OPTIONS.iter().any(|option| option.name == *name))
-            .map(|(name, value)| (name.clone(), written(name, value)))
+            .map(|(name, value)| (name.clone(), format_value(name, value)))
             .chain(
                 self.description
                     .clone()
@@ -207,7 +207,7 @@ impl YumRepository {
     }
 }
 
-fn written(name: &str, value: &Value) -> String {
+fn format_value(name: &str, value: &Value) -> String {
     match value {
         Value::Bool(yes) => u8::from(*yes).to_string(),
         Value::Array(items) => {
@@ -276,7 +276,7 @@ impl RepositorySections {
     }
 
     /// For comparing: sections and options in the order of their names.
-    fn sorted(&self) -> String {
+    fn sorted_text(&self) -> String {
         let mut sections = self.0.clone();
         sections.sort();
         let mut text = String::new();

@@ -95,7 +95,7 @@ fn parse(text: &str, path: &Path) -> Result<Value, String> {
             .collect();
         let mut section = Map::new();
         for (key, value) in &all {
-            let value = interpolated(value, &all, 0).map_err(|why| {
+            let value = interpolate_value(value, &all, 0).map_err(|why| {
                 format!("error loading facts as ini - please check content: {content} ({why})")
             })?;
             section.insert(key.clone(), value.into());
@@ -151,7 +151,7 @@ fn sections(text: &str) -> Option<Vec<(String, OptionList)>> {
 }
 
 /// `%%` is a percent sign, `%(name)s` the value of another option.
-fn interpolated(value: &str, options: &OptionList, depth: u8) -> Result<String, String> {
+fn interpolate_value(value: &str, options: &OptionList, depth: u8) -> Result<String, String> {
     let mut done = String::with_capacity(value.len());
     let mut rest = value;
     while let Some(at) = rest.find('%') {
@@ -173,7 +173,7 @@ fn interpolated(value: &str, options: &OptionList, depth: u8) -> Result<String, 
         let name = name.to_lowercase();
         let found = options.iter().find(|(key, _)| *key == name && depth < 10);
         let (_, found) = found.ok_or_else(|| format!("Bad value substitution: {name}"))?;
-        done.push_str(&interpolated(found, options, depth + 1)?);
+        done.push_str(&interpolate_value(found, options, depth + 1)?);
         rest = after;
     }
     done.push_str(rest);

@@ -267,7 +267,7 @@ impl Module for SetupArgs {
         ],
     )
     .aliases(&["gather_facts"])
-    .returns(&[ReturnSpec::new("ansible_facts", "The facts.")]);
+    .with_return_values(&[ReturnSpec::new("ansible_facts", "The facts.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let chosen = choose(&self.gather_subset)?;
@@ -278,14 +278,14 @@ impl Module for SetupArgs {
         {
             (collector.collect)(&self, cx, &mut facts)?;
         }
-        facts.retain(|name, _| fits(&self.filter, name));
-        if fits(&self.filter, "gather_subset") {
+        facts.retain(|name, _| matches_filter(&self.filter, name));
+        if matches_filter(&self.filter, "gather_subset") {
             facts.insert(
                 "gather_subset".to_owned(),
                 self.gather_subset.clone().into(),
             );
         }
-        if fits(&self.filter, "module_setup") {
+        if matches_filter(&self.filter, "module_setup") {
             facts.insert("module_setup".to_owned(), true.into());
         }
         Ok(ModuleOutcome::ok().with("ansible_facts", facts))
@@ -293,7 +293,7 @@ impl Module for SetupArgs {
 }
 
 /// A fact is shown when its name fits, with or without `ansible_`.
-fn fits(filter: &[String], name: &str) -> bool {
+fn matches_filter(filter: &[String], name: &str) -> bool {
     let short = name.strip_prefix("ansible_").unwrap_or(name);
     filter.iter().any(|pattern| {
         pattern.is_empty() || globs::fnmatch(pattern, name) || globs::fnmatch(pattern, short)

@@ -35,7 +35,7 @@ pub(super) fn collect(cx: &ModuleContext, facts: &mut FactMap) {
     );
     put(facts, "userspace_architecture", machine);
     let fqdn = fqdn(&node, &read("/etc/hosts").unwrap_or_default())
-        .or_else(|| asked(cx, &node))
+        .or_else(|| resolve_on_host(cx, &node))
         .unwrap_or_else(|| node.clone());
     put(
         facts,
@@ -82,7 +82,7 @@ fn full<'a>(names: &[&'a str]) -> &'a str {
 
 /// The same of the host's name service, which a static program can't ask itself. A resolver that doesn't answer holds
 /// nothing up for long.
-fn asked(cx: &ModuleContext, node: &str) -> Option<String> {
+fn resolve_on_host(cx: &ModuleContext, node: &str) -> Option<String> {
     let ask = |name: &str| -> Option<Vec<String>> {
         let output = cx
             .process("timeout")

@@ -58,7 +58,7 @@ impl DeletionSearch<'_> {
         name: &str,
         known: &HashSet<&str>,
     ) -> Result<(), ModuleFailure> {
-        for (own, is_dir) in listed(path)? {
+        for (own, is_dir) in list_directory(path)? {
             if known.contains(own.as_str()) {
                 continue;
             }
@@ -88,7 +88,7 @@ impl DeletionSearch<'_> {
             return Ok(true);
         }
         let mut empty = true;
-        for (own, is_dir) in listed(path)? {
+        for (own, is_dir) in list_directory(path)? {
             empty &=
                 self.delete_name(&path.join(path_of(&own)?), &format!("{name}/{own}"), is_dir)?;
         }
@@ -110,7 +110,7 @@ impl DeletionSearch<'_> {
 }
 
 /// The names in a directory with whether they are directories, the last one first.
-fn listed(dir: &Path) -> Result<Vec<(String, bool)>, ModuleFailure> {
+fn list_directory(dir: &Path) -> Result<Vec<(String, bool)>, ModuleFailure> {
     let failed = |error: std::io::Error| ModuleFailure::io("cannot read", dir, &error);
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,

@@ -54,13 +54,13 @@ impl Module for PutArgs {
             ArgSpec::new("arrow", crate::ArgKind::Str, "How a transfer is itemized."),
             ArgSpec::new("plan", crate::ArgKind::Bool, "Only tell.").default("no"),
             ArgSpec::new("bundled", crate::ArgKind::List, "Entries in the bundle.")
-                .of(crate::ArgKind::Int),
+                .with_elements(crate::ArgKind::Int),
             ArgSpec::new(
                 "single",
                 crate::ArgKind::List,
                 "Entries with a blob of their own.",
             )
-            .of(crate::ArgKind::Int),
+            .with_elements(crate::ArgKind::Int),
         ],
     );
 
@@ -177,7 +177,7 @@ impl SyncExecution<'_> {
         for step in &plan.steps {
             self.cx.check_cancelled()?;
             if !needs_content(step, self.entry(step)) {
-                self.plain(step)?;
+                self.apply_without_content(step)?;
             }
         }
         self.contents(plan)?;
@@ -186,7 +186,7 @@ impl SyncExecution<'_> {
             .map_err(|(path, error)| ModuleFailure::io("cannot put in place", &path, &error))?;
         delete::remove(&gone.paths)?;
         for (path, _) in &gone.paths {
-            self.touched(path);
+            self.note_change(path);
         }
         // Inner directories first: setting their modes may close them, and names in them changed their times.
         for step in plan.steps.iter().rev() {
@@ -204,7 +204,7 @@ impl SyncExecution<'_> {
     }
 
     /// Directories, links, and files of which only attributes change.
-    fn plain(&mut self, step: &SyncStep) -> Result<(), ModuleFailure> {
+    fn apply_without_content(&mut self, step: &SyncStep) -> Result<(), ModuleFailure> {
         let entry = &self.manifest.entries[step.index];
         if step.in_the_way {
             let options = &self.put.options;
@@ -216,7 +216,7 @@ impl SyncExecution<'_> {
                 if !(entry.name == "." && step.path.is_dir()) {
                     make_dir(&step.path)?;
                 }
-                self.touched(&step.path);
+                self.note_change(&step.path);
             }
             (SyncEntryKind::Directory, _) => {}
             (SyncEntryKind::Link, SyncAction::Make | SyncAction::Replace) => {
@@ -298,7 +298,7 @@ impl SyncExecution<'_> {
         };
         let mut file =
             AtomicFile::replace(&step.path, attributes).map_err(|error| failed(&error))?;
-        let count = pour(content, &mut file, &failed)?;
+        let count = copy_content(content, &mut file, &failed)?;
         if count != length {
             return Err(ModuleFailure::new(format!(
                 "{} didn't arrive whole",
@@ -332,7 +332,7 @@ impl SyncExecution<'_> {
         )
     }
 
-    fn touched(&mut self, path: &Path) {
+    fn note_change(&mut self, path: &Path) {
         self.batch.changes_in(files::parent(path));
     }
 }
@@ -346,7 +346,7 @@ fn length(bundle: &mut impl Read) -> Result<u64, ModuleFailure> {
 }
 
 /// What was read and what was written fail in different words.
-fn pour(
+fn copy_content(
     content: &mut dyn Read,
     file: &mut AtomicFile,
     failed: &dyn Fn(&io::Error) -> ModuleFailure,

@@ -48,7 +48,7 @@ impl FilterRule {
     }
 
     /// Whether it speaks of a name, which is relative to where the rule stands.
-    fn fits(&self, name: &str, is_dir: bool) -> bool {
+    fn matches_path(&self, name: &str, is_dir: bool) -> bool {
         let mut pattern = self.pattern.as_str();
         if let Some(all) = pattern.strip_suffix("/***") {
             // The directory and everything in it.
@@ -60,7 +60,7 @@ impl FilterRule {
                 include: self.include,
                 pattern: format!("{all}/**"),
             };
-            return own.fits(name, is_dir) || inside.fits(name, is_dir);
+            return own.matches_path(name, is_dir) || inside.matches_path(name, is_dir);
         }
         if let Some(dirs) = pattern.strip_suffix('/') {
             if !is_dir {
@@ -69,17 +69,17 @@ impl FilterRule {
             pattern = dirs;
         }
         if let Some(anchored) = pattern.strip_prefix('/') {
-            return wild(anchored.as_bytes(), name.as_bytes());
+            return matches_wildcard(anchored.as_bytes(), name.as_bytes());
         }
         if !pattern.contains('/') && !pattern.contains("**") {
             let last = name.rsplit('/').next().unwrap_or(name);
-            return wild(pattern.as_bytes(), last.as_bytes());
+            return matches_wildcard(pattern.as_bytes(), last.as_bytes());
         }
         // A pattern with a slash fits the end of a path.
         let ends = name.match_indices('/').map(|(at, _)| at + 1);
         std::iter::once(0)
             .chain(ends)
-            .any(|at| wild(pattern.as_bytes(), &name.as_bytes()[at..]))
+            .any(|at| matches_wildcard(pattern.as_bytes(), &name.as_bytes()[at..]))
     }
 }
 
@@ -96,7 +96,7 @@ impl FilterRules<'_> {
         let mut above: Vec<_> = self
             .of_dirs
             .iter()
-            .filter_map(|(dir, rules)| inside(name, dir).map(|rest| (rest, rules)))
+            .filter_map(|(dir, rules)| relative_name(name, dir).map(|rest| (rest, rules)))
             .collect();
         // The nearer a directory is, the shorter is the name from there.
         above.sort_by_key(|(rest, _)| rest.len());
@@ -104,13 +104,13 @@ impl FilterRules<'_> {
             .iter()
             .flat_map(|(rest, rules)| rules.iter().map(move |rule| (rule, *rest)));
         own.chain(self.of_task.iter().map(|rule| (rule, name)))
-            .find(|(rule, name)| rule.fits(name, is_dir))
+            .find(|(rule, name)| rule.matches_path(name, is_dir))
             .is_none_or(|(rule, _)| rule.include)
     }
 }
 
 /// A name as it is called from a directory above it.
-fn inside<'a>(name: &'a str, dir: &str) -> Option<&'a str> {
+fn relative_name<'a>(name: &'a str, dir: &str) -> Option<&'a str> {
     if dir == "." {
         return Some(name);
     }
@@ -123,7 +123,7 @@ pub(crate) fn read_filter_file(text: &str, place: &str) -> Result<Vec<FilterRule
 }
 
 /// rsync's wildcards: `*` and `?` stop at a slash, `**` doesn't.
-fn wild(pattern: &[u8], text: &[u8]) -> bool {
+fn matches_wildcard(pattern: &[u8], text: &[u8]) -> bool {
     let Some((first, rest)) = pattern.split_first() else {
         return text.is_empty();
     };
@@ -138,14 +138,16 @@ fn wild(pattern: &[u8], text: &[u8]) -> bool {
             };
             (0..=text.len())
                 .take_while(|at| all || !text[..*at].contains(&b'/'))
-                .any(|at| wild(rest, &text[at..]))
+                .any(|at| matches_wildcard(rest, &text[at..]))
         }
         b'?' => text
             .split_first()
-            .is_some_and(|(letter, text)| *letter != b'/' && wild(rest, text)),
-        b'[' => class(rest, text).is_some_and(|(rest, text)| wild(rest, text)),
-        b'\\' if !rest.is_empty() => text.first() == rest.first() && wild(&rest[1..], &text[1..]),
-        letter => text.first() == Some(letter) && wild(rest, &text[1..]),
+            .is_some_and(|(letter, text)| *letter != b'/' && matches_wildcard(rest, text)),
+        b'[' => class(rest, text).is_some_and(|(rest, text)| matches_wildcard(rest, text)),
+        b'\\' if !rest.is_empty() => {
+            text.first() == rest.first() && matches_wildcard(&rest[1..], &text[1..])
+        }
+        letter => text.first() == Some(letter) && matches_wildcard(rest, &text[1..]),
     }
 }
 

@@ -49,7 +49,7 @@ fn sync(src: &str, dest: &Path, options: &Value) -> ModuleOutcome {
     args["plan"] = false.into();
     args["bundled"] = need.into();
     let mut at_dest = ModuleContext::local(false, false);
-    at_dest.add_blob("bundle", cx.sent());
+    at_dest.add_blob("bundle", cx.sent_bytes());
     crate::modules::run(&task("_sync_put", args), &at_dest)
 }
 

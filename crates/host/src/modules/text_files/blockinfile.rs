@@ -94,7 +94,7 @@ impl Module for BlockInFileArgs {
         &ARGS,
     )
     .rules(&[ArgRule::Exclusive(&["insertbefore", "insertafter"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("msg", "What was done."),
         ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
     ]);
@@ -183,7 +183,7 @@ impl BlockInFileArgs {
                 lines.drain(from..=to);
                 from
             }
-            _ => spot(content, &lines, place)?,
+            _ => insertion_index(content, &lines, place)?,
         };
         if let Some(before) = at.checked_sub(1) {
             lines[before] = with_line_feed(&lines[before]);
@@ -204,7 +204,11 @@ impl BlockInFileArgs {
 }
 
 /// The index of the line before which a new block goes.
-fn spot(content: &[u8], lines: &[Vec<u8>], place: &BlockPosition) -> Result<usize, ModuleFailure> {
+fn insertion_index(
+    content: &[u8],
+    lines: &[Vec<u8>],
+    place: &BlockPosition,
+) -> Result<usize, ModuleFailure> {
     let (regex, after) = match place {
         BlockPosition::Start => return Ok(0),
         BlockPosition::End => return Ok(lines.len()),

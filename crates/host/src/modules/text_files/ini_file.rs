@@ -100,7 +100,7 @@ const ARGS: [ArgSpec; 25] = join(
             ArgKind::List,
             "Of several sections of the name, the first that says all of these: each with option, and value or values.",
         )
-        .of(ArgKind::Dict),
+        .with_elements(ArgKind::Dict),
         ArgSpec::new("follow", ArgKind::Bool, "Where the file is a link: write what it leads to.").default("no"),
     ],
     SHARED,
@@ -113,7 +113,7 @@ impl Module for IniFile {
         &ARGS,
     )
     .rules(&[ArgRule::Exclusive(&["value", "values"])])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("path", "The file."),
         ReturnSpec::new(
             "backup_file",
@@ -201,11 +201,11 @@ impl IniFile {
             .enumerate()
             .filter(|(_, line)| head(line) == Some(name.as_str()))
             .map(|(at, _)| (at + 1, end(at + 1)))
-            .find(|(start, end)| self.fits(&lines[*start..*end]))
+            .find(|(start, end)| self.matches_section(&lines[*start..*end]))
     }
 
     /// Whether a section says what it has to say.
-    fn fits(&self, section: &[String]) -> bool {
+    fn matches_section(&self, section: &[String]) -> bool {
         let says = |option: &str, value: Option<&str>| {
             section.iter().any(|line| match value {
                 Some(value) => active(line, option) == Some(Some(value)),
@@ -253,7 +253,7 @@ impl IniFile {
     }
 
     /// Whether a line says the same already.
-    fn says(&self, line: &str, option: &str, value: Option<&str>) -> bool {
+    fn line_has_value(&self, line: &str, option: &str, value: Option<&str>) -> bool {
         if !self.ignore_spaces {
             return line == self.line(option, value);
         }
@@ -288,7 +288,7 @@ impl IniFile {
         for (line, kept) in section.iter().zip(&mut kept) {
             if let Some(at) = left
                 .iter()
-                .position(|value| self.says(line, option, *value))
+                .position(|value| self.line_has_value(line, option, *value))
             {
                 left.remove(at);
                 *kept = true;

@@ -1,6 +1,6 @@
 //! `lineinfile`: one line is in a file, or isn't.
 
-use super::{EditedFile, SHARED, bare, is_in, line_pattern, lines, with_line_feed};
+use super::{EditedFile, SHARED, is_in, line_pattern, lines, with_line_feed, without_line_end};
 use crate::modules::ownership::OwnershipArgs;
 use crate::modules::replace_file::RewriteOptions;
 use crate::regex::{PythonRegex, RegexReplacement};
@@ -83,7 +83,7 @@ impl Module for LineInFileArgs {
             ArgRule::Exclusive(&["regexp", "search_string"]),
             ArgRule::Exclusive(&["backrefs", "search_string"]),
         ])
-        .returns(&[
+        .with_return_values(&[
             ReturnSpec::new("msg", "What was done."),
             ReturnSpec::new("backup", "The copy of the old file, with backup."),
             ReturnSpec::new("found", "With state absent: how many lines went."),
@@ -112,7 +112,7 @@ enum LineSearch<'a> {
 }
 
 impl LineSearch<'_> {
-    fn fits(&self, line: &[u8]) -> Result<bool, ModuleFailure> {
+    fn matches_line(&self, line: &[u8]) -> Result<bool, ModuleFailure> {
         Ok(match self {
             Self::Regex(regex) => is_in(regex, line)?,
             Self::Text(text) => {
@@ -197,7 +197,7 @@ impl LineInFileArgs {
         let found = self.target(lines, search)?;
         let spot = match found {
             Some(at) => FoundPosition::Replace(at),
-            None => match self.spot(lines, line.as_bytes(), place)? {
+            None => match self.insertion_position(lines, line.as_bytes(), place)? {
                 // Without a match there are no groups to fill in.
                 FoundPosition::Insert(_) | FoundPosition::Append if self.backrefs => {
                     return Ok(None);
@@ -207,7 +207,7 @@ impl LineInFileArgs {
         };
         let new = match (found, search) {
             (Some(at), LineSearch::Regex(regex)) if self.backrefs => {
-                expanded(regex, &lines[at], line)?
+                expand_backrefs(regex, &lines[at], line)?
             }
             _ => line.as_bytes().to_vec(),
         };
@@ -249,7 +249,7 @@ impl LineInFileArgs {
     ) -> Result<Option<usize>, ModuleFailure> {
         let mut target = None;
         for (at, line) in lines.iter().enumerate() {
-            if search.fits(line)? {
+            if search.matches_line(line)? {
                 target = Some(at);
                 if self.firstmatch {
                     break;
@@ -260,7 +260,7 @@ impl LineInFileArgs {
     }
 
     /// Where the line is, or is to be, when nothing was searched for or found.
-    fn spot(
+    fn insertion_position(
         &self,
         lines: &[Vec<u8>],
         line: &[u8],
@@ -268,7 +268,7 @@ impl LineInFileArgs {
     ) -> Result<FoundPosition, ModuleFailure> {
         let (mut same, mut anchor) = (None, None);
         for (at, known) in lines.iter().enumerate() {
-            if bare(known) == line {
+            if without_line_end(known) == line {
                 same = Some(at);
                 continue;
             }
@@ -291,7 +291,9 @@ impl LineInFileArgs {
             (LinePosition::Start, _) => FoundPosition::Insert(0),
             // The line that follows the first match may be this one already.
             (LinePosition::After(_), Some(at))
-                if lines.get(at).is_some_and(|next| bare(next) == line) =>
+                if lines
+                    .get(at)
+                    .is_some_and(|next| without_line_end(next) == line) =>
             {
                 FoundPosition::Replace(at)
             }
@@ -315,8 +317,8 @@ impl LineInFileArgs {
         let (mut kept, mut found) = (Vec::new(), 0);
         for known in lines(file.content()) {
             let goes = match search {
-                LineSearch::Nothing => bare(&known) == line,
-                _ => search.fits(&known)?,
+                LineSearch::Nothing => without_line_end(&known) == line,
+                _ => search.matches_line(&known)?,
             };
             if goes {
                 found += 1;
@@ -340,7 +342,7 @@ impl LineInFileArgs {
 }
 
 /// The line with the groups of what it replaces.
-fn expanded(regex: &PythonRegex, old: &[u8], line: &str) -> Result<Vec<u8>, ModuleFailure> {
+fn expand_backrefs(regex: &PythonRegex, old: &[u8], line: &str) -> Result<Vec<u8>, ModuleFailure> {
     let replacement = RegexReplacement::parse(line, regex)
         .map_err(|error| ModuleFailure::new(format!("line can't be expanded: {error}: {line}")))?;
     let found = regex.find(old).map_err(ModuleFailure::new)?;

@@ -103,11 +103,11 @@ impl EditedFile {
         how: &RewriteOptions,
     ) -> Result<EditResult, ModuleFailure> {
         let wanted = ownership.resolve(cx)?;
-        let mut changes = OwnershipDiff::of(&self.path);
+        let mut changes = OwnershipDiff::for_path(&self.path);
         let mut attributes_changed = false;
         let mut backup = None;
         match after {
-            Some(_) if cx.check() => how.would(&self.real)?,
+            Some(_) if cx.check() => how.check_writable(&self.real)?,
             Some(after) => {
                 backup = self.write(cx, after, &wanted, how)?;
                 attributes_changed = self.before.is_none() && self.made_special(&mut changes);
@@ -222,7 +222,7 @@ fn lines(content: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// A line without what ends it.
-fn bare(line: &[u8]) -> &[u8] {
+fn without_line_end(line: &[u8]) -> &[u8] {
     let end = line
         .iter()
         .rposition(|byte| !matches!(byte, b'\r' | b'\n'))

@@ -58,7 +58,7 @@ impl Module for ReplaceArgs {
         "Replaces what fits an expression in a text file.",
         &ARGS,
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("msg", "How many were replaced."),
         ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
         ReturnSpec::new("rc", "0."),

@@ -96,7 +96,7 @@ impl Module for UnarchiveArgs {
         &ALL,
     )
     .rules(&[ArgRule::Exclusive(&["include", "exclude"])])
-.returns(&[ReturnSpec::new("dest, src, handler", "The directory, the archive, and the kind of archive."),ReturnSpec::new("files", "What the archive holds, with list_files."),ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Whose the file is, its mode, its length and its kind.")]);
+.with_return_values(&[ReturnSpec::new("dest, src, handler", "The directory, the archive, and the kind of archive."),ReturnSpec::new("files", "What the archive holds, with list_files."),ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Whose the file is, its mode, its length and its kind.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dest = cx.expand(&self.dest);
@@ -120,7 +120,7 @@ impl Module for UnarchiveArgs {
             (None, Some(src)) => src,
             (None, None) => return Err(ModuleFailure::new("unarchive needs src")),
         };
-        let format = ArchiveFormat::of(&src)?;
+        let format = ArchiveFormat::detect_format(&src)?;
         let archive = ArchiveReader {
             cx,
             task: &self,
@@ -187,7 +187,7 @@ enum ArchiveFormat {
 
 impl ArchiveFormat {
     /// By its first bytes, whatever its name is.
-    fn of(path: &Path) -> Result<Self, ModuleFailure> {
+    fn detect_format(path: &Path) -> Result<Self, ModuleFailure> {
         let mut head = Vec::new();
         File::open(path)
             .and_then(|file| file.take(262).read_to_end(&mut head))

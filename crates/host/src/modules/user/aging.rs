@@ -20,7 +20,7 @@ pub(super) struct ShadowEntry {
 }
 
 impl ShadowEntry {
-    pub(super) fn of(user: &str) -> Self {
+    pub(super) fn for_user(user: &str) -> Self {
         let text = fs::read_to_string("/etc/shadow").unwrap_or_default();
         text.lines()
             .find_map(|line| Self::parse(line, user))

@@ -141,7 +141,7 @@ impl Module for UserArgs {
             ArgSpec::new("ssh_key_passphrase", ArgKind::Str, "Passphrase of the key."),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("name, state", "As given."),
         ReturnSpec::new("uid, group, comment, home, shell", "Of a user that is there; uid and group are numbers."),
         ReturnSpec::new("groups, append, move_home, force, remove", "As given, where they count."),
@@ -228,7 +228,7 @@ impl UserArgs {
             self.call(cx, "usermod", vec!["--lock".to_owned()])?;
         }
         if !cx.check() {
-            self.age(cx, &ShadowEntry::of(&self.name))?;
+            self.age(cx, &ShadowEntry::for_user(&self.name))?;
         }
         Ok(true)
     }
@@ -260,7 +260,7 @@ impl UserArgs {
             arguments.push("--non-unique".to_owned());
         }
         arguments.extend(self.group_change(old)?);
-        let shadow = ShadowEntry::of(&self.name);
+        let shadow = ShadowEntry::for_user(&self.name);
         arguments.extend(self.expiry(Some(&shadow))?);
         if let Some(seuser) = self.seuser.as_ref().filter(|_| !arguments.is_empty()) {
             arguments.extend(["--selinux-user".to_owned(), seuser.clone()]);

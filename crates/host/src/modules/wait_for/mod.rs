@@ -85,7 +85,7 @@ impl Module for WaitFor {
         ArgRule::If("state", "drained", &["port"]),
     ])
     .without_check_mode()
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("elapsed", "Seconds that it took."),
         ReturnSpec::new(
             "match_groups, match_groupdict",

@@ -2,7 +2,7 @@
 
 use super::der;
 use super::document::{X509Document, X509Extension};
-use super::extensions::{self, meaning};
+use super::extensions::{self, normalize_extensions};
 use super::key::{self, PrivateKeyText};
 use super::names;
 use super::oids::{AUTHORITY_KEY, SUBJECT_KEY};
@@ -182,7 +182,7 @@ impl Module for CertificateArgs {
         &join::<23, 15, 38>(join([PROVIDER], OWN), FILE),
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("filename, csr, privatekey, ca_cert, ca_privatekey", "Paths, as given."),
         ReturnSpec::new("notBefore, notAfter, serial_number", "What is in it; a number beyond 64 bits as digits."),
         ReturnSpec::new("backup_file", "The old file, with backup."),
@@ -208,7 +208,7 @@ impl Module for CertificateArgs {
                 ));
             }
         };
-        let mut outcome = self.target.bring(
+        let mut outcome = self.target.ensure_file(
             cx,
             content.as_deref(),
             0o666 & !crate::files::umask(),
@@ -216,7 +216,7 @@ impl Module for CertificateArgs {
         )?;
         outcome = self.wanted.add_return_values(outcome);
         if let (true, Some(_)) = (cx.check(), &content) {
-            return self.wanted.tell_dates(outcome);
+            return self.wanted.predict_dates(outcome);
         }
         if let Some(now) = self
             .target
@@ -236,7 +236,7 @@ impl Module for CertificatePipe {
         &join::<23, 3, 26>(join([PROVIDER.required()], OWN), PIPE),
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new(
             "csr, privatekey, ca_cert, ca_privatekey",
             "Paths, as given.",
@@ -259,7 +259,7 @@ impl Module for CertificatePipe {
         let text = content.filter(|_| !cx.check()).or(now);
         let said = text.as_deref().map(X509Document::certificate);
         let outcome = match said {
-            _ if outcome.changed && cx.check() => self.wanted.tell_dates(outcome)?,
+            _ if outcome.changed && cx.check() => self.wanted.predict_dates(outcome)?,
             Some(Ok(now)) => dates(outcome, &now),
             _ => outcome,
         };
@@ -290,7 +290,7 @@ impl CertificateRequest {
     }
 
     /// What a certificate would say that isn't made in check mode.
-    fn tell_dates(&self, outcome: ModuleOutcome) -> Result<ModuleOutcome, ModuleFailure> {
+    fn predict_dates(&self, outcome: ModuleOutcome) -> Result<ModuleOutcome, ModuleFailure> {
         let [before, after] = self.dates(self.is_by_ca())?;
         Ok(outcome
             .with("notBefore", before.text())
@@ -364,9 +364,9 @@ impl CertificateRequest {
                 && old.subject == subject
                 && old.key == public
                 && old.issuer == self.issuer_name(&issuer, &subject, by_ca)
-                && meaning(&old.extensions) == meaning(&extensions);
+                && normalize_extensions(&old.extensions) == normalize_extensions(&extensions);
             if same
-                && key::verifies(
+                && key::verify_signature(
                     cx,
                     &issuer.public,
                     &old.algorithm,
@@ -380,7 +380,7 @@ impl CertificateRequest {
         if cx.check() {
             return Ok(Some(String::new()));
         }
-        self.signed(
+        self.sign_certificate(
             cx,
             by_ca,
             &issuer,
@@ -416,7 +416,7 @@ impl CertificateRequest {
     }
 
     #[expect(clippy::too_many_arguments, reason = "all that is in a certificate")]
-    fn signed(
+    fn sign_certificate(
         &self,
         cx: &ModuleContext,
         by_ca: bool,
@@ -436,24 +436,25 @@ impl CertificateRequest {
         serial[0] = serial[0] & 0x7f | 0x40;
         let algorithm = issuer.key.algorithm(&issuer.public, digest)?;
         let mut parts = vec![
-            der::holding(der::context(0, true), &[der::integer(&[2])]),
+            der::encode_constructed(der::context(0, true), &[der::integer(&[2])]),
             der::integer(&serial),
             algorithm,
             names::write(&self.issuer_name(issuer, subject, by_ca)),
-            der::holding(der::SEQUENCE, &dates.map(|date| date.write())),
+            der::encode_constructed(der::SEQUENCE, &dates.map(|date| date.write())),
             names::write(subject),
             public.to_vec(),
         ];
         if !extensions.is_empty() {
             let list: Vec<Vec<u8>> = extensions.iter().map(X509Extension::write).collect();
-            parts.push(der::holding(
+            parts.push(der::encode_constructed(
                 der::context(3, true),
-                &[der::holding(der::SEQUENCE, &list)],
+                &[der::encode_constructed(der::SEQUENCE, &list)],
             ));
         }
-        let body = der::holding(der::SEQUENCE, &parts);
+        let body = der::encode_constructed(der::SEQUENCE, &parts);
         let (algorithm, signature) = issuer.key.sign(cx, &issuer.public, &body, digest)?;
-        let whole = der::holding(der::SEQUENCE, &[body, algorithm, der::bits(&signature)]);
+        let whole =
+            der::encode_constructed(der::SEQUENCE, &[body, algorithm, der::bits(&signature)]);
         Ok(der::to_pem("CERTIFICATE", &whole))
     }
 
@@ -463,9 +464,10 @@ impl CertificateRequest {
             (None, Some(text)) => text.clone(),
             (None, None) => return Ok(None),
         };
-        let request = X509Document::request(&text)
-            .map_err(|failure| failure.during("the certificate signing request can't be read"))?;
-        if !key::verifies(
+        let request = X509Document::request(&text).map_err(|failure| {
+            failure.with_context("the certificate signing request can't be read")
+        })?;
+        if !key::verify_signature(
             cx,
             &request.key,
             &request.algorithm,
@@ -520,7 +522,7 @@ impl CertificateRequest {
             }
         };
         let ca = X509Document::certificate(&text)
-            .map_err(|failure| failure.during("the CA's certificate can't be read"))?;
+            .map_err(|failure| failure.with_context("the CA's certificate can't be read"))?;
         let key = PrivateKeyText::read(
             cx,
             self.ownca_privatekey_path.as_deref(),

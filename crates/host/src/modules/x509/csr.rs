@@ -2,9 +2,9 @@
 
 use super::der;
 use super::document::{X509Document, X509Extension};
-use super::extensions::{self, meaning};
+use super::extensions::{self, normalize_extensions};
 use super::key::{self, PrivateKeyText};
-use super::names::{self, SubjectParts, part};
+use super::names::{self, SubjectParts, attribute_oid};
 use super::oids::{
     AUTHORITY_KEY, BASIC_CONSTRAINTS, CRL_POINTS, EXTENDED_KEY_USAGE, EXTENSION_REQUEST, KEY_USAGE,
     NAME_CONSTRAINTS, SAN, SUBJECT, SUBJECT_KEY, TLS_FEATURE,
@@ -102,7 +102,7 @@ const OWN: [ArgSpec; 30] = [
         ArgKind::List,
         "The same in an order, each a mapping with one name.",
     )
-    .of(ArgKind::Dict),
+    .with_elements(ArgKind::Dict),
     ArgSpec::new(
         "country_name",
         ArgKind::Str,
@@ -264,7 +264,7 @@ const MORE: [ArgSpec; 4] = [
         ArgKind::List,
         "Where lists of revoked certificates are: full_name or relative_name, crl_issuer, reasons.",
     )
-    .of(ArgKind::Dict),
+    .with_elements(ArgKind::Dict),
 ];
 const PIPE: [ArgSpec; 2] = [
     ArgSpec::new("content", ArgKind::Str, "The request that there is now."),
@@ -291,7 +291,7 @@ impl Module for CsrArgs {
         &join::<34, 15, 49>(WANTED, FILE),
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         SUBJECT_DOC,
         EXTENSIONS_DOC,
         ReturnSpec::new("privatekey, filename", "The key's path, and the file."),
@@ -313,7 +313,7 @@ impl Module for CsrArgs {
             self.wanted
                 .content(cx, &subject, names.as_deref(), now.as_deref())?
         };
-        let outcome = self.target.bring(
+        let outcome = self.target.ensure_file(
             cx,
             content.as_deref(),
             0o666 & !crate::files::umask(),
@@ -330,7 +330,7 @@ impl Module for RequestPipe {
         &join::<34, 2, 36>(WANTED, PIPE),
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         SUBJECT_DOC,
         EXTENSIONS_DOC,
         ReturnSpec::new("privatekey", "The key's path."),
@@ -411,7 +411,7 @@ impl WantedRequest {
         }
         let subject = shown
             .iter()
-            .map(|(name, value)| Ok((part(name)?, value.clone())));
+            .map(|(name, value)| Ok((attribute_oid(name)?, value.clone())));
         Ok((subject.collect::<Result<_, ModuleFailure>>()?, shown))
     }
 
@@ -559,8 +559,8 @@ impl WantedRequest {
             };
             if same_subject
                 && old.key == public
-                && meaning(&old.extensions) == meaning(&extensions)
-                && key::verifies(cx, &public, &old.algorithm, &old.body, &old.signature)?
+                && normalize_extensions(&old.extensions) == normalize_extensions(&extensions)
+                && key::verify_signature(cx, &public, &old.algorithm, &old.body, &old.signature)?
             {
                 return Ok(None);
             }
@@ -568,19 +568,21 @@ impl WantedRequest {
         let mut attributes = Vec::new();
         if !extensions.is_empty() {
             let list: Vec<Vec<u8>> = extensions.iter().map(X509Extension::write).collect();
-            let set = der::holding(der::SET, &[der::holding(der::SEQUENCE, &list)]);
+            let set =
+                der::encode_constructed(der::SET, &[der::encode_constructed(der::SEQUENCE, &list)]);
             let oid = der::oid(EXTENSION_REQUEST).unwrap_or_default();
-            attributes.push(der::holding(der::SEQUENCE, &[oid, set]));
+            attributes.push(der::encode_constructed(der::SEQUENCE, &[oid, set]));
         }
         let body = [
             der::integer(&[0]),
             names::write(subject),
             public.clone(),
-            der::holding(der::context(0, true), &attributes),
+            der::encode_constructed(der::context(0, true), &attributes),
         ];
-        let body = der::holding(der::SEQUENCE, &body);
+        let body = der::encode_constructed(der::SEQUENCE, &body);
         let (algorithm, signature) = key.sign(cx, &public, &body, &self.digest)?;
-        let whole = der::holding(der::SEQUENCE, &[body, algorithm, der::bits(&signature)]);
+        let whole =
+            der::encode_constructed(der::SEQUENCE, &[body, algorithm, der::bits(&signature)]);
         Ok(Some(der::to_pem("CERTIFICATE REQUEST", &whole)))
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn item(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// An element that holds others.
-pub(super) fn holding(tag: u8, parts: &[Vec<u8>]) -> Vec<u8> {
+pub(super) fn encode_constructed(tag: u8, parts: &[Vec<u8>]) -> Vec<u8> {
     item(tag, &parts.concat())
 }
 
@@ -105,7 +105,7 @@ pub(super) fn oid(text: &str) -> Option<Vec<u8>> {
 }
 
 /// The dots of an object identifier's content.
-pub(super) fn dotted(content: &[u8]) -> String {
+pub(super) fn format_oid(content: &[u8]) -> String {
     let (mut numbers, mut number) = (Vec::new(), 0_u64);
     for byte in content {
         number = number << 7 | u64::from(byte & 0x7f);
@@ -176,7 +176,7 @@ impl<'a> DerReader<'a> {
 }
 
 impl<'a> DerItem<'a> {
-    pub(super) fn inside(&self) -> DerReader<'a> {
+    pub(super) fn content_reader(&self) -> DerReader<'a> {
         DerReader(self.content)
     }
 }
@@ -261,7 +261,7 @@ mod tests {
         for text in ["1.2.840.113549.1.1.11", "2.5.29.17", "2.999.3", "0.9.2342"] {
             let bytes = oid(text).expect("sound");
             let read = DerReader(&bytes).need(OID).expect("one");
-            assert_eq!(dotted(read.content), text);
+            assert_eq!(format_oid(read.content), text);
         }
         assert!(oid("3.1").is_none() && oid("1.40").is_none() && oid("x").is_none());
         let long = item(BYTES, &[7; 300]);
@@ -282,7 +282,7 @@ mod tests {
         fn no_bytes_panic(bytes in proptest::collection::vec(0u8..=255, 0..40)) {
             let mut reader = DerReader(&bytes);
             while let Some(item) = DerReader::next(&mut reader) {
-                let inner = item.inside();
+                let inner = item.content_reader();
                 proptest::prop_assert!(inner.take(9).count() < 10);
             }
         }

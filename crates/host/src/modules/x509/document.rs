@@ -19,7 +19,7 @@ impl X509Extension {
             parts.push(der::item(der::BOOLEAN, &[0xff]));
         }
         parts.push(der::item(der::BYTES, &self.value));
-        der::holding(der::SEQUENCE, &parts)
+        der::encode_constructed(der::SEQUENCE, &parts)
     }
 }
 
@@ -51,14 +51,14 @@ impl X509Document {
             &["CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE"],
         )
         .ok_or_else(|| ModuleFailure::new("there is no certificate in it"))?;
-        let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.inside();
+        let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.content_reader();
         let body = outer.need(der::SEQUENCE)?;
-        let mut inner = body.inside();
+        let mut inner = body.content_reader();
         let version = inner
             .if_tag(der::context(0, true))
             .and_then(|version| {
                 version
-                    .inside()
+                    .content_reader()
                     .if_tag(der::INTEGER)?
                     .content
                     .first()
@@ -67,17 +67,17 @@ impl X509Document {
             .unwrap_or_default();
         let serial = inner.need(der::INTEGER)?.content.to_vec();
         inner.need(der::SEQUENCE)?;
-        let issuer = names::read(inner.need(der::SEQUENCE)?.inside());
-        let mut dates = inner.need(der::SEQUENCE)?.inside();
+        let issuer = names::read(inner.need(der::SEQUENCE)?.content_reader());
+        let mut dates = inner.need(der::SEQUENCE)?.content_reader();
         let not_before = date(DerReader::next(&mut dates))?;
         let not_after = date(DerReader::next(&mut dates))?;
-        let subject = names::read(inner.need(der::SEQUENCE)?.inside());
+        let subject = names::read(inner.need(der::SEQUENCE)?.content_reader());
         let key = inner.need(der::SEQUENCE)?.whole.to_vec();
         let list = inner.find(|item| item.tag == der::context(3, true));
         let extensions = list
-            .and_then(|list| list.inside().if_tag(der::SEQUENCE))
+            .and_then(|list| list.content_reader().if_tag(der::SEQUENCE))
             .map(extensions);
-        let (algorithm, signature) = signed(&mut outer)?;
+        let (algorithm, signature) = read_signature(&mut outer)?;
         Ok(Self {
             body: body.whole.to_vec(),
             version: version + 1,
@@ -97,30 +97,30 @@ impl X509Document {
     pub(super) fn request(text: &str) -> Result<Self, ModuleFailure> {
         let (_, bytes) = der::pem(text, &["CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST"])
             .ok_or_else(|| ModuleFailure::new("there is no certificate signing request in it"))?;
-        let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.inside();
+        let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.content_reader();
         let body = outer.need(der::SEQUENCE)?;
-        let mut inner = body.inside();
+        let mut inner = body.content_reader();
         inner.need(der::INTEGER)?;
-        let subject = names::read(inner.need(der::SEQUENCE)?.inside());
+        let subject = names::read(inner.need(der::SEQUENCE)?.content_reader());
         let key = inner.need(der::SEQUENCE)?.whole.to_vec();
         let mut found = Vec::new();
         for attribute in inner
             .if_tag(der::context(0, true))
             .into_iter()
-            .flat_map(|all| all.inside())
+            .flat_map(|all| all.content_reader())
         {
-            let mut pair = attribute.inside();
+            let mut pair = attribute.content_reader();
             let is_request = pair
                 .if_tag(der::OID)
-                .is_some_and(|oid| der::dotted(oid.content) == EXTENSION_REQUEST);
+                .is_some_and(|oid| der::format_oid(oid.content) == EXTENSION_REQUEST);
             let list = pair
                 .if_tag(der::SET)
-                .and_then(|set| set.inside().if_tag(der::SEQUENCE));
+                .and_then(|set| set.content_reader().if_tag(der::SEQUENCE));
             if let (true, Some(list)) = (is_request, list) {
                 found = extensions(list);
             }
         }
-        let (algorithm, signature) = signed(&mut outer)?;
+        let (algorithm, signature) = read_signature(&mut outer)?;
         Ok(Self {
             body: body.whole.to_vec(),
             version: 1,
@@ -144,19 +144,19 @@ impl X509Document {
     }
 }
 
-fn signed(outer: &mut DerReader<'_>) -> Result<(String, Vec<u8>), ModuleFailure> {
-    let algorithm = outer.need(der::SEQUENCE)?.inside().need(der::OID)?;
+fn read_signature(outer: &mut DerReader<'_>) -> Result<(String, Vec<u8>), ModuleFailure> {
+    let algorithm = outer.need(der::SEQUENCE)?.content_reader().need(der::OID)?;
     let signature = outer.need(der::BITS)?.content;
     Ok((
-        der::dotted(algorithm.content),
+        der::format_oid(algorithm.content),
         signature.get(1..).unwrap_or_default().to_vec(),
     ))
 }
 
 fn extensions(list: DerItem<'_>) -> Vec<X509Extension> {
     let one = |item: DerItem<'_>| {
-        let mut parts = item.inside();
-        let oid = der::dotted(parts.if_tag(der::OID)?.content);
+        let mut parts = item.content_reader();
+        let oid = der::format_oid(parts.if_tag(der::OID)?.content);
         let critical = parts
             .if_tag(der::BOOLEAN)
             .is_some_and(|flag| flag.content != [0]);
@@ -167,7 +167,7 @@ fn extensions(list: DerItem<'_>) -> Vec<X509Extension> {
             value,
         })
     };
-    list.inside().filter_map(one).collect()
+    list.content_reader().filter_map(one).collect()
 }
 
 /// Years of two digits are of 1950 to 2049 (RFC 5280, 4.1.2.5.1).

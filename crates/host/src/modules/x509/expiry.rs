@@ -3,7 +3,7 @@
 use super::document::X509Document;
 use super::extensions::describe;
 use super::key::fingerprints;
-use super::names::{SubjectParts, long};
+use super::names::{SubjectParts, long_name};
 use super::oids::SUBJECT;
 use super::time::moment;
 use crate::{
@@ -32,13 +32,13 @@ impl Module for CertInfo {
         "cert_info",
         "Tells about the certificates of a host, and which of them end soon. Keys and other files are passed over.",
         &[
-            ArgSpec::new("paths", ArgKind::List, "Files, directories and patterns.").of(ArgKind::Path).aliases(&["path"]).required(),
+            ArgSpec::new("paths", ArgKind::List, "Files, directories and patterns.").with_elements(ArgKind::Path).aliases(&["path"]).required(),
             ArgSpec::new("recurse", ArgKind::Bool, "Also what is in directories of directories.").default("no"),
             ArgSpec::new("expiring_within", ArgKind::Int, "Days that count as soon.").default("30"),
             ArgSpec::new("fail", ArgKind::Bool, "Fail when one ends soon or has ended.").default("no"),
         ],
     )
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("certificates", "In order of their ends, each with path, subject, issuer, sans, ca, not_before, not_after, days_left, expired, expiring and sha256; of a file with several the first."),
         ReturnSpec::new("expiring", "Paths of those that end soon or have ended."),
         ReturnSpec::new("days_left", "Of the one that ends first; none where there are no certificates."),
@@ -134,8 +134,9 @@ impl CertInfo {
         if !text.contains("-----BEGIN CERTIFICATE-----") {
             return Ok(None);
         }
-        let broken =
-            |failure: ModuleFailure| failure.during(format!("{} can't be read", path.display()));
+        let broken = |failure: ModuleFailure| {
+            failure.with_context(format!("{} can't be read", path.display()))
+        };
         let certificate = X509Document::certificate(&text).map_err(broken)?;
         let seconds =
             moment(&certificate.not_after).map_err(broken)?.seconds() - moment("+0s")?.seconds();
@@ -163,7 +164,7 @@ impl CertInfo {
 fn line(subject: &SubjectParts) -> String {
     let short = |oid: &str| {
         let known = SUBJECT.iter().find(|(known, ..)| *known == oid);
-        known.map_or_else(|| long(oid), |(_, short, _)| (*short).to_owned())
+        known.map_or_else(|| long_name(oid), |(_, short, _)| (*short).to_owned())
     };
     let parts: Vec<String> = subject
         .iter()

@@ -3,7 +3,7 @@
 use super::der::{self, DerItem, DerReader};
 use super::document::{X509Document, X509Extension};
 use super::key::colons;
-use super::names::{general, general_text};
+use super::names::{encode_general_name, general_text};
 use super::oids::{
     AUTHORITY_ACCESS, AUTHORITY_KEY, BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE, KEY_USAGE,
     NAME_CONSTRAINTS, PURPOSES, SAN, SUBJECT_KEY, TLS_FEATURE, USES,
@@ -18,9 +18,9 @@ use std::collections::BTreeMap;
 pub(super) fn names(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {
     let names: Vec<Vec<u8>> = list
         .iter()
-        .map(|name| general(name))
+        .map(|name| encode_general_name(name))
         .collect::<Result<_, _>>()?;
-    Ok(der::holding(der::SEQUENCE, &names))
+    Ok(der::encode_constructed(der::SEQUENCE, &names))
 }
 
 pub(super) fn key_usage(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {
@@ -53,7 +53,7 @@ pub(super) fn purposes(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {
             .ok_or_else(|| ModuleFailure::new(format!("extended_key_usage: {name:?} isn't known")))
     };
     let all: Vec<Vec<u8>> = list.iter().map(one).collect::<Result<_, _>>()?;
-    Ok(der::holding(der::SEQUENCE, &all))
+    Ok(der::encode_constructed(der::SEQUENCE, &all))
 }
 
 /// `CA:TRUE`, `pathlen:0`.
@@ -81,7 +81,7 @@ pub(super) fn basic_constraints(list: &[String]) -> Result<Vec<u8>, ModuleFailur
     if let Some(length) = length {
         parts.push(der::integer(&length.to_be_bytes()));
     }
-    Ok(der::holding(der::SEQUENCE, &parts))
+    Ok(der::encode_constructed(der::SEQUENCE, &parts))
 }
 
 pub(super) fn name_constraints(
@@ -91,26 +91,29 @@ pub(super) fn name_constraints(
     let mut parts = Vec::new();
     for (number, list) in [(0, permitted), (1, excluded)] {
         if !list.is_empty() {
-            let trees = list
-                .iter()
-                .map(|name| Ok(der::holding(der::SEQUENCE, &[general(name)?])));
+            let trees = list.iter().map(|name| {
+                Ok(der::encode_constructed(
+                    der::SEQUENCE,
+                    &[encode_general_name(name)?],
+                ))
+            });
             let trees: Vec<Vec<u8>> = trees.collect::<Result<_, ModuleFailure>>()?;
-            parts.push(der::holding(der::context(number, true), &trees));
+            parts.push(der::encode_constructed(der::context(number, true), &trees));
         }
     }
-    Ok(der::holding(der::SEQUENCE, &parts))
+    Ok(der::encode_constructed(der::SEQUENCE, &parts))
 }
 
 /// That the server shall show that the certificate still holds (RFC 7633).
 pub(super) fn must_staple() -> Vec<u8> {
-    der::holding(der::SEQUENCE, &[der::integer(&[5])])
+    der::encode_constructed(der::SEQUENCE, &[der::integer(&[5])])
 }
 
 /// Which CA: by the name of its key, and what [`authority_issuer`] gave.
 pub(super) fn authority_key(identifier: Option<&[u8]>, issuer: Vec<Vec<u8>>) -> Vec<u8> {
     let key = identifier.map(|bytes| der::item(der::context(0, false), bytes));
     let parts: Vec<Vec<u8>> = key.into_iter().chain(issuer).collect();
-    der::holding(der::SEQUENCE, &parts)
+    der::encode_constructed(der::SEQUENCE, &parts)
 }
 
 /// The CA's certificate by who issued it, and its number.
@@ -118,21 +121,29 @@ pub(super) fn authority_issuer(
     issuer: &[String],
     serial: u64,
 ) -> Result<Vec<Vec<u8>>, ModuleFailure> {
-    let names = issuer.iter().map(|name| general(name));
+    let names = issuer.iter().map(|name| encode_general_name(name));
     let names: Vec<Vec<u8>> = names.collect::<Result<_, _>>()?;
     let mut number = der::integer(&serial.to_be_bytes());
     number[0] = der::context(2, false);
-    Ok(vec![der::holding(der::context(1, true), &names), number])
+    Ok(vec![
+        der::encode_constructed(der::context(1, true), &names),
+        number,
+    ])
 }
 
 /// What extensions say, whatever their order, and for lists of names and purposes whatever the order in them.
-pub(super) fn meaning(list: &[X509Extension]) -> BTreeMap<String, (bool, Vec<Vec<u8>>)> {
+pub(super) fn normalize_extensions(
+    list: &[X509Extension],
+) -> BTreeMap<String, (bool, Vec<Vec<u8>>)> {
     let one = |extension: &X509Extension| {
         let mut parts = vec![extension.value.clone()];
         if [SAN, EXTENDED_KEY_USAGE].contains(&extension.oid.as_str())
             && let Some(list) = DerReader(&extension.value).if_tag(der::SEQUENCE)
         {
-            parts = list.inside().map(|item| item.whole.to_vec()).collect();
+            parts = list
+                .content_reader()
+                .map(|item| item.whole.to_vec())
+                .collect();
             parts.sort();
         }
         (extension.oid.clone(), (extension.critical, parts))
@@ -154,14 +165,14 @@ pub(super) fn describe(document: &X509Document) -> Map<String, Value> {
             extension.is_some_and(|extension| extension.critical).into(),
         );
     };
-    let list = |item: DerItem<'_>| -> Value { item.inside().map(general_text).collect() };
+    let list = |item: DerItem<'_>| -> Value { item.content_reader().map(general_text).collect() };
     tell("subject_alt_name", SAN, &list);
-    tell("key_usage", KEY_USAGE, &uses);
+    tell("key_usage", KEY_USAGE, &key_usages);
     tell("extended_key_usage", EXTENDED_KEY_USAGE, &|item| {
         let mut names: Vec<String> = item
-            .inside()
+            .content_reader()
             .map(|item| {
-                let oid = der::dotted(item.content);
+                let oid = der::format_oid(item.content);
                 let known = PURPOSES.iter().find(|(known, ..)| *known == oid);
                 known.map_or(oid.as_str(), |(.., long)| long).to_owned()
             })
@@ -170,7 +181,7 @@ pub(super) fn describe(document: &X509Document) -> Map<String, Value> {
         names.into()
     });
     tell("basic_constraints", BASIC_CONSTRAINTS, &|item| {
-        let mut inside = item.inside();
+        let mut inside = item.content_reader();
         let ca = inside
             .if_tag(der::BOOLEAN)
             .is_some_and(|flag| flag.content != [0]);
@@ -182,7 +193,7 @@ pub(super) fn describe(document: &X509Document) -> Map<String, Value> {
         texts.into()
     });
     tell("ocsp_must_staple", TLS_FEATURE, &|item| {
-        item.inside()
+        item.content_reader()
             .any(|feature| [&[5][..], &[17]].contains(&feature.content))
             .into()
     });
@@ -200,7 +211,7 @@ pub(super) fn describe(document: &X509Document) -> Map<String, Value> {
 }
 
 /// Uses of a key by name, sorted.
-fn uses(item: DerItem<'_>) -> Value {
+fn key_usages(item: DerItem<'_>) -> Value {
     let bits = item.content.get(1..).unwrap_or_default();
     let is_set = |bit: u8| {
         bits.get(usize::from(bit / 8))
@@ -217,10 +228,10 @@ fn authority(document: &X509Document) -> Map<String, Value> {
     let (mut key, mut issuer, mut serial) = (Value::Null, Value::Null, Value::Null);
     let extension = document.extension(AUTHORITY_KEY);
     let parts = extension.and_then(|extension| DerReader(&extension.value).if_tag(der::SEQUENCE));
-    for item in parts.into_iter().flat_map(|parts| parts.inside()) {
+    for item in parts.into_iter().flat_map(|parts| parts.content_reader()) {
         match item.tag & 0x1f {
             0 => key = colons(item.content).into(),
-            1 => issuer = item.inside().map(general_text).collect(),
+            1 => issuer = item.content_reader().map(general_text).collect(),
             _ => serial = der::number(item.content),
         }
     }
@@ -247,10 +258,10 @@ pub(super) fn constraints(document: &X509Document) -> Map<String, Value> {
         extension.and_then(|extension| DerReader(&extension.value).if_tag(der::SEQUENCE))
     {
         lists = [json!([]), json!([])];
-        for trees in list.inside() {
+        for trees in list.content_reader() {
             let names: Value = trees
-                .inside()
-                .filter_map(|tree| DerReader::next(&mut tree.inside()))
+                .content_reader()
+                .filter_map(|tree| DerReader::next(&mut tree.content_reader()))
                 .map(general_text)
                 .collect();
             lists[usize::from(trees.tag & 1)] = names;
@@ -275,10 +286,10 @@ pub(super) fn access(document: &X509Document, kind: &str) -> Value {
     let list = DerReader(&extension.value).if_tag(der::SEQUENCE);
     let found = list
         .into_iter()
-        .flat_map(|list| list.inside())
+        .flat_map(|list| list.content_reader())
         .find_map(|entry| {
-            let mut parts = entry.inside();
-            let oid = der::dotted(parts.if_tag(der::OID)?.content);
+            let mut parts = entry.content_reader();
+            let oid = der::format_oid(parts.if_tag(der::OID)?.content);
             let place = DerReader::next(&mut parts)?;
             (oid == kind && place.tag & 0x1f == 6)
                 .then(|| String::from_utf8_lossy(place.content).into_owned())

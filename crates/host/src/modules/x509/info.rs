@@ -4,7 +4,7 @@ use super::der;
 use super::document::X509Document;
 use super::extensions::{access, constraints, describe};
 use super::key;
-use super::names::{SubjectParts, long};
+use super::names::{SubjectParts, long_name};
 use super::oids::signature;
 use super::output::BACKEND;
 use super::privatekey::of_public;
@@ -44,16 +44,16 @@ fn text(
 fn subject(subject: &SubjectParts) -> (Value, Value) {
     let last: Map<String, Value> = subject
         .iter()
-        .map(|(oid, value)| (long(oid), value.as_str().into()))
+        .map(|(oid, value)| (long_name(oid), value.as_str().into()))
         .collect();
     let all: Value = subject
         .iter()
-        .map(|(oid, value)| json!([long(oid), value]))
+        .map(|(oid, value)| json!([long_name(oid), value]))
         .collect();
     (Value::Object(last), all)
 }
 
-fn with(outcome: ModuleOutcome, more: Value) -> ModuleOutcome {
+fn extend_outcome(outcome: ModuleOutcome, more: Value) -> ModuleOutcome {
     let Value::Object(more) = more else {
         return outcome;
     };
@@ -79,7 +79,7 @@ impl Module for RequestInfo {
         ],
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("subject, subject_ordered", "By name, and as pairs in order."),
         ReturnSpec::new("subject_alt_name, key_usage, extended_key_usage, basic_constraints, ocsp_must_staple", "What was asked for, and each with _critical."),
         ReturnSpec::new("name_constraints_permitted, name_constraints_excluded", "Names that a CA may and may not sign."),
@@ -93,9 +93,9 @@ impl Module for RequestInfo {
         let request =
             X509Document::request(&text(cx, self.path.as_deref(), self.content.as_deref())?)
                 .map_err(|failure| {
-                    failure.during("the certificate signing request can't be read")
+                    failure.with_context("the certificate signing request can't be read")
                 })?;
-        let valid = key::verifies(
+        let valid = key::verify_signature(
             cx,
             &request.key,
             &request.algorithm,
@@ -109,7 +109,7 @@ impl Module for RequestInfo {
             .with("subject_ordered", all);
         outcome.data.extend(describe(&request));
         outcome.data.extend(constraints(&request));
-        let outcome = with(outcome, of_public(&request.key));
+        let outcome = extend_outcome(outcome, of_public(&request.key));
         if !valid {
             return Err(ModuleFailure {
                 message: "CSR signature is invalid!".to_owned(),
@@ -141,7 +141,7 @@ impl Module for CertificateInfoModule {
         ],
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("subject, subject_ordered, issuer, issuer_ordered", "By name, and as pairs in order."),
         ReturnSpec::new("not_before, not_after, expired, valid_at", "When it holds."),
         ReturnSpec::new("serial_number, version, signature_algorithm", "A number beyond 64 bits as digits."),
@@ -155,7 +155,7 @@ impl Module for CertificateInfoModule {
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let certificate =
             X509Document::certificate(&text(cx, self.path.as_deref(), self.content.as_deref())?)
-                .map_err(|failure| failure.during("the certificate can't be read"))?;
+                .map_err(|failure| failure.with_context("the certificate can't be read"))?;
         let (before, after) = (
             moment(&certificate.not_before)?,
             moment(&certificate.not_after)?,
@@ -188,6 +188,6 @@ impl Module for CertificateInfoModule {
             .with("issuer_uri", access(&certificate, "1.3.6.1.5.5.7.48.2"))
             .with("ocsp_uri", access(&certificate, "1.3.6.1.5.5.7.48.1"));
         outcome.data.extend(describe(&certificate));
-        Ok(with(outcome, of_public(&certificate.key)))
+        Ok(extend_outcome(outcome, of_public(&certificate.key)))
     }
 }

@@ -65,7 +65,7 @@ impl PrivateKeyText {
         let output = self
             .openssl(cx, &["pkey", "-pubout", "-outform", "DER"])?
             .run()?;
-        checked(output, "the private key can't be read").map(|output| output.stdout)
+        check_output(output, "the private key can't be read").map(|output| output.stdout)
     }
 
     /// The identifier of the algorithm by which it signs.
@@ -90,12 +90,12 @@ impl PrivateKeyText {
             args.extend(["-digest", digest]);
         }
         let output = self.openssl(cx, &args)?.arg("-in").arg(&file).run()?;
-        let signature = checked(output, "openssl can't sign with the private key")?.stdout;
+        let signature = check_output(output, "openssl can't sign with the private key")?.stdout;
         Ok((algorithm, signature))
     }
 
     /// The same key in another shape: `-traditional`, encrypted.
-    pub(super) fn converted(
+    pub(super) fn convert_key(
         &self,
         cx: &ModuleContext,
         traditional: bool,
@@ -112,7 +112,7 @@ impl PrivateKeyText {
                 .args(["-aes256", "-passout", &format!("env:{name}")])
                 .env(name, passphrase);
         }
-        let output = checked(process.run()?, "openssl can't write the private key")?;
+        let output = check_output(process.run()?, "openssl can't write the private key")?;
         Ok(output.stdout_text())
     }
 }
@@ -137,7 +137,7 @@ fn write(path: &Path, mut content: &[u8]) -> Result<(), ModuleFailure> {
 }
 
 /// What openssl says of a failure, without what it printed: that may be a key.
-fn checked(output: ProcessOutput, what: &str) -> Result<ProcessOutput, ModuleFailure> {
+fn check_output(output: ProcessOutput, what: &str) -> Result<ProcessOutput, ModuleFailure> {
     if output.ok() {
         return Ok(output);
     }
@@ -177,7 +177,7 @@ pub(super) fn generate(
         other => args.push(other.to_owned()),
     }
     let output = openssl(cx)?.args(&args).run()?;
-    let text = checked(output, "openssl can't make the private key")?.stdout_text();
+    let text = check_output(output, "openssl can't make the private key")?.stdout_text();
     Ok(PrivateKeyText {
         text,
         passphrase: None,
@@ -186,7 +186,7 @@ pub(super) fn generate(
 
 /// The identifier of the algorithm with which a key signs, and the digest that openssl is told.
 fn algorithm<'a>(public: &[u8], digest: &'a str) -> Result<(Vec<u8>, &'a str), ModuleFailure> {
-    let about = about(public);
+    let about = describe_public_key(public);
     let kind = about["type"].as_str().unwrap_or_default();
     let wanted = |start: &str, digest: &str| -> Result<Vec<u8>, ModuleFailure> {
         let found = SIGNATURES
@@ -200,11 +200,11 @@ fn algorithm<'a>(public: &[u8], digest: &'a str) -> Result<(Vec<u8>, &'a str), M
     let null = vec![5, 0];
     Ok(match kind {
         "RSA" => (
-            der::holding(der::SEQUENCE, &[wanted("rsa", digest)?, null]),
+            der::encode_constructed(der::SEQUENCE, &[wanted("rsa", digest)?, null]),
             digest,
         ),
         "ECC" => (
-            der::holding(der::SEQUENCE, &[wanted("ecdsa", digest)?]),
+            der::encode_constructed(der::SEQUENCE, &[wanted("ecdsa", digest)?]),
             digest,
         ),
         "Ed25519" | "Ed448" => {
@@ -214,7 +214,7 @@ fn algorithm<'a>(public: &[u8], digest: &'a str) -> Result<(Vec<u8>, &'a str), M
                 "1.3.101.113"
             };
             (
-                der::holding(der::SEQUENCE, &[der::oid(oid).unwrap_or_default()]),
+                der::encode_constructed(der::SEQUENCE, &[der::oid(oid).unwrap_or_default()]),
                 "",
             )
         }
@@ -227,7 +227,7 @@ fn algorithm<'a>(public: &[u8], digest: &'a str) -> Result<(Vec<u8>, &'a str), M
 }
 
 /// Whether a signature was made by the owner of a public key.
-pub(super) fn verifies(
+pub(super) fn verify_signature(
     cx: &ModuleContext,
     public: &[u8],
     algorithm: &str,
@@ -264,15 +264,15 @@ pub(super) fn verifies(
 }
 
 /// `type` and `data` of a public key: what it is and its numbers; `size` and `curve` in `data`.
-pub(super) fn about(public: &[u8]) -> Value {
+pub(super) fn describe_public_key(public: &[u8]) -> Value {
     let read = || -> Option<Value> {
-        let mut outer = DerReader(public).if_tag(der::SEQUENCE)?.inside();
-        let mut algorithm = outer.if_tag(der::SEQUENCE)?.inside();
-        let oid = der::dotted(algorithm.if_tag(der::OID)?.content);
+        let mut outer = DerReader(public).if_tag(der::SEQUENCE)?.content_reader();
+        let mut algorithm = outer.if_tag(der::SEQUENCE)?.content_reader();
+        let oid = der::format_oid(algorithm.if_tag(der::OID)?.content);
         let bits = outer.if_tag(der::BITS)?.content.get(1..)?;
         Some(match oid.as_str() {
             "1.2.840.113549.1.1.1" => {
-                let mut numbers = DerReader(bits).if_tag(der::SEQUENCE)?.inside();
+                let mut numbers = DerReader(bits).if_tag(der::SEQUENCE)?.content_reader();
                 let modulus = numbers.if_tag(der::INTEGER)?.content;
                 let exponent = numbers.if_tag(der::INTEGER)?.content;
                 let plain: Vec<u8> = modulus
@@ -288,7 +288,7 @@ pub(super) fn about(public: &[u8]) -> Value {
                 json!({"type": "RSA", "data": data})
             }
             "1.2.840.10045.2.1" => {
-                let curve = der::dotted(algorithm.if_tag(der::OID)?.content);
+                let curve = der::format_oid(algorithm.if_tag(der::OID)?.content);
                 let known = CURVES.iter().find(|(oid, ..)| *oid == curve);
                 let (name, size) =
                     known.map_or((curve.as_str(), 0), |(_, name, size, _)| (*name, *size));
@@ -327,7 +327,7 @@ pub(super) fn fingerprints(bytes: &[u8]) -> Value {
 pub(super) fn identifier(public: &[u8]) -> Vec<u8> {
     let bits = DerReader(public)
         .if_tag(der::SEQUENCE)
-        .and_then(|outer| outer.inside().find(|item| item.tag == der::BITS))
+        .and_then(|outer| outer.content_reader().find(|item| item.tag == der::BITS))
         .and_then(|bits| bits.content.get(1..));
     sha1::Sha1::digest(bits.unwrap_or_default()).to_vec()
 }

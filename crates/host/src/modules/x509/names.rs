@@ -9,7 +9,7 @@ use std::net::IpAddr;
 pub(super) type SubjectParts = Vec<(String, String)>;
 
 /// The identifier of a part, by either name or as numbers.
-pub(super) fn part(name: &str) -> Result<String, ModuleFailure> {
+pub(super) fn attribute_oid(name: &str) -> Result<String, ModuleFailure> {
     let known = SUBJECT
         .iter()
         .find(|(_, short, long)| *short == name || *long == name);
@@ -32,7 +32,7 @@ pub(super) fn part(name: &str) -> Result<String, ModuleFailure> {
 }
 
 /// The name in words; what has none stays as numbers.
-pub(super) fn long(oid: &str) -> String {
+pub(super) fn long_name(oid: &str) -> String {
     let known = SUBJECT.iter().find(|(known, ..)| *known == oid);
     known.map_or(oid, |(_, _, long)| long).to_owned()
 }
@@ -54,21 +54,21 @@ pub(super) fn write(subject: &SubjectParts) -> Vec<u8> {
                 der::oid(oid).unwrap_or_default(),
                 der::item(kind(oid), value.as_bytes()),
             ];
-            der::holding(der::SET, &[der::holding(der::SEQUENCE, &pair)])
+            der::encode_constructed(der::SET, &[der::encode_constructed(der::SEQUENCE, &pair)])
         })
         .collect();
-    der::holding(der::SEQUENCE, &parts)
+    der::encode_constructed(der::SEQUENCE, &parts)
 }
 
 /// `reader` is inside of the name.
 pub(super) fn read(reader: DerReader<'_>) -> SubjectParts {
     let mut subject = Vec::new();
     for set in reader {
-        for mut pair in set.inside().map(|pair| pair.inside()) {
+        for mut pair in set.content_reader().map(|pair| pair.content_reader()) {
             if let (Some(oid), Some(value)) =
                 (DerReader::next(&mut pair), DerReader::next(&mut pair))
             {
-                subject.push((der::dotted(oid.content), text(value)));
+                subject.push((der::format_oid(oid.content), text(value)));
             }
         }
     }
@@ -91,7 +91,7 @@ fn text(item: DerItem<'_>) -> String {
 }
 
 /// One name for which something is: `DNS:x`, `IP:10.0.0.1`, `email:`, `URI:`, `RID:`, `dirName:/CN=x`.
-pub(super) fn general(text: &str) -> Result<Vec<u8>, ModuleFailure> {
+pub(super) fn encode_general_name(text: &str) -> Result<Vec<u8>, ModuleFailure> {
     let wrong = || {
         ModuleFailure::new(format!(
             "Cannot parse Subject Alternative Name \"{text}\" (it is written as DNS:name, IP:address, email:, URI:, RID: or dirName:)"
@@ -113,7 +113,7 @@ pub(super) fn general(text: &str) -> Result<Vec<u8>, ModuleFailure> {
             let mut subject = SubjectParts::new();
             for pair in value.split('/').filter(|pair| !pair.trim().is_empty()) {
                 let (name, value) = pair.split_once('=').ok_or_else(wrong)?;
-                subject.push((part(name.trim())?, value.trim().to_owned()));
+                subject.push((attribute_oid(name.trim())?, value.trim().to_owned()));
             }
             der::item(der::context(4, true), &write(&subject))
         }
@@ -149,24 +149,24 @@ pub(super) fn general_text(item: DerItem<'_>) -> String {
         1 => format!("email:{}", plain()),
         2 => format!("DNS:{}", plain()),
         4 => {
-            let mut inside = item.inside();
+            let mut inside = item.content_reader();
             let subject = DerReader::next(&mut inside)
-                .map(|name| read(name.inside()))
+                .map(|name| read(name.content_reader()))
                 .unwrap_or_default();
             let parts: Vec<String> = subject
                 .iter()
-                .map(|(oid, value)| format!("{}={value}", short(oid)))
+                .map(|(oid, value)| format!("{}={value}", short_name(oid)))
                 .collect();
             format!("dirName:{}", parts.join(","))
         }
         6 => format!("URI:{}", plain()),
         7 => format!("IP:{}", address_text(item.content)),
-        8 => format!("RID:{}", der::dotted(item.content)),
+        8 => format!("RID:{}", der::format_oid(item.content)),
         _ => format!("otherName:{}", hex::encode(item.content)),
     }
 }
 
-pub(super) fn short(oid: &str) -> String {
+pub(super) fn short_name(oid: &str) -> String {
     let known = SUBJECT.iter().find(|(known, ..)| *known == oid);
     known.map_or(oid, |(_, short, _)| short).to_owned()
 }

@@ -89,7 +89,7 @@ impl OutputFile {
     }
 
     /// Brings the file to be absent, or to hold `content` (none: it is as it is to be), with its mode and owner.
-    pub(super) fn bring(
+    pub(super) fn ensure_file(
         &self,
         cx: &ModuleContext,
         content: Option<&str>,

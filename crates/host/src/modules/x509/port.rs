@@ -3,7 +3,7 @@
 use super::der;
 use super::document::{X509Document, X509Extension};
 use super::key::no_openssl;
-use super::names::{SubjectParts, short};
+use super::names::{SubjectParts, short_name};
 use super::oids::{EXTENSIONS, signature};
 use super::output::BACKEND;
 use super::time::moment;
@@ -52,11 +52,11 @@ impl Module for GetCertificate {
         ],
     )
     .without_check_mode()
-    .without(&[
+    .unsupported_args(&[
         ("tls_ctx_options", "they are settings of Python's ssl."),
         ("get_certificate_chain", "openssl doesn't print the chain that it verified."),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("cert", "The certificate, as PEM."),
         ReturnSpec::new("subject, issuer", "By short names."),
         ReturnSpec::new("not_before, not_after, expired", "When it holds."),
@@ -72,7 +72,7 @@ impl Module for GetCertificate {
         }
         let text = self.handshake_output(cx)?;
         let certificate = X509Document::certificate(&text)
-            .map_err(|failure| failure.during("the certificate can't be read"))?;
+            .map_err(|failure| failure.with_context("the certificate can't be read"))?;
         let extensions: Value = certificate.extensions.iter().map(extension).collect();
         Ok(ModuleOutcome::ok()
             .with("cert", der::to_pem("CERTIFICATE", &certificate.bytes))
@@ -163,7 +163,7 @@ fn address(host: &str, port: u16) -> String {
 fn by_name(subject: &SubjectParts) -> Map<String, Value> {
     subject
         .iter()
-        .map(|(oid, value)| (short(oid), value.as_str().into()))
+        .map(|(oid, value)| (short_name(oid), value.as_str().into()))
         .collect()
 }
 

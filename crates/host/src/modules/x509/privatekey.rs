@@ -1,7 +1,7 @@
 //! `openssl_privatekey`, `openssl_privatekey_pipe` and `openssl_privatekey_info`.
 
 use super::der;
-use super::key::{self, PrivateKeyText, about, fingerprints};
+use super::key::{self, PrivateKeyText, describe_public_key, fingerprints};
 use super::output::{self, OutputFile};
 use crate::modules::ownership;
 use crate::spec::join;
@@ -96,7 +96,7 @@ impl Module for PrivateKey {
         &ALL,
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("filename, size, type, curve", "As given."),
         ReturnSpec::new("fingerprint", "Of the public key, by algorithm; none in check mode for a key that would be made."),
         ReturnSpec::new("backup_file", "The old file, with backup."),
@@ -116,7 +116,7 @@ impl Module for PrivateKey {
         };
         let mut outcome = self
             .target
-            .bring(cx, content.as_deref(), 0o600, "privatekey")?;
+            .ensure_file(cx, content.as_deref(), 0o600, "privatekey")?;
         // Of the file, not of the key.
         outcome.data.shift_remove("size");
         Ok(self.wanted.add_return_values(outcome, public.as_deref()))
@@ -147,7 +147,7 @@ impl Module for PrivateKeyPipe {
         &join::<8, 4, 12>(OWN, PIPE),
     )
     .rules(RULES)
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("size, type, curve", "As given."),
         ReturnSpec::new("fingerprint", "Of the public key, by algorithm; none in check mode for a key that would be made."),
         ReturnSpec::new("privatekey", "The key, when it is another one or with return_current_key."),
@@ -211,9 +211,9 @@ impl WantedKey {
                     "Unable to read the key. The key is protected with a another passphrase / no passphrase or broken. Will not proceed. To force regeneration, call the module with `generate` set to `full_idempotence` or `always`, or with `force=true`.",
                 ));
             }
-            Err(failure) => return Err(failure.during("Unable to read the key")),
+            Err(failure) => return Err(failure.with_context("Unable to read the key")),
         };
-        let known = about(&public);
+        let known = describe_public_key(&public);
         let is_same = known["type"] == self.kind.as_str()
             && (self.kind != "RSA" || known["data"]["size"] == self.size)
             && (self.kind != "ECC" || known["data"]["curve"].as_str() == self.curve.as_deref());
@@ -234,7 +234,7 @@ impl WantedKey {
             return Ok((None, Some(public)));
         }
         if self.format_mismatch == "convert" {
-            let text = key.converted(cx, self.traditional(), self.passphrase.as_deref())?;
+            let text = key.convert_key(cx, self.traditional(), self.passphrase.as_deref())?;
             return Ok((Some(text), Some(public)));
         }
         if self.regenerate == "fail" {
@@ -254,7 +254,7 @@ impl WantedKey {
             return Ok((Some(String::new()), None));
         }
         let key = key::generate(cx, &self.kind, self.size, self.curve.as_deref())?;
-        let text = key.converted(cx, self.traditional(), self.passphrase.as_deref())?;
+        let text = key.convert_key(cx, self.traditional(), self.passphrase.as_deref())?;
         Ok((Some(text), Some(key.public(cx)?)))
     }
 }
@@ -290,7 +290,7 @@ impl Module for PrivateKeyInfo {
         ArgRule::OneOf(&["path", "content"]),
         ArgRule::Exclusive(&["path", "content"]),
     ])
-    .returns(&[
+    .with_return_values(&[
         ReturnSpec::new("can_load_key, can_parse_key", "Whether it could be read."),
         ReturnSpec::new(
             "type, public_data",
@@ -324,7 +324,7 @@ impl Module for PrivateKeyInfo {
                 .with("can_load_key", true)
                 .with("can_parse_key", false)
         })?;
-        let known = about(&public);
+        let known = describe_public_key(&public);
         let consistent = if self.check_consistency {
             Value::Bool(true)
         } else {
@@ -343,7 +343,7 @@ impl Module for PrivateKeyInfo {
 
 /// What results say of a public key.
 pub(super) fn of_public(public: &[u8]) -> Value {
-    let known = about(public);
+    let known = describe_public_key(public);
     json!({
         "public_key": der::to_pem("PUBLIC KEY", public),
         "public_key_type": known["type"],

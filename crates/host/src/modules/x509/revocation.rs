@@ -1,6 +1,6 @@
 //! `crl_distribution_points`: where lists of revoked certificates are (RFC 5280, 4.2.1.13).
 
-use super::names::{SubjectParts, general, part, write};
+use super::names::{SubjectParts, attribute_oid, encode_general_name, write};
 use super::{der, der::DerReader};
 use crate::ModuleFailure;
 use serde::Deserialize;
@@ -29,20 +29,20 @@ pub(super) struct DistributionPoint {
 pub(super) fn points(list: &[DistributionPoint]) -> Result<Vec<u8>, ModuleFailure> {
     let written = list.iter().enumerate().map(|(index, point)| {
         let wrong = |failure: ModuleFailure| {
-            failure.during(format!(
+            failure.with_context(format!(
                 "Error while parsing CRL distribution point #{index}"
             ))
         };
         point.write().map_err(wrong)
     });
     let all: Vec<Vec<u8>> = written.collect::<Result<_, _>>()?;
-    Ok(der::holding(der::SEQUENCE, &all))
+    Ok(der::encode_constructed(der::SEQUENCE, &all))
 }
 
 impl DistributionPoint {
     fn write(&self) -> Result<Vec<u8>, ModuleFailure> {
         let names = |list: &[String]| -> Result<Vec<Vec<u8>>, ModuleFailure> {
-            list.iter().map(|name| general(name)).collect()
+            list.iter().map(|name| encode_general_name(name)).collect()
         };
         let mut parts = Vec::new();
         let place = match (&self.full_name, &self.relative_name) {
@@ -51,18 +51,24 @@ impl DistributionPoint {
                     "full_name and relative_name exclude each other",
                 ));
             }
-            (Some(list), None) => Some(der::holding(der::context(0, true), &names(list)?)),
+            (Some(list), None) => Some(der::encode_constructed(
+                der::context(0, true),
+                &names(list)?,
+            )),
             (None, Some(list)) => Some(relative(list)?),
             (None, None) => None,
         };
-        parts.extend(place.map(|place| der::holding(der::context(0, true), &[place])));
+        parts.extend(place.map(|place| der::encode_constructed(der::context(0, true), &[place])));
         if let Some(list) = &self.reasons {
             parts.push(reasons(list)?);
         }
         if let Some(list) = &self.crl_issuer {
-            parts.push(der::holding(der::context(2, true), &names(list)?));
+            parts.push(der::encode_constructed(
+                der::context(2, true),
+                &names(list)?,
+            ));
         }
-        Ok(der::holding(der::SEQUENCE, &parts))
+        Ok(der::encode_constructed(der::SEQUENCE, &parts))
     }
 }
 
@@ -75,7 +81,7 @@ fn relative(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {
             .ok_or_else(|| {
                 ModuleFailure::new(format!("relative_name: {text:?} isn't NAME=VALUE"))
             })?;
-        Ok((part(name.trim())?, value.trim().to_owned()))
+        Ok((attribute_oid(name.trim())?, value.trim().to_owned()))
     };
     let subject: SubjectParts = list
         .iter()
@@ -84,8 +90,11 @@ fn relative(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {
     // A subject is a list of such sets; here all pairs are in one.
     let whole = write(&subject);
     let sets = DerReader(&whole).need(der::SEQUENCE)?;
-    let pairs: Vec<Vec<u8>> = sets.inside().map(|set| set.content.to_vec()).collect();
-    Ok(der::holding(der::context(1, true), &pairs))
+    let pairs: Vec<Vec<u8>> = sets
+        .content_reader()
+        .map(|set| set.content.to_vec())
+        .collect();
+    Ok(der::encode_constructed(der::context(1, true), &pairs))
 }
 
 fn reasons(list: &[String]) -> Result<Vec<u8>, ModuleFailure> {

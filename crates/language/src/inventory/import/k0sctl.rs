@@ -34,16 +34,16 @@ pub fn k0sctl(root: &YamlNode) -> Option<ImportedInventory> {
             plane,
             worker: role.contains("worker") || role == "single",
             ..ImportedMachine::new(&name, &address, word(host, &["privateAddress"]))
-                .with(
+                .with_variable(
                     "ansible_port",
                     word(way, &["port"]).filter(|port| port != "22"),
                 )
-                .with(
+                .with_variable(
                     "ansible_user",
                     word(way, &["user"]).or_else(|| host.get("ssh").map(|_| "root".to_owned())),
                 )
-                .with("ansible_ssh_private_key_file", word(way, &["keyPath"]))
-                .with("ansible_ssh_common_args", bastion)
+                .with_variable("ansible_ssh_private_key_file", word(way, &["keyPath"]))
+                .with_variable("ansible_ssh_common_args", bastion)
         });
     }
     Some(draft)

@@ -7,7 +7,7 @@ pub use k0sctl::k0sctl;
 pub use rke::rke;
 
 use crate::yaml::YamlNode;
-use crate::yaml::resolve::{PlainScalar, plain};
+use crate::yaml::resolve::{PlainScalar, resolve_plain};
 
 /// A machine, and what it is to the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct ImportedInventory {
 impl ImportedMachine {
     /// A variable, where there is something to say.
     #[must_use]
-    pub fn with(mut self, name: &'static str, value: Option<String>) -> Self {
+    pub fn with_variable(mut self, name: &'static str, value: Option<String>) -> Self {
         self.vars.extend(
             value
                 .filter(|text| !text.is_empty())
@@ -45,8 +45,8 @@ impl ImportedMachine {
             name: name.to_owned(),
             ..Self::default()
         }
-        .with("ansible_host", Some(address.to_owned()))
-        .with("ip", ip.filter(|ip| ip != address))
+        .with_variable("ansible_host", Some(address.to_owned()))
+        .with_variable("ip", ip.filter(|ip| ip != address))
     }
 }
 
@@ -85,7 +85,7 @@ fn scalar(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '/' | '@' | '-');
     match text.chars().all(is_plain)
         && !text.starts_with('-')
-        && matches!(plain(text), PlainScalar::Str)
+        && matches!(resolve_plain(text), PlainScalar::Str)
     {
         true => text.to_owned(),
         false => serde_json::Value::from(text).to_string(),

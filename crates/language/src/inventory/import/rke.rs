@@ -24,13 +24,13 @@ pub fn rke(root: &YamlNode) -> Option<ImportedInventory> {
             plane: is("controlplane"),
             worker: is("worker"),
             ..machine
-                .with(
+                .with_variable(
                     "ansible_port",
                     word(node, &["port"]).filter(|port| port != "22"),
                 )
-                .with("ansible_user", word(node, &["user"]))
-                .with("ansible_ssh_private_key_file", key)
-                .with("ansible_ssh_common_args", bastion.clone())
+                .with_variable("ansible_user", word(node, &["user"]))
+                .with_variable("ansible_ssh_private_key_file", key)
+                .with_variable("ansible_ssh_common_args", bastion.clone())
         })
     };
     Some(ImportedInventory {

@@ -13,7 +13,7 @@ pub struct CallArgs {
 }
 
 impl CallArgs {
-    pub fn of(positional: Vec<Value>) -> Self {
+    pub fn from_positional(positional: Vec<Value>) -> Self {
         Self {
             positional,
             named: Vec::new(),
@@ -38,7 +38,7 @@ impl CallArgs {
         if self.positional.len() > N {
             return Err(TemplateError::new(format!(
                 "{what}() takes {}, {} were given",
-                crate::template::counted(N, "argument"),
+                crate::template::count_noun(N, "argument"),
                 self.positional.len()
             )));
         }
@@ -96,7 +96,11 @@ fn unknown_argument(what: &str, name: &Arc<str>, params: &[&str]) -> TemplateErr
 }
 
 /// An argument that must be there.
-pub fn required(what: &str, name: &str, value: Option<Value>) -> Result<Value, TemplateError> {
+pub fn require_argument(
+    what: &str,
+    name: &str,
+    value: Option<Value>,
+) -> Result<Value, TemplateError> {
     value.ok_or_else(|| TemplateError::new(format!("{what}() needs the argument '{name}'")))
 }
 

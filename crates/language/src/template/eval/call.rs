@@ -1,7 +1,7 @@
 //! Calls: of methods, macros, functions and loops.
 
 use super::args::CallArgs;
-use super::expr::placed;
+use super::expr::with_span;
 use super::objects::{
     BlockCall, BoundMethod, GlobalFunction, JinjaCycler, JinjaJoiner, LoopValue, MacroValue,
     downcast,
@@ -22,11 +22,11 @@ impl TemplateInterpreter<'_> {
     ) -> EvalResult {
         if let ExprKind::Attr(base, name) = &function.kind {
             let receiver = self.eval(base)?;
-            if methods::has(&receiver, name) || is_object_method(&receiver, name) {
+            if methods::has_method(&receiver, name) || is_object_method(&receiver, name) {
                 let args = self.arguments(arguments)?;
                 return self
                     .method(&receiver, name, args)
-                    .map_err(|error| placed(error, span));
+                    .map_err(|error| with_span(error, span));
             }
             let value = self.attribute(&receiver, name, || format!("….{name}"))?;
             let args = self.arguments(arguments)?;
@@ -44,12 +44,12 @@ impl TemplateInterpreter<'_> {
         span: TemplateSpan,
     ) -> EvalResult {
         self.call_object(function, args)
-            .map_err(|error| placed(error, span))
+            .map_err(|error| with_span(error, span))
     }
 
     fn call_object(&mut self, function: &Value, args: CallArgs) -> EvalResult {
         if let Some(definition) = downcast::<MacroValue>(function) {
-            return recursion_limit::deeper(|| self.call_macro(definition, args));
+            return recursion_limit::with_stack_guard(|| self.call_macro(definition, args));
         }
         if let Some(function) = downcast::<GlobalFunction>(function) {
             self.note_input_trust(None, &args);
@@ -104,12 +104,12 @@ impl TemplateInterpreter<'_> {
             ));
         }
         let [items] = args.bind("loop", ["iterable"])?;
-        let items = super::args::required("loop", "iterable", items)?;
+        let items = super::args::require_argument("loop", "iterable", items)?;
         let definition = Arc::clone(&state.definition);
         let (frame, depth) = (Arc::clone(&state.frame), state.depth + 1);
-        let printed = recursion_limit::deeper(|| {
+        let printed = recursion_limit::with_stack_guard(|| {
             self.capture(|interp| {
-                interp.inside(frame, |interp| interp.for_loop(&definition, &items, depth))
+                interp.in_frame(frame, |interp| interp.for_loop(&definition, &items, depth))
             })
         })?;
         Ok(printed)
@@ -185,13 +185,13 @@ impl TemplateInterpreter<'_> {
             return Err(TemplateError::new(format!(
                 "macro '{}' takes not more than {}",
                 definition.name,
-                crate::template::counted(definition.params.len(), "argument")
+                crate::template::count_noun(definition.params.len(), "argument")
             )));
         }
         if definition.kwargs {
-            let rest = named
-                .into_iter()
-                .map(|(name, value)| (Key(Value::written(name, TextOrigin::Template)), value));
+            let rest = named.into_iter().map(|(name, value)| {
+                (Key(Value::from_operator(name, TextOrigin::Template)), value)
+            });
             frame.set(&"kwargs".into(), Value::dict(rest.collect()));
         } else if let Some((name, _)) = named.first() {
             return Err(TemplateError::new(format!(

@@ -2,7 +2,7 @@
 
 use super::args::{CallArgs, text_of, truth};
 use super::objects::BoundMethod;
-use super::output::at;
+use super::output::error_at;
 use super::{EvalResult, TemplateInterpreter, methods, recursion_limit};
 use crate::template::globals::time;
 use crate::template::syntax::ast::{
@@ -19,17 +19,17 @@ impl TemplateInterpreter<'_> {
     /// The value of an expression. Undefined is a value; using it is the error.
     pub fn eval(&mut self, expr: &Expr) -> EvalResult {
         if recursion_limit::is_full() {
-            return recursion_limit::deeper(|| self.eval(expr));
+            return recursion_limit::with_stack_guard(|| self.eval(expr));
         }
         let span = expr.span;
-        let on = |mistake: ValueError| at(mistake, span);
+        let on = |mistake: ValueError| error_at(mistake, span);
         match &expr.kind {
             ExprKind::Const(value) => Ok(value.clone()),
-            ExprKind::Name(name) => self.name(name).map_err(|error| placed(error, span)),
+            ExprKind::Name(name) => self.name(name).map_err(|error| with_span(error, span)),
             ExprKind::Attr(base, name) => {
                 let base_value = self.eval(base)?;
                 self.attribute(&base_value, name, || path(expr))
-                    .map_err(|error| placed(error, span))
+                    .map_err(|error| with_span(error, span))
             }
             ExprKind::Item(base, key) => {
                 let base_value = self.eval(base)?;
@@ -39,7 +39,7 @@ impl TemplateInterpreter<'_> {
             ExprKind::Call(function, arguments) => self.call(function, arguments, span),
             ExprKind::Filter(base, name, arguments) => {
                 let Some(base) = base else {
-                    return Err(placed(TemplateError::new("a filter has no value"), span));
+                    return Err(with_span(TemplateError::new("a filter has no value"), span));
                 };
                 let value = self.eval(base)?;
                 self.filter_call(value, name, arguments, span)
@@ -49,12 +49,12 @@ impl TemplateInterpreter<'_> {
                 let args = self.arguments(arguments)?;
                 tests::apply(self, name, &value, args)
                     .map(Value::Bool)
-                    .map_err(|error| placed(error, span))
+                    .map_err(|error| with_span(error, span))
             }
             ExprKind::Not(inner) => Ok(Value::Bool(!self.test(inner)?)),
             ExprKind::And(left, right) => {
                 let left_value = self.eval(left)?;
-                if truth(&left_value).map_err(|mistake| at(mistake, left.span))? {
+                if truth(&left_value).map_err(|mistake| error_at(mistake, left.span))? {
                     self.eval(right)
                 } else {
                     Ok(left_value)
@@ -62,7 +62,7 @@ impl TemplateInterpreter<'_> {
             }
             ExprKind::Or(left, right) => {
                 let left_value = self.eval(left)?;
-                if truth(&left_value).map_err(|mistake| at(mistake, left.span))? {
+                if truth(&left_value).map_err(|mistake| error_at(mistake, left.span))? {
                     Ok(left_value)
                 } else {
                     self.eval(right)
@@ -83,7 +83,7 @@ impl TemplateInterpreter<'_> {
                 }
             }
             ExprKind::Compare(first, rest) => self.compare(first, rest),
-            other => self.compute(other).map_err(|error| placed(error, span)),
+            other => self.compute(other).map_err(|error| with_span(error, span)),
         }
     }
 
@@ -95,7 +95,7 @@ impl TemplateInterpreter<'_> {
             ExprKind::Dict(items) => {
                 let mut entries = IndexMap::with_capacity(items.len());
                 for (key, value) in items {
-                    let key = Key::of(&self.eval(key)?)?;
+                    let key = Key::from_value(&self.eval(key)?)?;
                     entries.insert(key, self.eval(value)?);
                 }
                 Value::dict(entries)
@@ -133,9 +133,9 @@ impl TemplateInterpreter<'_> {
     fn slice_bound(&mut self, part: &Expr) -> EvalResult<Option<i64>> {
         match self.eval(part)? {
             Value::None => Ok(None),
-            Value::Undefined(missing) => Err(at(ValueError::undefined(&missing), part.span)),
+            Value::Undefined(missing) => Err(error_at(ValueError::undefined(&missing), part.span)),
             value => value.as_int().map(Some).ok_or_else(|| {
-                at(
+                error_at(
                     ValueError::new(
                         "slice indices must be integers or None or have an __index__ method",
                     ),
@@ -154,7 +154,9 @@ impl TemplateInterpreter<'_> {
         for (comparison, right) in rest {
             let span = right.span;
             let right = self.eval(right)?;
-            if !holds(*comparison, &left, &right).map_err(|mistake| at(mistake, span))? {
+            if !compare_values(*comparison, &left, &right)
+                .map_err(|mistake| error_at(mistake, span))?
+            {
                 return Ok(Value::Bool(false));
             }
             left = right;
@@ -208,7 +210,7 @@ impl TemplateInterpreter<'_> {
                 Ok(base.clone())
             };
         }
-        if methods::has(base, name) {
+        if methods::has_method(base, name) {
             return Ok(Value::object(BoundMethod {
                 receiver: base.clone(),
                 name: Arc::clone(name),
@@ -229,7 +231,7 @@ impl TemplateInterpreter<'_> {
 
     /// An attribute or method, never an item.
     pub fn only_attribute(&self, base: &Value, name: &str) -> Value {
-        if methods::has(base, name) {
+        if methods::has_method(base, name) {
             return Value::object(BoundMethod {
                 receiver: base.clone(),
                 name: name.into(),
@@ -262,10 +264,12 @@ impl TemplateInterpreter<'_> {
             return Ok(value);
         }
         Ok(match key {
-            Value::Str(name) if methods::has(base, &name.text) => Value::object(BoundMethod {
-                receiver: base.clone(),
-                name: Arc::clone(&name.text),
-            }),
+            Value::Str(name) if methods::has_method(base, &name.text) => {
+                Value::object(BoundMethod {
+                    receiver: base.clone(),
+                    name: Arc::clone(&name.text),
+                })
+            }
             Value::Str(name) => no_attribute(base, &name.text, path()),
             key => Value::undefined_because(
                 path(),
@@ -291,7 +295,9 @@ impl TemplateInterpreter<'_> {
         }
         if let Some(star) = &arguments.star {
             let items = self.eval(star)?;
-            let items = items.iterate().map_err(|mistake| at(mistake, star.span))?;
+            let items = items
+                .iterate()
+                .map_err(|mistake| error_at(mistake, star.span))?;
             args.positional.extend(items);
         }
         if let Some(star) = &arguments.star_star {
@@ -304,7 +310,7 @@ impl TemplateInterpreter<'_> {
                         other.type_name()
                     )),
                 };
-                return Err(at(mistake, star.span));
+                return Err(error_at(mistake, star.span));
             };
             let named = entries
                 .into_iter()
@@ -322,7 +328,7 @@ impl TemplateInterpreter<'_> {
         span: TemplateSpan,
     ) -> EvalResult {
         let args = self.arguments(arguments)?;
-        filters::apply(self, name, value, args).map_err(|error| placed(error, span))
+        filters::apply(self, name, value, args).map_err(|error| with_span(error, span))
     }
 
     /// The filters of a block, on what the block printed.
@@ -352,14 +358,14 @@ pub(super) fn no_else() -> Value {
     }))
 }
 
-pub fn placed(error: TemplateError, span: TemplateSpan) -> TemplateError {
-    error.on(span.line, span.column)
+pub fn with_span(error: TemplateError, span: TemplateSpan) -> TemplateError {
+    error.with_position(span.line, span.column)
 }
 
 fn arithmetic(operator: Arithmetic, left: &Value, right: &Value) -> EvalResult {
     Ok(match operator {
         Arithmetic::Add => value::add(left, right)?,
-        Arithmetic::Sub => match time::between(left, right) {
+        Arithmetic::Sub => match time::span_between(left, right) {
             Some(span) => span?,
             None => value::sub(left, right)?,
         },
@@ -375,7 +381,11 @@ fn arithmetic(operator: Arithmetic, left: &Value, right: &Value) -> EvalResult {
 }
 
 /// Python's comparison of two values; undefined has none.
-pub fn holds(comparison: Comparison, left: &Value, right: &Value) -> Result<bool, ValueError> {
+pub fn compare_values(
+    comparison: Comparison,
+    left: &Value,
+    right: &Value,
+) -> Result<bool, ValueError> {
     let order = |operator: &str| left.compare(right, operator);
     Ok(match comparison {
         Comparison::Eq => equal(left, right)?,

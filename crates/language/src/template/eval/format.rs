@@ -236,7 +236,7 @@ fn lay_number(whole: &BigInt, layout: &FormatLayout, kind: char) -> String {
         None => digits,
     };
     if let Some(separator) = layout.grouping {
-        body = grouped(&body, separator, if kind == 'd' { 3 } else { 4 });
+        body = group_digits(&body, separator, if kind == 'd' { 3 } else { 4 });
     }
     let mut sign = sign(whole.is_negative(), layout);
     if layout.alternate {
@@ -245,7 +245,7 @@ fn lay_number(whole: &BigInt, layout: &FormatLayout, kind: char) -> String {
     pad(&sign, &body, layout, layout.align.unwrap_or('>'))
 }
 
-fn grouped(digits: &str, separator: char, size: usize) -> String {
+fn group_digits(digits: &str, separator: char, size: usize) -> String {
     let mut out = String::new();
     for (at, c) in digits.chars().enumerate() {
         if at > 0 && (digits.len() - at).is_multiple_of(size) {
@@ -266,7 +266,7 @@ fn lay_float(value: f64, layout: &FormatLayout, kind: char) -> String {
             'f' => format!("{size:.precision$}"),
             'e' => exponential(size, precision),
             '%' => format!("{:.precision$}%", size * 100.0),
-            _ => general(size, precision.max(1), layout.alternate),
+            _ => format_general(size, precision.max(1), layout.alternate),
         }
     };
     if kind.is_ascii_uppercase() {
@@ -277,7 +277,7 @@ fn lay_float(value: f64, layout: &FormatLayout, kind: char) -> String {
             Some(at) => body.split_at(at),
             None => (body.as_str(), ""),
         };
-        body = grouped(whole, separator, 3) + rest;
+        body = group_digits(whole, separator, 3) + rest;
     }
     let sign = sign(value.is_sign_negative() && !value.is_nan(), layout);
     pad(&sign, &body, layout, layout.align.unwrap_or('>'))
@@ -292,7 +292,7 @@ fn exponential(value: f64, precision: usize) -> String {
 }
 
 /// `%g`: so many significant digits, without trailing zeros.
-fn general(value: f64, precision: usize, keep_zeros: bool) -> String {
+fn format_general(value: f64, precision: usize, keep_zeros: bool) -> String {
     let scientific = format!("{value:.*e}", precision - 1);
     let exponent: i32 = scientific
         .split_once('e')
@@ -351,7 +351,7 @@ fn fields(
                 "Single '}' encountered in format string",
             ));
         }
-        let end = closing(rest)
+        let end = find_field_end(rest)
             .ok_or_else(|| TemplateError::new("Single '{' encountered in format string"))?;
         let (field, spec) = split_spec(&rest[..end]);
         rest = &rest[end + 1..];
@@ -382,7 +382,7 @@ fn fields(
 }
 
 /// The end of a field, with fields inside it skipped.
-fn closing(text: &str) -> Option<usize> {
+fn find_field_end(text: &str) -> Option<usize> {
     let mut depth = 0;
     text.char_indices().find_map(|(at, c)| {
         match c {

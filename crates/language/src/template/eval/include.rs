@@ -78,7 +78,7 @@ impl TemplateInterpreter<'_> {
             other => {
                 let items = other
                     .iterate()
-                    .map_err(|mistake| super::at(mistake, name.span))?;
+                    .map_err(|mistake| super::error_at(mistake, name.span))?;
                 items.iter().map(Value::to_text).collect()
             }
         };
@@ -95,13 +95,13 @@ impl TemplateInterpreter<'_> {
                 .collect();
             return Err(
                 TemplateError::new(format!("template not found: {}", names.join(", ")))
-                    .on(name.span.line, name.span.column)
+                    .with_position(name.span.line, name.span.column)
                     .hint(format!("Searched in: {}.", searched.join(", "))),
             );
         };
         if kopsrun_safe_types::foreign::is_fetched(&path) {
             let why = format!("{} isn't rendered: it came from a host", path.display());
-            return Err(TemplateError::new(why).on(name.span.line, name.span.column));
+            return Err(TemplateError::new(why).with_position(name.span.line, name.span.column));
         }
         if self.including.contains(&path) {
             let chain: Vec<String> = self
@@ -114,11 +114,11 @@ impl TemplateInterpreter<'_> {
                 "templates include each other: {}",
                 chain.join(" -> ")
             ))
-            .on(name.span.line, name.span.column));
+            .with_position(name.span.line, name.span.column));
         }
         let text = std::fs::read_to_string(&path).map_err(|error| {
             TemplateError::new(format!("{} can't be read: {error}", path.display()))
-                .on(name.span.line, name.span.column)
+                .with_position(name.span.line, name.span.column)
         })?;
         let template = syntax::template(&text, &SyntaxOptions::file())
             .map_err(|error| in_file(error, &path))?;
@@ -134,7 +134,7 @@ impl TemplateInterpreter<'_> {
         let outer = std::mem::replace(&mut self.template, Arc::clone(&template));
         self.including.push(path);
         let base = std::mem::replace(&mut self.base, Arc::clone(&frame));
-        let result = self.inside(frame, |interp| interp.body(&template.body));
+        let result = self.in_frame(frame, |interp| interp.body(&template.body));
         self.base = base;
         self.template = outer;
         let path = self.including.pop().unwrap_or_default();

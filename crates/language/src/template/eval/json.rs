@@ -2,7 +2,7 @@
 
 use super::EvalResult;
 use crate::template::TemplateError;
-use crate::value::{Key, Value, ValueError, float_repr, sorted};
+use crate::value::{Key, Value, ValueError, float_repr, try_sort};
 use std::fmt::Write as _;
 
 /// How JSON is laid out.
@@ -102,7 +102,7 @@ impl JsonWriter<'_> {
         if self.style.sort_keys {
             let mut order =
                 |(one, _): &(Key, Value), (other, _): &(Key, Value)| one.0.order(&other.0);
-            entries = sorted(entries, &mut order)?;
+            entries = try_sort(entries, &mut order)?;
         }
         self.out.push('{');
         for (at, (key, value)) in entries.iter().enumerate() {
@@ -156,11 +156,11 @@ pub fn load(text: &str) -> EvalResult {
     match serde_json::from_str::<serde_json::Value>(text) {
         Ok(json) => Ok(Value::from_json(&json)),
         Err(error) => Err(TemplateError::new(format!("from_json: {error}"))
-            .hint(format!("The text is: {}", shortened(text)))),
+            .hint(format!("The text is: {}", shorten_text(text)))),
     }
 }
 
-fn shortened(text: &str) -> String {
+fn shorten_text(text: &str) -> String {
     let mut shown: String = text.chars().take(60).collect();
     if shown.len() < text.len() {
         shown.push('…');

@@ -137,7 +137,7 @@ impl PythonLiteralReader<'_> {
             if !comma {
                 return None;
             }
-            let key = Key::of(&self.value()?).ok()?;
+            let key = Key::from_value(&self.value()?).ok()?;
             if !self.eat(':') {
                 return None;
             }

@@ -14,7 +14,7 @@ pub mod recursion_limit;
 mod scope;
 
 pub use args::CallArgs;
-pub use expr::holds as expr_holds;
+pub use expr::compare_values;
 pub use format::percent;
 pub use literal::parse as parse_literal;
 pub use methods::call as call_method;
@@ -30,7 +30,7 @@ use crate::value::{Value, ValueError};
 use args::truth;
 use indexmap::IndexMap;
 use objects::{BlockCall, JinjaNamespace, LoopState, LoopValue, MacroValue};
-use output::{TemplateOutput, at};
+use output::{TemplateOutput, error_at};
 use scope::BlockScope;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -107,7 +107,7 @@ impl<'a> TemplateInterpreter<'a> {
                 Value::Str(text)
             }
         });
-        self.untie();
+        self.break_cycles();
         printed
     }
 
@@ -127,12 +127,12 @@ impl<'a> TemplateInterpreter<'a> {
         );
         let result = result.map(|value| {
             if self.tainted && !plain {
-                value.distrusted()
+                value.to_untrusted()
             } else {
                 value
             }
         });
-        self.untie();
+        self.break_cycles();
         result
     }
 
@@ -150,10 +150,10 @@ impl<'a> TemplateInterpreter<'a> {
     /// What it has made is as far to be trusted as what it was given: none of them decides that itself.
     pub fn with_input_trust(&self, made: Value) -> Value {
         match &made {
-            Value::Str(text) if self.tainted && text.trusted => made.distrusted(),
+            Value::Str(text) if self.tainted && text.trusted => made.to_untrusted(),
             // What containers hold is marked when they leave the template: they may be shared, and changed by it.
             _ if self.tainted => made,
-            _ => output::inherited(made, false),
+            _ => output::inherit_trust(made, false),
         }
     }
 
@@ -167,7 +167,7 @@ impl<'a> TemplateInterpreter<'a> {
     }
 
     /// Renders another template with the same variables and some more.
-    pub fn other(
+    pub fn render_other(
         &mut self,
         vars: &IndexMap<String, Value>,
         template: &Arc<Template>,
@@ -178,26 +178,27 @@ impl<'a> TemplateInterpreter<'a> {
         let templar = if vars.is_empty() {
             self.templar
         } else {
-            templar = self.templar.with(vars.clone());
+            templar = self.templar.with_locals(vars.clone());
             &templar
         };
-        let printed = recursion_limit::deeper(|| {
+        let printed = recursion_limit::with_stack_guard(|| {
             TemplateInterpreter::new(templar, self.trail, template, convert).run()
         })?;
         Ok(super::templar::as_long(text, printed))
     }
 
     /// Values whose text is rendered when it holds templates; tuples in them become lists.
-    pub fn rendered(&mut self, values: Vec<Value>) -> EvalResult<Vec<Value>> {
+    pub fn render_values(&mut self, values: Vec<Value>) -> EvalResult<Vec<Value>> {
         let templar = self.templar;
         let rendered = values.into_iter().map(|value| {
-            let new = recursion_limit::deeper(|| templar.render_value(&value, self.trail))?;
+            let new =
+                recursion_limit::with_stack_guard(|| templar.render_value(&value, self.trail))?;
             Ok(new.unwrap_or(value))
         });
         rendered.collect()
     }
 
-    fn untie(&mut self) {
+    fn break_cycles(&mut self) {
         for frame in self.knots.drain(..) {
             frame.clear();
         }
@@ -241,7 +242,7 @@ impl<'a> TemplateInterpreter<'a> {
                 filter,
                 body,
             } => self.set_block(target, filter.as_ref(), body)?,
-            Stmt::With(assignments, body) => return self.with(assignments, body),
+            Stmt::With(assignments, body) => return self.eval_with_block(assignments, body),
             Stmt::Macro(definition) => {
                 let value = self.macro_value(definition);
                 self.frame.set(&definition.name, value);
@@ -268,7 +269,7 @@ impl<'a> TemplateInterpreter<'a> {
         let native = self.is_native();
         self.out
             .value(value, native)
-            .map_err(|mistake| at(mistake, expr.span))
+            .map_err(|mistake| error_at(mistake, expr.span))
     }
 
     fn branch(
@@ -287,11 +288,11 @@ impl<'a> TemplateInterpreter<'a> {
     /// The truth of an expression.
     fn test(&mut self, expr: &Expr) -> EvalResult<bool> {
         let value = self.eval(expr)?;
-        truth(&value).map_err(|mistake| at(mistake, expr.span))
+        truth(&value).map_err(|mistake| error_at(mistake, expr.span))
     }
 
     /// Runs something in a frame of its own.
-    fn inside<T>(&mut self, frame: Arc<BlockScope>, run: impl FnOnce(&mut Self) -> T) -> T {
+    fn in_frame<T>(&mut self, frame: Arc<BlockScope>, run: impl FnOnce(&mut Self) -> T) -> T {
         let outer = std::mem::replace(&mut self.frame, frame);
         let result = run(self);
         self.frame = outer;
@@ -316,13 +317,13 @@ impl<'a> TemplateInterpreter<'a> {
     /// One run of a `for`; `depth` counts from 0 for recursive ones.
     pub fn for_loop(&mut self, definition: &Arc<For>, items: &Value, depth: i64) -> EvalResult<()> {
         let span = definition.iter.span;
-        let mut items = items.iterate().map_err(|mistake| at(mistake, span))?;
+        let mut items = items.iterate().map_err(|mistake| error_at(mistake, span))?;
         let outer = Arc::clone(&self.frame);
         if let Some(filter) = &definition.filter {
             let mut kept = Vec::new();
             for item in items {
                 let frame = BlockScope::child_of(&outer);
-                let holds = self.inside(frame, |interp| {
+                let holds = self.in_frame(frame, |interp| {
                     interp.assign(&definition.target, item.clone(), span)?;
                     interp.test(filter)
                 })?;
@@ -334,7 +335,7 @@ impl<'a> TemplateInterpreter<'a> {
         }
         if items.is_empty() {
             let frame = BlockScope::child_of(&outer);
-            self.inside(frame, |interp| interp.body(&definition.otherwise))?;
+            self.in_frame(frame, |interp| interp.body(&definition.otherwise))?;
             return Ok(());
         }
         let state = Arc::new(LoopValue {
@@ -362,7 +363,7 @@ impl<'a> TemplateInterpreter<'a> {
             }
             state.state().index = index;
             let frame = BlockScope::child_of(outer);
-            let flow = self.inside(frame, |interp| {
+            let flow = self.in_frame(frame, |interp| {
                 interp.assign(&state.definition.target, item.clone(), span)?;
                 let object: Arc<dyn crate::value::DynamicObject> = state.clone();
                 interp.frame.set(&name, Value::Object(object));
@@ -392,12 +393,12 @@ impl<'a> TemplateInterpreter<'a> {
                     let mistake = ValueError::new(format!(
                         "cannot assign to {name}.{attribute}: {name} isn't a namespace object"
                     ));
-                    return Err(at(mistake, span));
+                    return Err(error_at(mistake, span));
                 };
                 namespace.set(attribute, value);
             }
             AssignTarget::Many(targets) => {
-                let items = value.iterate().map_err(|mistake| at(mistake, span))?;
+                let items = value.iterate().map_err(|mistake| error_at(mistake, span))?;
                 if items.len() != targets.len() {
                     let mistake = if items.len() > targets.len() {
                         format!("too many values to unpack (expected {})", targets.len())
@@ -408,7 +409,7 @@ impl<'a> TemplateInterpreter<'a> {
                             items.len()
                         )
                     };
-                    return Err(at(ValueError::new(mistake), span));
+                    return Err(error_at(ValueError::new(mistake), span));
                 }
                 for (target, item) in targets.iter().zip(items) {
                     self.assign(target, item, span)?;
@@ -426,7 +427,7 @@ impl<'a> TemplateInterpreter<'a> {
     ) -> EvalResult<()> {
         let frame = BlockScope::child_of(&self.frame);
         let captured =
-            self.capture(|interp| interp.inside(frame, |interp| interp.body(body).map(|_| ())))?;
+            self.capture(|interp| interp.in_frame(frame, |interp| interp.body(body).map(|_| ())))?;
         let mut value = captured;
         let mut span = TemplateSpan { line: 1, column: 1 };
         if let Some(filter) = filter {
@@ -436,7 +437,7 @@ impl<'a> TemplateInterpreter<'a> {
         self.assign(target, value, span)
     }
 
-    fn with(
+    fn eval_with_block(
         &mut self,
         assignments: &[(AssignTarget, Expr)],
         body: &StatementBody,
@@ -446,7 +447,7 @@ impl<'a> TemplateInterpreter<'a> {
             values.push(self.eval(value)?);
         }
         let frame = BlockScope::child_of(&self.frame);
-        self.inside(frame, |interp| {
+        self.in_frame(frame, |interp| {
             for ((target, expr), value) in assignments.iter().zip(values) {
                 interp.assign(target, value, expr.span)?;
             }
@@ -485,18 +486,18 @@ impl<'a> TemplateInterpreter<'a> {
         let native = self.is_native();
         self.out
             .value(value, native)
-            .map_err(|mistake| at(mistake, call.span))
+            .map_err(|mistake| error_at(mistake, call.span))
     }
 
     fn filter_block(&mut self, filter: &Expr, body: &StatementBody) -> EvalResult<()> {
         let frame = BlockScope::child_of(&self.frame);
         let captured =
-            self.capture(|interp| interp.inside(frame, |interp| interp.body(body).map(|_| ())))?;
+            self.capture(|interp| interp.in_frame(frame, |interp| interp.body(body).map(|_| ())))?;
         let value = self.filter_chain(filter, captured)?;
         let native = self.is_native();
         self.out
             .value(value, native)
-            .map_err(|mistake| at(mistake, filter.span))
+            .map_err(|mistake| error_at(mistake, filter.span))
     }
 
     /// The block that a template or one that extends it defines, printed in a frame.
@@ -524,7 +525,7 @@ impl<'a> TemplateInterpreter<'a> {
             level: level + 1,
         });
         let inner = BlockScope::child_of(frame);
-        self.inside(inner, |interp| {
+        self.in_frame(inner, |interp| {
             interp.frame.set(&"super".into(), call);
             interp.body(&block.body).map(|_| ())
         })

@@ -28,7 +28,7 @@ impl DynamicObject for JinjaNamespace {
     }
 
     fn get(&self, key: &Value) -> Option<Value> {
-        read(&self.vars).get(&Key::of(key).ok()?).cloned()
+        read(&self.vars).get(&Key::from_value(key).ok()?).cloned()
     }
 
     fn print(&self) -> Option<String> {

@@ -20,7 +20,7 @@ impl TemplateOutput {
         if !text.is_empty() {
             self.join();
             if self.text.is_empty() && !self.joined {
-                self.only = Some(Value::written(text, TextOrigin::Template));
+                self.only = Some(Value::from_operator(text, TextOrigin::Template));
             } else {
                 self.text.push_str(text);
             }
@@ -29,7 +29,7 @@ impl TemplateOutput {
 
     /// A printed value: None prints as nothing (not so in native mode), undefined is an error wherever it hides.
     pub fn value(&mut self, value: Value, native: bool) -> Result<(), ValueError> {
-        let survey = ValueSurvey::of(&value)?;
+        let survey = ValueSurvey::from_value(&value)?;
         self.untrusted |= survey.untrusted;
         self.none = matches!(value, Value::None) && self.only.is_none() && !self.joined;
         let value = if matches!(value, Value::None) && !native || value.is_lenient() {
@@ -65,7 +65,7 @@ impl TemplateOutput {
     /// of Python is that, everything else is text.
     pub fn into_native(self, untrusted: bool) -> Value {
         let untrusted = untrusted || self.untrusted;
-        inherited(
+        inherit_trust(
             match self.only {
                 Some(Value::Str(text)) if text.stays_text => Value::Str(text),
                 Some(Value::Str(text)) if text.text.is_empty() && self.none => Value::None,
@@ -81,7 +81,7 @@ impl TemplateOutput {
     /// one; everything else is text.
     pub fn into_value(self, untrusted: bool) -> Value {
         let untrusted = untrusted || self.untrusted;
-        inherited(
+        inherit_trust(
             match self.only {
                 Some(Value::Str(text)) if text.stays_text => Value::Str(text),
                 Some(value @ Value::Bool(_)) => value,
@@ -96,11 +96,11 @@ impl TemplateOutput {
 }
 
 /// A value that was made of others: data as soon as one of them was, and else the operator's.
-pub fn inherited(made: Value, foreign: bool) -> Value {
+pub fn inherit_trust(made: Value, foreign: bool) -> Value {
     match &made {
         Value::Object(_) => made,
-        _ if foreign => made.distrusted(),
-        _ if made.holds_untrusted() => made.trusted(),
+        _ if foreign => made.to_untrusted(),
+        _ if made.holds_untrusted() => made.to_trusted(),
         _ => made,
     }
 }
@@ -139,7 +139,7 @@ pub struct ValueSurvey {
 }
 
 impl ValueSurvey {
-    pub fn of(value: &Value) -> Result<Self, ValueError> {
+    pub fn from_value(value: &Value) -> Result<Self, ValueError> {
         let mut survey = Self::default();
         survey.visit(value)?;
         Ok(survey)
@@ -190,6 +190,9 @@ fn is_plain(value: &Value) -> bool {
 }
 
 /// An error of the values room, at a place of the template.
-pub fn at(mistake: ValueError, span: crate::template::syntax::ast::TemplateSpan) -> TemplateError {
-    TemplateError::from(mistake).on(span.line, span.column)
+pub fn error_at(
+    mistake: ValueError,
+    span: crate::template::syntax::ast::TemplateSpan,
+) -> TemplateError {
+    TemplateError::from(mistake).with_position(span.line, span.column)
 }

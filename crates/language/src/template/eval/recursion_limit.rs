@@ -50,7 +50,7 @@ pub fn is_full() -> bool {
 }
 
 /// Runs on; on a larger stack when this one is full, not at all when that one is full too.
-pub fn deeper<T: Send>(
+pub fn with_stack_guard<T: Send>(
     run: impl FnOnce() -> Result<T, TemplateError> + Send,
 ) -> Result<T, TemplateError> {
     if !is_full() {

@@ -1,9 +1,9 @@
 //! Filters about whether there is a value, and of what kind.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, flag, required, text_of, truth};
+use crate::template::eval::args::{CallArgs, flag, require_argument, text_of, truth};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 
@@ -41,8 +41,8 @@ fn bool(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResul
 
 fn ternary(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [yes, no, none] = args.bind("ternary", ["true_val", "false_val", "none_val"])?;
-    let yes = required("ternary", "true_val", yes)?;
-    let no = required("ternary", "false_val", no)?;
+    let yes = require_argument("ternary", "true_val", yes)?;
+    let no = require_argument("ternary", "false_val", no)?;
     if matches!(value, Value::None)
         && let Some(none) = none.filter(|none| !matches!(none, Value::None))
     {
@@ -78,7 +78,7 @@ fn type_debug(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 /// The item of a container under this key, and under more keys in that.
 fn extract(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [container, more] = args.bind("extract", ["container", "morekeys"])?;
-    let mut found = required("extract", "container", container)?;
+    let mut found = require_argument("extract", "container", container)?;
     let mut keys = vec![value.clone()];
     match more {
         None | Some(Value::None) => {}
@@ -95,7 +95,7 @@ fn extract(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
     }
     Ok(match &found {
         Value::Str(text) if text.trusted && value.holds_untrusted() => {
-            like(value, text.text.to_string())
+            with_trust_of(value, text.text.to_string())
         }
         _ => found,
     })

@@ -55,7 +55,7 @@ fn x509_certificate_info(_: &mut TemplateInterpreter, value: &Value, args: CallA
         X509Certificate::from_der(&pem.contents).map_err(|error| wrong(error.to_string()))?;
     let facts = describe(&certificate, &pem.contents);
     Ok(if value.holds_untrusted() {
-        facts.distrusted()
+        facts.to_untrusted()
     } else {
         facts
     })
@@ -457,7 +457,11 @@ fn split_pem(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
         if let Some(lines) = &mut block {
             lines.push_str(line);
             if line.starts_with("-----END ") {
-                blocks.extend(block.take().map(|lines| super::text::like(value, lines)));
+                blocks.extend(
+                    block
+                        .take()
+                        .map(|lines| super::text::with_trust_of(value, lines)),
+                );
             }
         }
     }

@@ -1,9 +1,9 @@
 //! Filters of dictionaries.
 
-use super::lists::flat;
+use super::lists::flatten_into;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, flag, required, text_of};
+use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter, sort};
 use crate::value::{Key, Value, ValueError, read};
 use indexmap::IndexMap;
@@ -74,7 +74,7 @@ fn combine(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> Ev
     let mut terms = vec![value.clone()];
     terms.extend(args.positional);
     let mut dicts = Vec::new();
-    flat(&terms, Some(1), true, &mut dicts, 0)?;
+    flatten_into(&terms, Some(1), true, &mut dicts, 0)?;
     let mut merged: Option<IndexMap<Key, Value>> = None;
     for dict in &dicts {
         let Some(entries) = dict.entries() else {
@@ -84,7 +84,7 @@ fn combine(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> Ev
                 dict.repr()
             )));
         };
-        defined(&entries)?;
+        require_defined(&entries)?;
         merged = Some(match merged {
             None => entries,
             Some(low) => merge(low, entries, recursive, lists)?,
@@ -128,7 +128,7 @@ fn lists_mergeby(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs)
         ));
     };
     let mut items = Vec::new();
-    flat(&terms, None, true, &mut items, 0)?;
+    flatten_into(&terms, None, true, &mut items, 0)?;
     let mut found: IndexMap<Key, IndexMap<Key, Value>> = IndexMap::new();
     for item in &items {
         let Some(entries) = item.entries() else {
@@ -153,11 +153,11 @@ fn lists_mergeby(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs)
 }
 
 /// Values that are undefined can't be merged.
-fn defined(entries: &IndexMap<Key, Value>) -> EvalResult<()> {
+fn require_defined(entries: &IndexMap<Key, Value>) -> EvalResult<()> {
     for value in entries.values() {
         match value {
             Value::Undefined(missing) => return Err(ValueError::undefined(missing).into()),
-            Value::Dict(inner) => defined(&read(inner))?,
+            Value::Dict(inner) => require_defined(&read(inner))?,
             _ => {}
         }
     }
@@ -229,8 +229,8 @@ fn dict2items(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     let mut out = Vec::new();
     for (key, value) in mapping("dict2items", value)? {
         let mut item = IndexMap::with_capacity(2);
-        item.insert(Key::of(&key_name)?, key.0);
-        item.insert(Key::of(&value_name)?, value);
+        item.insert(Key::from_value(&key_name)?, key.0);
+        item.insert(Key::from_value(&value_name)?, value);
         out.push(Value::dict(item));
     }
     Ok(Value::list(out))
@@ -249,7 +249,7 @@ fn items2dict(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     let mut entries = IndexMap::new();
     for item in value.iterate()? {
         match (item.get_item(&key_name), item.get_item(&value_name)) {
-            (Some(key), Some(value)) => entries.insert(Key::of(&key)?, value),
+            (Some(key), Some(value)) => entries.insert(Key::from_value(&key)?, value),
             _ => {
                 return Err(TemplateError::new(format!(
                     "items2dict requires each dictionary in the list to contain the keys '{}' and '{}', got {} instead.",
@@ -314,7 +314,7 @@ fn items(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
 
 fn rekey_on_member(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [key, duplicates] = args.bind("rekey_on_member", ["key", "duplicates"])?;
-    let key = required("rekey_on_member", "key", key)?;
+    let key = require_argument("rekey_on_member", "key", key)?;
     let overwrite = match duplicates {
         None => false,
         Some(word) => match text_of(&word)?.as_str() {
@@ -339,7 +339,7 @@ fn rekey_on_member(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
         let found = item
             .get_item(&key)
             .ok_or_else(|| TemplateError::new(format!("Key {} was not found", key.to_text())))?;
-        if out.insert(Key::of(&found)?, item).is_some() && !overwrite {
+        if out.insert(Key::from_value(&found)?, item).is_some() && !overwrite {
             return Err(TemplateError::new(format!(
                 "Key {} is not unique, cannot correctly turn into dict",
                 found.to_text()
@@ -351,7 +351,7 @@ fn rekey_on_member(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
 
 fn subelements(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [path, skip] = args.bind("subelements", ["subelements", "skip_missing"])?;
-    let path = required("subelements", "subelements", path)?;
+    let path = require_argument("subelements", "subelements", path)?;
     let skip = flag(skip.as_ref(), false)?;
     Ok(Value::list(subelement_pairs(value, &path, skip)?))
 }

@@ -1,6 +1,6 @@
 //! Filters that encode, decode and digest.
 
-use super::text::{like, only_text};
+use super::text::{only_text, with_trust_of};
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, optional_int, text_of};
@@ -87,7 +87,7 @@ fn b64encode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
         }
         _ => text.into_bytes(),
     };
-    Ok(like(value, STANDARD.encode(bytes)))
+    Ok(with_trust_of(value, STANDARD.encode(bytes)))
 }
 
 fn utf16(text: &str, name: &str) -> Vec<u8> {
@@ -138,7 +138,7 @@ fn b64decode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
     } else {
         String::from_utf8_lossy(&bytes).into_owned()
     };
-    Ok(like(value, text))
+    Ok(with_trust_of(value, text))
 }
 
 /// `ensure_ascii`, `sort_keys`, `indent` and `separators` of Python's `json.dumps`.
@@ -194,19 +194,19 @@ fn options(args: &mut CallArgs, nice: bool) -> EvalResult<json::JsonStyle> {
 
 fn to_json(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> EvalResult {
     let style = options(&mut args, false)?;
-    Ok(like(value, json::dump(value, &style)?))
+    Ok(with_trust_of(value, json::dump(value, &style)?))
 }
 
 fn to_nice_json(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> EvalResult {
     let style = options(&mut args, true)?;
-    Ok(like(value, json::dump(value, &style)?))
+    Ok(with_trust_of(value, json::dump(value, &style)?))
 }
 
 fn from_json(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("from_json")?;
     let found = json::load(only_text("from_json", value)?)?;
     Ok(if value.holds_untrusted() {
-        found.distrusted()
+        found.to_untrusted()
     } else {
         found
     })
@@ -227,7 +227,7 @@ fn tojson(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
         .replace('>', "\\u003e")
         .replace('&', "\\u0026")
         .replace('\'', "\\u0027");
-    Ok(like(value, text))
+    Ok(with_trust_of(value, text))
 }
 
 /// The digest of bytes by the name that Python gives the algorithm; None for one that isn't known.
@@ -253,12 +253,12 @@ fn hash(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResul
         TemplateError::new(format!("unsupported hash type {kind}"))
             .hint("Known: md5, sha1, sha224, sha256, sha384, sha512.")
     })?;
-    Ok(like(value, found))
+    Ok(with_trust_of(value, found))
 }
 
 fn md5(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("md5")?;
-    Ok(like(
+    Ok(with_trust_of(
         value,
         hex::encode(md5::Md5::digest(text_of(value)?.as_bytes())),
     ))
@@ -266,7 +266,7 @@ fn md5(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult
 
 fn checksum(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("checksum")?;
-    Ok(like(
+    Ok(with_trust_of(
         value,
         hex::encode(sha1::Sha1::digest(text_of(value)?.as_bytes())),
     ))
@@ -302,7 +302,7 @@ fn to_uuid(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
         &text[16..20],
         &text[20..]
     );
-    Ok(like(value, uuid))
+    Ok(with_trust_of(value, uuid))
 }
 
 fn percent(text: &str, keep: &str) -> String {
@@ -343,14 +343,14 @@ fn urlencode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
             }
             pairs
         }
-        other => return Ok(like(value, percent(&text_of(other)?, "/"))),
+        other => return Ok(with_trust_of(value, percent(&text_of(other)?, "/"))),
     };
     let quoted = |text: &str| percent(text, " ").replace(' ', "+");
     let pairs: Vec<String> = pairs
         .iter()
         .map(|(key, value)| format!("{}={}", quoted(key), quoted(value)))
         .collect();
-    Ok(like(value, pairs.join("&")))
+    Ok(with_trust_of(value, pairs.join("&")))
 }
 
 fn urldecode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -375,7 +375,7 @@ fn urldecode(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
             }
         }
     }
-    Ok(like(value, String::from_utf8_lossy(&bytes)))
+    Ok(with_trust_of(value, String::from_utf8_lossy(&bytes)))
 }
 
 /// The parts of a URL, or one of them.
@@ -419,27 +419,27 @@ fn urlsplit(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
             .split_once(':')
             .map_or((address, None), |(host, port)| (host, Some(port))),
     };
-    let optional = |text: Option<&str>| text.map_or(Value::None, |text| like(value, text));
+    let optional = |text: Option<&str>| text.map_or(Value::None, |text| with_trust_of(value, text));
     let parts = Value::record([
-        ("fragment", like(value, fragment)),
+        ("fragment", with_trust_of(value, fragment)),
         (
             "hostname",
             if host.is_empty() {
                 Value::None
             } else {
-                like(value, host.to_lowercase())
+                with_trust_of(value, host.to_lowercase())
             },
         ),
-        ("netloc", like(value, netloc)),
+        ("netloc", with_trust_of(value, netloc)),
         ("password", optional(password)),
-        ("path", like(value, path)),
+        ("path", with_trust_of(value, path)),
         (
             "port",
             port.and_then(|port| port.parse().ok())
                 .map_or(Value::None, Value::Int),
         ),
-        ("query", like(value, question)),
-        ("scheme", like(value, scheme)),
+        ("query", with_trust_of(value, question)),
+        ("scheme", with_trust_of(value, scheme)),
         ("username", optional(username)),
     ]);
     match query.filter(|query| query.truthy()) {

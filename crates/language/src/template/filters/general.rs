@@ -1,13 +1,13 @@
 //! Filters of the collection `community.general` that rearrange what they are given.
 
 use super::select::distinct;
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter, pairs};
 use crate::template::tests::loose_order;
-use crate::value::{Key, Value, add, sorted};
+use crate::value::{Key, Value, add, try_sort};
 use indexmap::IndexMap;
 
 pub(super) const FILTERS: &[FilterEntry] = &[
@@ -141,7 +141,7 @@ fn dict(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResul
 
 fn dict_kv(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [key] = args.bind("dict_kv", ["key"])?;
-    let key = Key::of(&required("dict_kv", "key", key)?)?;
+    let key = Key::from_value(&require_argument("dict_kv", "key", key)?)?;
     Ok(Value::dict(IndexMap::from([(key, value.clone())])))
 }
 
@@ -156,7 +156,7 @@ fn version_sort(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
         true => loose_order(&other.0, &one.0),
         false => loose_order(&one.0, &other.0),
     };
-    let items = sorted(items, &mut order)?;
+    let items = try_sort(items, &mut order)?;
     Ok(Value::list(
         items.into_iter().map(|(_, item)| item).collect(),
     ))
@@ -166,7 +166,7 @@ fn counter(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
     args.none("counter")?;
     let mut counts: IndexMap<Key, i64> = IndexMap::new();
     for item in value.iterate()? {
-        *counts.entry(Key::of(&item)?).or_default() += 1;
+        *counts.entry(Key::from_value(&item)?).or_default() += 1;
     }
     let counts = counts
         .into_iter()
@@ -190,7 +190,7 @@ fn crc32(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
             crc = (crc >> 1) ^ (0xedb8_8320 * (crc & 1));
         }
     }
-    Ok(like(value, format!("{:x}", !crc)))
+    Ok(with_trust_of(value, format!("{:x}", !crc)))
 }
 
 /// Sums (or joined text or lists) of the items so far.
@@ -208,7 +208,7 @@ fn accumulate(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 
 fn groupby_as_dict(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [attribute] = args.bind("groupby_as_dict", ["attribute"])?;
-    let attribute = required("groupby_as_dict", "attribute", attribute)?;
+    let attribute = require_argument("groupby_as_dict", "attribute", attribute)?;
     let mut found = IndexMap::new();
     for (at, item) in value.iterate()?.into_iter().enumerate() {
         if !item.is_mapping() {
@@ -221,7 +221,7 @@ fn groupby_as_dict(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
                 "Attribute not contained in element #{at} of sequence"
             )));
         };
-        if found.insert(Key::of(&key)?, item).is_some() {
+        if found.insert(Key::from_value(&key)?, item).is_some() {
             return Err(TemplateError::new(format!(
                 "Multiple sequence entries have attribute value {}",
                 key.repr()

@@ -5,7 +5,7 @@ use super::regex::{CompiledPattern, PatternFlags};
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::value::{Key, Value};
 use indexmap::IndexMap;
 
@@ -13,7 +13,11 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     filter(
         "keep_keys",
         |_, value, args| {
-            KeySelector::of("keep_keys", args)?.deep("keep_keys", value, KeySelector::keep_selected)
+            KeySelector::from_args("keep_keys", args)?.apply_recursively(
+                "keep_keys",
+                value,
+                KeySelector::keep_selected,
+            )
         },
         (
             "{'a': 1, 'b': {'a': 2, 'c': 3}} | ansible.utils.keep_keys(target=['c'])",
@@ -23,7 +27,11 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     filter(
         "remove_keys",
         |_, value, args| {
-            KeySelector::of("remove_keys", args)?.deep("remove_keys", value, KeySelector::remove)
+            KeySelector::from_args("remove_keys", args)?.apply_recursively(
+                "remove_keys",
+                value,
+                KeySelector::remove,
+            )
         },
         (
             "{'a': 1, 'b': {'a': 2}} | ansible.utils.remove_keys(target=['a'])",
@@ -33,7 +41,11 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     filter(
         "replace_keys",
         |_, value, args| {
-            KeySelector::of("replace_keys", args)?.deep("replace_keys", value, KeySelector::replace)
+            KeySelector::from_args("replace_keys", args)?.apply_recursively(
+                "replace_keys",
+                value,
+                KeySelector::replace,
+            )
         },
         (
             "{'a': {'a': 1}} | ansible.utils.replace_keys(target=[{'before': 'a', 'after': 'z'}])",
@@ -42,7 +54,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     ),
     filter(
         "community.general.keep_keys",
-        |_, value, args| chosen("keep_keys", value, args, true),
+        |_, value, args| filter_keys("keep_keys", value, args, true),
         (
             "[{'a': 1, 'b': 2}] | community.general.keep_keys(target=['a'])",
             "[{'a': 1}]",
@@ -50,7 +62,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     ),
     filter(
         "community.general.remove_keys",
-        |_, value, args| chosen("remove_keys", value, args, false),
+        |_, value, args| filter_keys("remove_keys", value, args, false),
         (
             "[{'a': 1, 'b': 2}] | community.general.remove_keys(target=['a'])",
             "[{'b': 2}]",
@@ -59,8 +71,8 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     filter(
         "community.general.replace_keys",
         |_, value, args| {
-            KeySelector::of("replace_keys", args)?.flat(value, |keys, name| {
-                let found = keys.targets.iter().find(|target| target.is(name));
+            KeySelector::from_args("replace_keys", args)?.rename_keys(value, |keys, name| {
+                let found = keys.targets.iter().find(|target| target.matches_key(name));
                 Some(
                     found
                         .and_then(|target| target.after.clone())
@@ -76,10 +88,10 @@ pub(super) const FILTERS: &[FilterEntry] = &[
 ];
 
 /// The keys that match, or those that don't.
-fn chosen(what: &str, value: &Value, args: CallArgs, wanted: bool) -> EvalResult {
+fn filter_keys(what: &str, value: &Value, args: CallArgs, wanted: bool) -> EvalResult {
     let keep =
         |keys: &KeySelector, name: &str| (keys.matches(name) == wanted).then(|| name.to_owned());
-    KeySelector::of(what, args)?.flat(value, keep)
+    KeySelector::from_args(what, args)?.rename_keys(value, keep)
 }
 
 enum KeyMatch {
@@ -97,7 +109,7 @@ struct KeyTarget {
 }
 
 impl KeyTarget {
-    fn is(&self, name: &str) -> bool {
+    fn matches_key(&self, name: &str) -> bool {
         match &self.how {
             KeyMatch::Equal => name == self.text,
             KeyMatch::StartsWith => name.starts_with(&self.text),
@@ -112,9 +124,9 @@ struct KeySelector {
 }
 
 impl KeySelector {
-    fn of(what: &str, args: CallArgs) -> EvalResult<Self> {
+    fn from_args(what: &str, args: CallArgs) -> EvalResult<Self> {
         let [target, how] = args.bind(what, ["target", "matching_parameter"])?;
-        let target = required(what, "target", target)?;
+        let target = require_argument(what, "target", target)?;
         let how = how.map_or_else(|| Ok("equal".to_owned()), |how| text_of(&how))?;
         let given = match &target {
             Value::Str(_) => vec![target.clone()],
@@ -151,11 +163,15 @@ impl KeySelector {
     }
 
     fn matches(&self, name: &str) -> bool {
-        self.targets.iter().any(|target| target.is(name))
+        self.targets.iter().any(|target| target.matches_key(name))
     }
 
     /// Each dictionary of a list with new names for its keys; None drops one.
-    fn flat(&self, value: &Value, rename: impl Fn(&Self, &str) -> Option<String>) -> EvalResult {
+    fn rename_keys(
+        &self,
+        value: &Value,
+        rename: impl Fn(&Self, &str) -> Option<String>,
+    ) -> EvalResult {
         let mut found = Vec::new();
         for item in value.iterate()? {
             let Some(entries) = item.entries().filter(|_| item.is_mapping()) else {
@@ -175,7 +191,12 @@ impl KeySelector {
         Ok(Value::list(found))
     }
 
-    fn deep(&self, what: &str, value: &Value, run: fn(&Self, &Value) -> EvalResult) -> EvalResult {
+    fn apply_recursively(
+        &self,
+        what: &str,
+        value: &Value,
+        run: fn(&Self, &Value) -> EvalResult,
+    ) -> EvalResult {
         if matches!(value, Value::List(_)) || value.is_mapping() {
             return run(self, value);
         }
@@ -261,7 +282,7 @@ impl KeySelector {
         for target in &self.targets {
             let names: Vec<Key> = entries.keys().cloned().collect();
             for key in names {
-                if target.is(&key.0.to_text())
+                if target.matches_key(&key.0.to_text())
                     && let Some(found) = entries.shift_remove(&key)
                 {
                     let name = target.after.clone().unwrap_or_default();

@@ -1,10 +1,12 @@
 //! Filters of lists and of whatever has items.
 
 use super::select::{attribute_of, count_of, distinct};
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, flag, int_of, optional_int, required, text_of};
+use crate::template::eval::args::{
+    CallArgs, flag, int_of, optional_int, require_argument, text_of,
+};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::{OperatorText, Value, ValueError, slice as cut};
 
@@ -136,14 +138,22 @@ fn join(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
 fn reverse(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("reverse")?;
     if let Value::Str(text) = value {
-        return Ok(like(value, text.text.chars().rev().collect::<String>()));
+        return Ok(with_trust_of(
+            value,
+            text.text.chars().rev().collect::<String>(),
+        ));
     }
     Ok(cut(&Value::list(value.iterate()?), None, None, Some(-1))?)
 }
 
 fn batch(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [size, fill] = args.bind("batch", ["linecount", "fill_with"])?;
-    let size = count_of("batch()", Some(required("batch", "linecount", size)?), 1)?.max(1);
+    let size = count_of(
+        "batch()",
+        Some(require_argument("batch", "linecount", size)?),
+        1,
+    )?
+    .max(1);
     let mut rows = Vec::new();
     for row in value.iterate()?.chunks(size) {
         let mut row = row.to_vec();
@@ -158,7 +168,12 @@ fn batch(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
 /// So many columns of nearly the same length.
 fn slice(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [slices, fill] = args.bind("slice", ["slices", "fill_with"])?;
-    let slices = count_of("slice()", Some(required("slice", "slices", slices)?), 1)?.max(1);
+    let slices = count_of(
+        "slice()",
+        Some(require_argument("slice", "slices", slices)?),
+        1,
+    )?
+    .max(1);
     let items = value.iterate()?;
     let (size, longer) = (items.len() / slices, items.len() % slices);
     let mut at = 0;
@@ -184,12 +199,12 @@ fn flatten(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
     let levels = optional_int("levels", levels)?;
     let skip_nulls = flag(skip_nulls.as_ref(), true)?;
     let mut out = Vec::new();
-    flat(&value.iterate()?, levels, skip_nulls, &mut out, 0)?;
+    flatten_into(&value.iterate()?, levels, skip_nulls, &mut out, 0)?;
     Ok(Value::list(out))
 }
 
 /// The items of lists in lists, down to some level.
-pub(super) fn flat(
+pub(super) fn flatten_into(
     items: &[Value],
     levels: Option<i64>,
     skip_nulls: bool,
@@ -211,7 +226,7 @@ pub(super) fn flat(
             Value::Undefined(missing) => return Err(ValueError::undefined(missing).into()),
             Value::List(_) | Value::Tuple(_) if levels.is_none_or(|levels| levels >= 1) => {
                 let levels = levels.map(|levels| levels - 1);
-                flat(&item.iterate()?, levels, skip_nulls, out, depth + 1)?;
+                flatten_into(&item.iterate()?, levels, skip_nulls, out, depth + 1)?;
             }
             other => out.push(other.clone()),
         }
@@ -222,7 +237,7 @@ pub(super) fn flat(
 /// The other list of a filter that compares two.
 fn other_list(what: &str, args: CallArgs) -> EvalResult<Vec<Value>> {
     let [other] = args.bind(what, ["b"])?;
-    Ok(required(what, "b", other)?.iterate()?)
+    Ok(require_argument(what, "b", other)?.iterate()?)
 }
 
 fn union(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -232,7 +247,7 @@ fn union(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
 }
 
 /// Distinct items of one list that are, or aren't, in another.
-fn compared(items: &[Value], other: &[Value], wanted: bool) -> Vec<Value> {
+fn filter_by_membership(items: &[Value], other: &[Value], wanted: bool) -> Vec<Value> {
     let kept: Vec<Value> = items
         .iter()
         .filter(|item| other.contains(item) == wanted)
@@ -242,7 +257,7 @@ fn compared(items: &[Value], other: &[Value], wanted: bool) -> Vec<Value> {
 }
 
 fn intersect(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
-    Ok(Value::list(compared(
+    Ok(Value::list(filter_by_membership(
         &value.iterate()?,
         &other_list("intersect", args)?,
         true,
@@ -250,7 +265,7 @@ fn intersect(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
 }
 
 fn difference(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
-    Ok(Value::list(compared(
+    Ok(Value::list(filter_by_membership(
         &value.iterate()?,
         &other_list("difference", args)?,
         false,
@@ -259,8 +274,8 @@ fn difference(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 
 fn symmetric_difference(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let (one, other) = (value.iterate()?, other_list("symmetric_difference", args)?);
-    let mut items = compared(&one, &other, false);
-    items.extend(compared(&other, &one, false));
+    let mut items = filter_by_membership(&one, &other, false);
+    items.extend(filter_by_membership(&other, &one, false));
     Ok(Value::list(items))
 }
 
@@ -331,7 +346,7 @@ fn permutations(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
 
 fn combinations(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [size] = args.bind("combinations", ["r"])?;
-    let size = count_of("r", Some(required("combinations", "r", size)?), 0)?;
+    let size = count_of("r", Some(require_argument("combinations", "r", size)?), 0)?;
     let mut out = Vec::new();
     arrange(&value.iterate()?, size, &mut Vec::new(), &mut out, true)?;
     Ok(Value::list(out))

@@ -202,7 +202,7 @@ const COLLECTIONS: [&str; 8] = [
 ];
 
 /// The name without its collection.
-pub fn short(name: &str) -> &str {
+pub fn short_name(name: &str) -> &str {
     let prefix = COLLECTIONS
         .iter()
         .find_map(|prefix| name.strip_prefix(prefix));
@@ -223,7 +223,10 @@ static TABLE: LazyLock<HashMap<&'static str, &'static FilterEntry>> = LazyLock::
 
 fn find(name: &str) -> Option<&'static FilterEntry> {
     // Some names are those of different filters in different collections: the full name first.
-    TABLE.get(name).or_else(|| TABLE.get(short(name))).copied()
+    TABLE
+        .get(name)
+        .or_else(|| TABLE.get(short_name(name)))
+        .copied()
 }
 
 /// Why a name is no filter; None when it is one.
@@ -231,7 +234,7 @@ pub fn problem(name: &str) -> Option<TemplateError> {
     if find(name).is_some() {
         return None;
     }
-    let own = short(name);
+    let own = short_name(name);
     if let Some((_, advice)) = REFUSED.iter().find(|(refused, _)| *refused == own) {
         return Some(
             TemplateError::new(format!("the filter '{name}' isn't supported")).hint(*advice),

@@ -1,10 +1,10 @@
 //! Filters that look into values by paths and places, change them there, and name them.
 
 use super::encoding::digest;
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::template::eval::json::{JsonStyle, dump};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::template::{syntax, tests};
@@ -52,7 +52,7 @@ pub(in crate::template) fn index_of(
 ) -> EvalResult {
     let names = ["test", "value", "key", "fail_on_missing", "wantlist"];
     let [test, wanted, key, strict, list] = args.bind("index_of", names)?;
-    let test = text_of(&required("index_of", "test", test)?)?;
+    let test = text_of(&require_argument("index_of", "test", test)?)?;
     let given = |value: Option<Value>| value.filter(|value| !matches!(value, Value::None));
     let (wanted, key) = (given(wanted), given(key));
     let strict = strict.is_some_and(|strict| strict.truthy());
@@ -82,7 +82,7 @@ pub(in crate::template) fn index_of(
                 None => continue,
             },
         };
-        let args = CallArgs::of(wanted.iter().cloned().collect());
+        let args = CallArgs::from_positional(wanted.iter().cloned().collect());
         if tests::apply(interp, &test, &item, args)? {
             found.push(Value::Int(i64::try_from(at).unwrap_or(i64::MAX)));
         }
@@ -101,12 +101,12 @@ pub(in crate::template) fn get_path(
     args: CallArgs,
 ) -> EvalResult {
     let [path, list] = args.bind("get_path", ["path", "wantlist"])?;
-    let path = text_of(&required("get_path", "path", path)?)?;
+    let path = text_of(&require_argument("get_path", "path", path)?)?;
     let dot = if path.starts_with('[') { "" } else { "." };
     let text = format!("{{{{ whole{dot}{path} }}}}");
     let parsed = syntax::template(&text, &syntax::SyntaxOptions::default())?;
     let vars = IndexMap::from([("whole".to_owned(), value.clone())]);
-    let found = interp.other(&vars, &parsed, &text, true)?;
+    let found = interp.render_other(&vars, &parsed, &text, true)?;
     Ok(match list.is_some_and(|list| list.truthy()) {
         true => Value::list(vec![found]),
         false => found,
@@ -186,7 +186,7 @@ fn unicode_normalize(_: &mut TemplateInterpreter, value: &Value, args: CallArgs)
             );
         }
     };
-    Ok(like(value, normal))
+    Ok(with_trust_of(value, normal))
 }
 
 /// Attributes of HTML and XML: ` name="value"` of each that is neither nothing nor undefined.

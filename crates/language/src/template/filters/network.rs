@@ -1,9 +1,9 @@
 //! Filters of IP addresses and networks, as in the collection `ansible.utils`.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, int_of, required, text_of};
+use crate::template::eval::args::{CallArgs, int_of, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 use num_bigint::BigInt;
@@ -311,7 +311,7 @@ fn answer(net: NetworkAddress, value: &Value, query: &Value) -> EvalResult {
 
 /// Questions about the address in its network and the network's size; None when this isn't one.
 fn sizes(net: NetworkAddress, value: &Value, query: &str) -> Option<Value> {
-    let text = |text: String| like(value, text);
+    let text = |text: String| with_trust_of(value, text);
     let when = |holds: bool, answer: Value| if holds { answer } else { Value::None };
     let sized = |at: u128| text(format!("{}/{}", net.show(at), net.prefix));
     let all = if net.v6 {
@@ -356,7 +356,7 @@ fn sizes(net: NetworkAddress, value: &Value, query: &str) -> Option<Value> {
 
 /// Questions about the kind of the address and other forms of it; None when this isn't one.
 fn kinds(net: NetworkAddress, value: &Value, query: &str) -> EvalResult<Option<Value>> {
-    let text = |text: String| like(value, text);
+    let text = |text: String| with_trust_of(value, text);
     let when = |holds: bool| if holds { value.clone() } else { Value::None };
     Ok(Some(match query {
         "" if matches!(value, Value::Str(text) if text.text.contains(['.', ':'])) => value.clone(),
@@ -397,7 +397,7 @@ fn neighbours(net: NetworkAddress, value: &Value, query: &str) -> EvalResult {
     if !net.sized {
         return Err(TemplateError::new("Not a network address"));
     }
-    let text = |at: u128| like(value, net.show(at));
+    let text = |at: u128| with_trust_of(value, net.show(at));
     if query == "peer" {
         let other = match net.host_bits() {
             1 => Some(net.value ^ 1),
@@ -420,7 +420,7 @@ fn neighbours(net: NetworkAddress, value: &Value, query: &str) -> EvalResult {
         "last_usable" => text(last),
         "next_usable" => usable(net.value.checked_add(1)),
         "previous_usable" => usable(net.value.checked_sub(1)),
-        _ => like(value, format!("{}-{}", net.show(first), net.show(last))),
+        _ => with_trust_of(value, format!("{}-{}", net.show(first), net.show(last))),
     })
 }
 
@@ -436,7 +436,7 @@ fn by_index(net: NetworkAddress, value: &Value, index: i64) -> Value {
         net.network().checked_add(offset)
     };
     match found.filter(|at| (net.network()..=net.last()).contains(at)) {
-        Some(at) => like(value, format!("{}/{}", net.show(at), net.prefix)),
+        Some(at) => with_trust_of(value, format!("{}/{}", net.show(at), net.prefix)),
         None => NO,
     }
 }
@@ -456,19 +456,19 @@ fn reverse_name(net: NetworkAddress) -> String {
 /// Addresses of version 6 in brackets; everything else as it is.
 fn ipwrap(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.bind("ipwrap", ["query"])?;
-    wrapped(value)
+    wrap_ipv6(value)
 }
 
-fn wrapped(value: &Value) -> EvalResult {
+fn wrap_ipv6(value: &Value) -> EvalResult {
     if matches!(value, Value::List(_) | Value::Tuple(_)) {
         let items = value.iterate()?;
-        let items: Result<_, _> = items.iter().map(wrapped).collect();
+        let items: Result<_, _> = items.iter().map(wrap_ipv6).collect();
         return Ok(Value::list(items?));
     }
     let Some(net) = NetworkAddress::of_value(value).filter(|net| net.v6) else {
         return Ok(value.clone());
     };
-    Ok(like(
+    Ok(with_trust_of(
         value,
         if net.sized {
             format!("[{}]/{}", net.address(), net.prefix)
@@ -487,7 +487,7 @@ fn ipsubnet(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     let size = match size {
         None => {
             let text = format!("{}/{}", net.show(net.network()), net.prefix);
-            return Ok(like(value, text));
+            return Ok(with_trust_of(value, text));
         }
         Some(size) => text_of(&size)?,
     };
@@ -506,7 +506,7 @@ fn ipsubnet(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
         }
         let around = NetworkAddress { prefix, ..net };
         let text = format!("{}/{prefix}", net.show(around.network()));
-        return Ok(like(value, text));
+        return Ok(with_trust_of(value, text));
     }
     if !(net.prefix..=net.bits()).contains(&prefix) {
         return match index {
@@ -516,20 +516,20 @@ fn ipsubnet(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     }
     let count = 1u128.checked_shl(prefix - net.prefix).unwrap_or(u128::MAX);
     let number = match index {
-        None => return Ok(like(value, count.to_string())),
+        None => return Ok(with_trust_of(value, count.to_string())),
         Some(index) if index < 0 => count.checked_sub(u128::from(index.unsigned_abs())),
         Some(index) => Some(u128::from(index.unsigned_abs())).filter(|number| *number < count),
     };
     let step = 1u128.checked_shl(net.bits() - prefix).unwrap_or(0);
     Ok(number.map_or(NO, |number| {
         let at = net.network() + number * step;
-        like(value, format!("{}/{prefix}", net.show(at)))
+        with_trust_of(value, format!("{}/{prefix}", net.show(at)))
     }))
 }
 
 fn ipmath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [amount] = args.bind("ipmath", ["amount"])?;
-    let amount = required("ipmath", "amount", amount)?;
+    let amount = require_argument("ipmath", "amount", amount)?;
     let amount = int_of("amount", &amount)?;
     let Some(net) = NetworkAddress::of_value(value) else {
         return Err(TemplateError::new(format!(
@@ -543,7 +543,7 @@ fn ipmath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
         net.value.checked_add(u128::from(amount.unsigned_abs()))
     };
     moved
-        .map(|moved| like(value, net.show(moved)))
+        .map(|moved| with_trust_of(value, net.show(moved)))
         .ok_or_else(|| TemplateError::new("ipmath: the address is out of range"))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, optional_int, required, text_of};
+use crate::template::eval::args::{CallArgs, optional_int, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::{Value, ValueError, add, float_repr, neg};
 use num_bigint::BigInt;
@@ -254,7 +254,7 @@ fn log(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult
 
 fn pow(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [power] = args.bind("pow", ["y"])?;
-    let power = number("pow", &required("pow", "y", power)?)?;
+    let power = number("pow", &require_argument("pow", "y", power)?)?;
     let base = number("pow", value)?;
     let result = base.powf(power);
     if result.is_infinite() && base.is_finite() && power.is_finite() {

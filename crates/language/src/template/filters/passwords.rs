@@ -1,7 +1,7 @@
 //! `password_hash`: the hashes of crypt(3) with SHA-512, SHA-256, MD5 and bcrypt, as passlib makes them.
 //! Algorithms: <https://www.akkadia.org/drepper/SHA-crypt.txt>, and FreeBSD's MD5-crypt.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, bcrypt, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, optional_int, text_of};
@@ -35,7 +35,10 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
             ident: given(ident).map(|ident| text_of(&ident)).transpose()?,
         };
         interp.trail.changing |= wanted.salt.is_none();
-        return Ok(like(value, bcrypt::hash(secret.as_bytes(), &wanted)?));
+        return Ok(with_trust_of(
+            value,
+            bcrypt::hash(secret.as_bytes(), &wanted)?,
+        ));
     }
     let (longest, default_rounds) = match kind.trim_end_matches("_crypt") {
         "sha512" => (16, 656_000),
@@ -65,7 +68,7 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
     let rounds = optional_int("rounds", rounds)?.unwrap_or(default_rounds);
     let (secret, salt) = (secret.as_bytes(), salt.as_str());
     if kind.starts_with("md5") {
-        return Ok(like(value, md5_crypt(secret, salt)));
+        return Ok(with_trust_of(value, md5_crypt(secret, salt)));
     }
     let Some(rounds) = u32::try_from(rounds)
         .ok()
@@ -75,7 +78,7 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
             "{kind} takes 1000 to 999999999 rounds, not {rounds}"
         )));
     };
-    Ok(like(
+    Ok(with_trust_of(
         value,
         match kind.starts_with("sha512") {
             true => sha_crypt::<Sha512>("6", secret, salt, rounds, &ORDER_512),

@@ -2,7 +2,7 @@
 
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 use serde_json::Value as Json;
@@ -42,8 +42,8 @@ fn json_patch(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     let names = ["op", "path", "value", "from", "fail_test"];
     let [op, path, new, from, fail] = args.bind("json_patch", names)?;
     let operation = PatchOperation {
-        op: text_of(&required("json_patch", "op", op)?)?,
-        path: text_of(&required("json_patch", "path", path)?)?,
+        op: text_of(&require_argument("json_patch", "op", op)?)?,
+        path: text_of(&require_argument("json_patch", "path", path)?)?,
         from: from
             .filter(|from| !matches!(from, Value::None))
             .map(|from| text_of(&from))
@@ -51,12 +51,12 @@ fn json_patch(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
         value: new.map(|new| new.to_json()),
     };
     let fail = fail.is_some_and(|fail| fail.truthy());
-    patched("json_patch", value, &[operation], fail)
+    apply_operations("json_patch", value, &[operation], fail)
 }
 
 fn json_patch_recipe(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [operations, fail] = args.bind("json_patch_recipe", ["operations", "fail_test"])?;
-    let operations = required("json_patch_recipe", "operations", operations)?;
+    let operations = require_argument("json_patch_recipe", "operations", operations)?;
     let mut all = Vec::new();
     for item in operations.iterate()? {
         let text = |name: &str| item.get(name).map(|text| text.to_text());
@@ -73,11 +73,16 @@ fn json_patch_recipe(_: &mut TemplateInterpreter, value: &Value, args: CallArgs)
         });
     }
     let fail = fail.is_some_and(|fail| fail.truthy());
-    patched("json_patch_recipe", value, &all, fail)
+    apply_operations("json_patch_recipe", value, &all, fail)
 }
 
 /// The value after all operations; None when a test doesn't hold and that is no failure.
-fn patched(what: &str, value: &Value, operations: &[PatchOperation], fail: bool) -> EvalResult {
+fn apply_operations(
+    what: &str,
+    value: &Value,
+    operations: &[PatchOperation],
+    fail: bool,
+) -> EvalResult {
     let mut json = match value {
         Value::Str(text) => serde_json::from_str(&text.text)
             .map_err(|error| TemplateError::new(format!("{what}: no JSON: {error}")))?,

@@ -1,6 +1,6 @@
 //! Filters of paths on the controller.
 
-use super::text::{like, only_text};
+use super::text::{only_text, with_trust_of};
 use super::{FilterEntry, filter};
 use crate::path::{normalize, real};
 use crate::template::TemplateError;
@@ -42,7 +42,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
 fn basename(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("basename")?;
     let path = only_text("a path", value)?;
-    Ok(like(value, path.rsplit('/').next().unwrap_or("")))
+    Ok(with_trust_of(value, path.rsplit('/').next().unwrap_or("")))
 }
 
 fn dirname(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -50,7 +50,10 @@ fn dirname(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
     let path = only_text("a path", value)?;
     let head = path.rfind('/').map_or("", |at| &path[..=at]);
     let trimmed = head.trim_end_matches('/');
-    Ok(like(value, if trimmed.is_empty() { head } else { trimmed }))
+    Ok(with_trust_of(
+        value,
+        if trimmed.is_empty() { head } else { trimmed },
+    ))
 }
 
 fn splitext(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -60,14 +63,14 @@ fn splitext(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     let begin = name + path[name..].len() - path[name..].trim_start_matches('.').len();
     let at = path[begin..].rfind('.').map_or(path.len(), |at| begin + at);
     Ok(Value::tuple(vec![
-        like(value, &path[..at]),
-        like(value, &path[at..]),
+        with_trust_of(value, &path[..at]),
+        with_trust_of(value, &path[at..]),
     ]))
 }
 
 fn normpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("normpath")?;
-    Ok(like(value, normalize(&text_of(value)?)))
+    Ok(with_trust_of(value, normalize(&text_of(value)?)))
 }
 
 /// An absolute path, from the directory of the command when it is relative.
@@ -82,7 +85,7 @@ fn absolute(path: &str) -> String {
 fn realpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("realpath")?;
     let path = real(Path::new(&text_of(value)?));
-    Ok(like(value, path.to_string_lossy()))
+    Ok(with_trust_of(value, path.to_string_lossy()))
 }
 
 fn relpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -103,7 +106,7 @@ fn relpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
     let mut parts = vec!["..".to_owned(); start.len() - common];
     parts.extend_from_slice(&path[common..]);
     let joined = parts.join("/");
-    Ok(like(
+    Ok(with_trust_of(
         value,
         if joined.is_empty() {
             ".".to_owned()
@@ -117,7 +120,7 @@ fn expanduser(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
     args.none("expanduser")?;
     let settings = interp.templar.settings();
     let path = settings.expand_home(&text_of(value)?);
-    Ok(like(value, path.to_string_lossy()))
+    Ok(with_trust_of(value, path.to_string_lossy()))
 }
 
 fn expandvars(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -145,7 +148,7 @@ fn expandvars(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
         rest = &rest[at + whole.len()..];
     }
     out.push_str(rest);
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 fn path_join(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -166,7 +169,7 @@ fn path_join(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
             out.push_str(&part);
         }
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 fn commonpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -193,7 +196,7 @@ fn commonpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
         return Err(TemplateError::new("commonpath() arg is an empty sequence"));
     };
     let root = if absolute { "/" } else { "" };
-    Ok(like(value, format!("{root}{}", common.join("/"))))
+    Ok(with_trust_of(value, format!("{root}{}", common.join("/"))))
 }
 
 /// Files on the controller that fit a pattern.
@@ -201,7 +204,10 @@ fn fileglob(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     args.none("fileglob")?;
     let found = files(&text_of(value)?)?;
     Ok(Value::list(
-        found.into_iter().map(|path| like(value, path)).collect(),
+        found
+            .into_iter()
+            .map(|path| with_trust_of(value, path))
+            .collect(),
     ))
 }
 

@@ -1,6 +1,6 @@
 //! `pprint`: values as Python's `pprint` writes them, 80 columns wide, keys in order.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::eval::args::CallArgs;
 use crate::template::eval::{EvalResult, TemplateInterpreter};
@@ -21,7 +21,7 @@ fn pprint(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
     }
     let mut out = String::new();
     write(&mut out, value, 0, 0, 1);
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 /// The entries of a dictionary by their keys; keys of different types by the names of these.
@@ -39,17 +39,23 @@ fn in_order(value: &Value) -> Vec<(Value, Value)> {
 }
 
 /// On one line.
-fn flat(value: &Value) -> String {
-    let all = |items: &[Value]| items.iter().map(flat).collect::<Vec<_>>().join(", ");
+fn format_on_one_line(value: &Value) -> String {
+    let all = |items: &[Value]| {
+        items
+            .iter()
+            .map(format_on_one_line)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     match value {
         Value::List(items) => format!("[{}]", all(&read(items))),
-        Value::Tuple(items) if items.len() == 1 => format!("({},)", flat(&items[0])),
+        Value::Tuple(items) if items.len() == 1 => format!("({},)", format_on_one_line(&items[0])),
         Value::Tuple(items) => format!("({})", all(items)),
         Value::Dict(_) => {
             let entries = in_order(value);
-            let entries = entries
-                .iter()
-                .map(|(key, value)| format!("{}: {}", flat(key), flat(value)));
+            let entries = entries.iter().map(|(key, value)| {
+                format!("{}: {}", format_on_one_line(key), format_on_one_line(value))
+            });
             format!("{{{}}}", entries.collect::<Vec<_>>().join(", "))
         }
         other => other.repr(),
@@ -67,7 +73,7 @@ fn width(text: &str) -> usize {
 
 /// Writes a value that begins in column `indent`; `after` more characters follow it on its last line.
 fn write(out: &mut String, value: &Value, indent: usize, after: usize, level: u32) {
-    let line = flat(value);
+    let line = format_on_one_line(value);
     if width(&line) <= WIDTH.saturating_sub(indent + after) {
         out.push_str(&line);
         return;
@@ -78,7 +84,7 @@ fn write(out: &mut String, value: &Value, indent: usize, after: usize, level: u3
             let entries = in_order(value);
             let count = entries.len();
             for (at, (key, value)) in entries.iter().enumerate() {
-                let key = flat(key);
+                let key = format_on_one_line(key);
                 out.push_str(&key);
                 out.push_str(": ");
                 let after = if at + 1 == count { after + 1 } else { 1 };

@@ -236,7 +236,7 @@ fn random_mac(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
         out.push(':');
         out.push_str(digits.get(2 * at..2 * at + 2).unwrap_or("00"));
     }
-    Ok(super::text::like(value, out))
+    Ok(super::text::with_trust_of(value, out))
 }
 
 fn shuffle(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {

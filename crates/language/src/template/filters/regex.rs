@@ -1,9 +1,9 @@
 //! Filters of regular expressions, in Python's dialect.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, flag, optional_int, required, text_of};
+use crate::template::eval::args::{CallArgs, flag, optional_int, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::{OperatorText, Value, read, write};
 use fancy_regex::{Captures, Regex};
@@ -84,11 +84,15 @@ impl CompiledPattern {
     }
 
     fn first<'t>(&self, text: &'t str) -> EvalResult<Option<Captures<'t, str>>> {
-        self.0.captures(text).map_err(|error| failed(&error))
+        self.0
+            .captures(text)
+            .map_err(|error| backtracking_error(&error))
     }
 
     pub fn is_found(&self, text: &str) -> EvalResult<bool> {
-        self.0.is_match(text).map_err(|error| failed(&error))
+        self.0
+            .is_match(text)
+            .map_err(|error| backtracking_error(&error))
     }
 
     /// Python's `match`: only at the start of the text.
@@ -100,7 +104,9 @@ impl CompiledPattern {
                 // A shorter alternative may still begin there.
                 let anchored = Regex::new(&format!("\\A(?:{})", self.0.as_str()));
                 anchored.map_or(Ok(false), |regex| {
-                    regex.is_match(text).map_err(|error| failed(&error))
+                    regex
+                        .is_match(text)
+                        .map_err(|error| backtracking_error(&error))
                 })
             }
             None => Ok(false),
@@ -108,7 +114,7 @@ impl CompiledPattern {
     }
 }
 
-fn failed(error: &fancy_regex::Error) -> TemplateError {
+fn backtracking_error(error: &fancy_regex::Error) -> TemplateError {
     TemplateError::new(format!(
         "the regular expression takes too long on this text: {error}"
     ))
@@ -298,7 +304,7 @@ fn regex_replace(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> 
     let mut at = 0;
     let mut made = 0;
     for found in pattern.0.captures_iter(text.as_str()) {
-        let found = found.map_err(|error| failed(&error))?;
+        let found = found.map_err(|error| backtracking_error(&error))?;
         let Some(all) = found.get(0) else {
             continue;
         };
@@ -328,7 +334,7 @@ fn regex_search(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) 
     };
     args.no_more_names("regex_search", &["ignorecase", "multiline"])?;
     let mut given = args.positional.into_iter();
-    let pattern = text_of(&required("regex_search", "regex", given.next())?)?;
+    let pattern = text_of(&require_argument("regex_search", "regex", given.next())?)?;
     let pattern = CompiledPattern::new(&pattern, flags)?;
     let text = text_of(value)?;
     let mut names = Vec::new();
@@ -358,10 +364,15 @@ fn regex_search(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) 
             Ok(_) => return Err(TemplateError::new("no such group")),
             Err(_) => found.name(&name),
         };
-        groups.push(matched.map_or(Value::None, |matched| like(value, matched.as_str())));
+        groups.push(matched.map_or(Value::None, |matched| {
+            with_trust_of(value, matched.as_str())
+        }));
     }
     if groups.is_empty() {
-        return Ok(like(value, found.get(0).map_or("", |all| all.as_str())));
+        return Ok(with_trust_of(
+            value,
+            found.get(0).map_or("", |all| all.as_str()),
+        ));
     }
     Ok(Value::list(groups))
 }
@@ -373,13 +384,14 @@ fn regex_findall(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> 
         ignore_case: flag(ignore_case.as_ref(), false)?,
         multi_line: flag(multi_line.as_ref(), false)?,
     };
-    let pattern = text_of(&required("regex_findall", "regex", pattern)?)?;
+    let pattern = text_of(&require_argument("regex_findall", "regex", pattern)?)?;
     let pattern = CompiledPattern::new(&pattern, flags)?;
     let text = text_of(value)?;
     let mut out = Vec::new();
     for found in pattern.0.captures_iter(text.as_str()) {
-        let found = found.map_err(|error| failed(&error))?;
-        let group = |at: usize| like(value, found.get(at).map_or("", |matched| matched.as_str()));
+        let found = found.map_err(|error| backtracking_error(&error))?;
+        let group =
+            |at: usize| with_trust_of(value, found.get(at).map_or("", |matched| matched.as_str()));
         out.push(match found.len() {
             0 | 1 => group(0),
             2 => group(1),
@@ -410,7 +422,7 @@ fn regex_escape(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
         }
         out.push(c);
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 #[cfg(test)]

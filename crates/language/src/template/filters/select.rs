@@ -78,7 +78,7 @@ pub fn attribute_of(
 }
 
 /// What ignores case when it is compared.
-fn folded(value: Value, case_sensitive: bool) -> Value {
+fn fold_case(value: Value, case_sensitive: bool) -> Value {
     match value {
         Value::Str(text) if !case_sensitive => Value::from(text.text.to_lowercase()),
         other => other,
@@ -119,7 +119,7 @@ fn map(interp: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> E
 }
 
 /// The items for which a test holds, or doesn't.
-fn chosen(
+fn select_items(
     interp: &mut TemplateInterpreter,
     value: &Value,
     mut args: CallArgs,
@@ -149,11 +149,11 @@ fn chosen(
 }
 
 fn select(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
-    chosen(interp, value, args, None, true)
+    select_items(interp, value, args, None, true)
 }
 
 fn reject(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
-    chosen(interp, value, args, None, false)
+    select_items(interp, value, args, None, false)
 }
 
 fn by_attribute(
@@ -166,7 +166,7 @@ fn by_attribute(
         return Err(TemplateError::new("Missing parameter for attribute name"));
     }
     let attribute = args.positional.remove(0);
-    chosen(interp, value, args, Some(&attribute), wanted)
+    select_items(interp, value, args, Some(&attribute), wanted)
 }
 
 fn selectattr(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -194,7 +194,7 @@ fn sort(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
         &mut items,
         |item| {
             if attributes.is_empty() {
-                return Ok(folded(item.clone(), case));
+                return Ok(fold_case(item.clone(), case));
             }
             let mut keys = Vec::new();
             for attribute in &attributes {
@@ -202,7 +202,7 @@ fn sort(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
                 if let (Value::Undefined(missing), false) = (&found, alone) {
                     return Err(ValueError::undefined(missing).into());
                 }
-                keys.push(folded(found, case));
+                keys.push(fold_case(found, case));
             }
             Ok(Value::list(keys))
         },
@@ -219,8 +219,8 @@ fn unique(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Ev
     let mut seen = indexmap::IndexSet::new();
     let mut kept: Vec<Value> = Vec::new();
     for item in &items {
-        let key = folded(attribute_of(interp, item, attribute.as_ref())?, case);
-        match Key::of(&key) {
+        let key = fold_case(attribute_of(interp, item, attribute.as_ref())?, case);
+        match Key::from_value(&key) {
             Ok(key) => {
                 if seen.insert(key) {
                     kept.push(item.clone());
@@ -241,7 +241,7 @@ fn unique(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Ev
 
 /// Items that are different, in the order in which they came.
 pub fn distinct(items: &[Value]) -> Vec<Value> {
-    let keys: Result<Vec<Key>, _> = items.iter().map(Key::of).collect();
+    let keys: Result<Vec<Key>, _> = items.iter().map(Key::from_value).collect();
     if let Ok(keys) = keys {
         let unique: indexmap::IndexSet<Key> = keys.into_iter().collect();
         return unique.into_iter().map(|key| key.0).collect();
@@ -265,7 +265,7 @@ fn groupby(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
         if let (true, Some(default)) = (key.is_undefined(), &default) {
             key = default.clone();
         }
-        keyed.push(Value::tuple(vec![folded(key.clone(), case), key, item]));
+        keyed.push(Value::tuple(vec![fold_case(key.clone(), case), key, item]));
     }
     let first = |pair: &Value| Ok(pair.get_item(&Value::Int(0)).unwrap_or(Value::None));
     sorted(&mut keyed, first, false)?;
@@ -276,7 +276,7 @@ fn groupby(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
             continue;
         };
         let group = groups
-            .entry(Key::of(folded)?)
+            .entry(Key::from_value(folded)?)
             .or_insert_with(|| (key.clone(), Vec::new()));
         group.1.push(item.clone());
     }
@@ -301,7 +301,7 @@ fn extreme(
     let case = flag(case.as_ref(), false)?;
     let mut best: Option<(Value, Value)> = None;
     for item in value.iterate()? {
-        let key = folded(attribute_of(interp, &item, attribute.as_ref())?, case);
+        let key = fold_case(attribute_of(interp, &item, attribute.as_ref())?, case);
         let better = match &best {
             None => true,
             Some((known, _)) => {
@@ -334,7 +334,7 @@ fn max(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
 /// Only attributes, never items.
 fn attr(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [name] = args.bind("attr", ["name"])?;
-    let name = text_of(&crate::template::eval::args::required(
+    let name = text_of(&crate::template::eval::args::require_argument(
         "attr", "name", name,
     )?)?;
     Ok(interp.only_attribute(value, &name))

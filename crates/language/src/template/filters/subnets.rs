@@ -1,10 +1,10 @@
 //! Filters of `ansible.utils` that count and compare addresses in networks, and those of hardware addresses.
 
 use super::network::{NO, NetworkAddress};
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, int_of, required, text_of};
+use crate::template::eval::args::{CallArgs, int_of, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 use num_bigint::BigInt;
@@ -17,7 +17,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     ),
     filter(
         "network_in_usable",
-        |_, value, args| within("network_in_usable", value, args, true),
+        |_, value, args| test_containment("network_in_usable", value, args, true),
         (
             "'10.0.0.0/24' | ansible.utils.network_in_usable('10.0.0.255')",
             "False",
@@ -25,7 +25,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
     ),
     filter(
         "network_in_network",
-        |_, value, args| within("network_in_network", value, args, false),
+        |_, value, args| test_containment("network_in_network", value, args, false),
         (
             "'10.0.0.0/24' | ansible.utils.network_in_network('10.0.0.255')",
             "True",
@@ -137,7 +137,7 @@ fn nthhost(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
             .checked_add(offset)
             .filter(|at| *at <= net.last())
     };
-    Ok(found.map_or(NO, |at| like(value, net.show(at))))
+    Ok(found.map_or(NO, |at| with_trust_of(value, net.show(at))))
 }
 
 /// All of a network, or what machines can have of it.
@@ -150,20 +150,20 @@ fn span(net: NetworkAddress, usable: bool) -> (u128, u128) {
     }
 }
 
-fn within(what: &str, value: &Value, args: CallArgs, usable: bool) -> EvalResult {
+fn test_containment(what: &str, value: &Value, args: CallArgs, usable: bool) -> EvalResult {
     let [inner] = args.bind(what, ["test"])?;
-    let inner = required(what, "test", inner)?;
+    let inner = require_argument(what, "test", inner)?;
     let (Some(outer), Some(inner)) = (
         NetworkAddress::of_value(value),
         NetworkAddress::of_value(&inner),
     ) else {
         return Ok(NO);
     };
-    Ok(Value::Bool(holds(outer, inner, usable)))
+    Ok(Value::Bool(contains_network(outer, inner, usable)))
 }
 
 /// True when every address of one network, or the one address, is in the other.
-fn holds(outer: NetworkAddress, inner: NetworkAddress, usable: bool) -> bool {
+fn contains_network(outer: NetworkAddress, inner: NetworkAddress, usable: bool) -> bool {
     let inner_span = if inner.is_network() {
         span(inner, false)
     } else {
@@ -175,7 +175,7 @@ fn holds(outer: NetworkAddress, inner: NetworkAddress, usable: bool) -> bool {
 
 fn neighbour_subnet(what: &str, value: &Value, args: CallArgs, sign: i64) -> EvalResult {
     let [offset] = args.bind(what, ["offset"])?;
-    let offset = int_of("offset", &required(what, "offset", offset)?)?;
+    let offset = int_of("offset", &require_argument(what, "offset", offset)?)?;
     let Some(net) = NetworkAddress::of_value(value) else {
         return Ok(NO);
     };
@@ -192,7 +192,7 @@ fn neighbour_subnet(what: &str, value: &Value, args: CallArgs, sign: i64) -> Eva
         None => net.value.checked_sub(u128::from(offset.unsigned_abs())),
     };
     let found = found.filter(|at| (first..=last).contains(at));
-    Ok(found.map_or(Value::None, |at| like(value, net.show(at))))
+    Ok(found.map_or(Value::None, |at| with_trust_of(value, net.show(at))))
 }
 
 fn usable_range(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -213,7 +213,7 @@ fn usable_range(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
             "usable_range: {text} has too many addresses to list them"
         )));
     }
-    let listed = (net.network()..=net.last()).map(|at| like(value, net.show(at)));
+    let listed = (net.network()..=net.last()).map(|at| with_trust_of(value, net.show(at)));
     let count = Value::integer(BigInt::from(net.hosts()) + 1);
     Ok(Value::record([
         ("usable_ips", Value::list(listed.collect())),
@@ -223,13 +223,13 @@ fn usable_range(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
 
 fn reduce_on_network(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [network] = args.bind("reduce_on_network", ["network"])?;
-    let network = required("reduce_on_network", "network", network)?;
+    let network = require_argument("reduce_on_network", "network", network)?;
     let Some(outer) = NetworkAddress::of_value(&network) else {
         return Ok(Value::list(Vec::new()));
     };
     let mut kept = value.iterate()?;
     kept.retain(|item| {
-        NetworkAddress::of_value(item).is_some_and(|inner| holds(outer, inner, false))
+        NetworkAddress::of_value(item).is_some_and(|inner| contains_network(outer, inner, false))
     });
     Ok(Value::list(kept))
 }
@@ -245,11 +245,14 @@ fn cidr_merge(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
             net.ok_or_else(|| TemplateError::new(format!("cidr_merge: {shown} isn't an address")))?,
         );
     }
-    let sized =
-        |net: &NetworkAddress| like(value, format!("{}/{}", net.show(net.network()), net.prefix));
+    let sized = |net: &NetworkAddress| {
+        with_trust_of(value, format!("{}/{}", net.show(net.network()), net.prefix))
+    };
     match action.as_str() {
-        "merge" => Ok(Value::list(merged(nets).iter().map(sized).collect())),
-        "span" => Ok(match spanning(&nets)? {
+        "merge" => Ok(Value::list(
+            merge_networks(nets).iter().map(sized).collect(),
+        )),
+        "span" => Ok(match spanning_network(&nets)? {
             Some(net) => sized(&net),
             None => Value::None,
         }),
@@ -261,7 +264,7 @@ fn cidr_merge(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 }
 
 /// The fewest networks with the same addresses, in order.
-fn merged(mut nets: Vec<NetworkAddress>) -> Vec<NetworkAddress> {
+fn merge_networks(mut nets: Vec<NetworkAddress>) -> Vec<NetworkAddress> {
     nets.sort_by_key(|net| (net.v6, net.network(), net.prefix));
     let mut kept: Vec<NetworkAddress> = Vec::new();
     for net in nets {
@@ -294,7 +297,7 @@ fn merged(mut nets: Vec<NetworkAddress>) -> Vec<NetworkAddress> {
 }
 
 /// The smallest network with all of them.
-fn spanning(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress>> {
+fn spanning_network(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress>> {
     let Some(first) = nets.first() else {
         return Ok(None);
     };
@@ -328,7 +331,7 @@ fn ip4_hex(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
         .iter()
         .map(|octet| format!("{octet:02x}"))
         .collect();
-    Ok(like(value, digits.join(&delimiter)))
+    Ok(with_trust_of(value, digits.join(&delimiter)))
 }
 
 /// One address, without a size.
@@ -350,17 +353,17 @@ fn groups(value: u128) -> [u16; 8] {
 
 fn ipv6form(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [format] = args.bind("ipv6form", ["format"])?;
-    let format = text_of(&required("ipv6form", "format", format)?)?;
+    let format = text_of(&require_argument("ipv6form", "format", format)?)?;
     let net = single(value)?;
     let joined = |show: fn(&u16) -> String| {
         let groups: Vec<String> = groups(net.value).iter().map(show).collect();
         groups.join(":")
     };
     Ok(match format.as_str() {
-        "expand" | "x509" if !net.v6 => like(value, net.address()),
-        "expand" => like(value, joined(|group| format!("{group:04x}"))),
-        "x509" => like(value, joined(|group| format!("{group:x}"))),
-        "compress" => like(value, net.address()),
+        "expand" | "x509" if !net.v6 => with_trust_of(value, net.address()),
+        "expand" => with_trust_of(value, joined(|group| format!("{group:04x}"))),
+        "x509" => with_trust_of(value, joined(|group| format!("{group:x}"))),
+        "compress" => with_trust_of(value, net.address()),
         other => {
             return Err(TemplateError::new(format!(
                 "You must pass valid format; {other} is not a valid format"
@@ -373,7 +376,7 @@ fn ipv6form(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
 /// The first bits of an address, or its last ones when negative.
 fn ipcut(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [amount] = args.bind("ipcut", ["amount"])?;
-    let amount = int_of("amount", &required("ipcut", "amount", amount)?)?;
+    let amount = int_of("amount", &require_argument("ipcut", "amount", amount)?)?;
     let net = single(value)?;
     let width = if net.v6 { 128 } else { 32 };
     let bits = format!("{:0width$b}", net.value);
@@ -397,7 +400,10 @@ fn ipcut(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
         }
     });
     let groups: Vec<String> = groups.collect();
-    Ok(like(value, groups.join(if net.v6 { ":" } else { "." })))
+    Ok(with_trust_of(
+        value,
+        groups.join(if net.v6 { ":" } else { "." }),
+    ))
 }
 
 /// A hardware address of six bytes: with colons, dashes, dots, or bare.
@@ -451,21 +457,21 @@ fn hwaddr(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
     };
     Ok(match query.as_str() {
         "" => value.clone(),
-        "bare" => like(value, digits("")),
+        "bare" => with_trust_of(value, digits("")),
         "bool" => Value::Bool(true),
         "int" => Value::Int(
             bytes
                 .iter()
                 .fold(0, |number, byte| number * 256 + i64::from(*byte)),
         ),
-        "cisco" => like(value, words(4, ".")),
-        "eui48" | "win" => like(value, digits("-").to_uppercase()),
-        "linux" => like(value, digits(":")),
+        "cisco" => with_trust_of(value, words(4, ".")),
+        "eui48" | "win" => with_trust_of(value, digits("-").to_uppercase()),
+        "linux" => with_trust_of(value, digits(":")),
         "unix" => {
             let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:x}")).collect();
-            like(value, digits.join(":"))
+            with_trust_of(value, digits.join(":"))
         }
-        "pgsql" | "postgresql" | "psql" => like(value, words(6, ":")),
+        "pgsql" | "postgresql" | "psql" => with_trust_of(value, words(6, ":")),
         other => {
             return Err(
                 TemplateError::new(format!("hwaddr: unknown filter type: {other}"))
@@ -486,5 +492,8 @@ fn slaac(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
         return Ok(NO);
     };
     let own = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
-    Ok(like(value, net.show(net.network() | u128::from(own))))
+    Ok(with_trust_of(
+        value,
+        net.show(net.network() | u128::from(own)),
+    ))
 }

@@ -1,6 +1,6 @@
 //! Filters of the collection `community.general` that read and write tables and INI files.
 
-use super::text::{like, only_text};
+use super::text::{only_text, with_trust_of};
 use super::{FilterEntry, filter};
 use crate::configparser;
 use crate::template::TemplateError;
@@ -80,7 +80,7 @@ fn from_csv(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     };
     let found = rows.map(|row| {
         let cell = |at: usize| match row.get(at) {
-            Some(cell) => like(value, cell.as_str()),
+            Some(cell) => with_trust_of(value, cell.as_str()),
             None => Value::None,
         };
         let cells = fields.iter().enumerate();
@@ -108,7 +108,7 @@ fn from_ini(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
         let entries = entries.map(|(name, text)| {
             (
                 Key::text(name),
-                text.map_or(Value::None, |text| like(value, text)),
+                text.map_or(Value::None, |text| with_trust_of(value, text)),
             )
         });
         Value::dict(entries.collect())
@@ -146,5 +146,5 @@ fn to_ini(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
         out.push('\n');
     }
     out.pop();
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }

@@ -2,7 +2,7 @@
 
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, int_of, optional_int, required, text_of};
+use crate::template::eval::args::{CallArgs, int_of, optional_int, require_argument, text_of};
 use crate::template::eval::{
     EvalResult, TemplateInterpreter, capitalize as capitalized, lines, parts,
 };
@@ -71,23 +71,23 @@ pub(super) fn only_text<'v>(what: &str, value: &'v Value) -> EvalResult<&'v str>
     }
 }
 
-pub(super) fn like(value: &Value, text: impl Into<std::sync::Arc<str>>) -> Value {
+pub(super) fn with_trust_of(value: &Value, text: impl Into<std::sync::Arc<str>>) -> Value {
     Value::Str(OperatorText::new(text, !value.holds_untrusted()))
 }
 
 fn upper(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("upper")?;
-    Ok(like(value, text_of(value)?.to_uppercase()))
+    Ok(with_trust_of(value, text_of(value)?.to_uppercase()))
 }
 
 fn lower(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("lower")?;
-    Ok(like(value, text_of(value)?.to_lowercase()))
+    Ok(with_trust_of(value, text_of(value)?.to_lowercase()))
 }
 
 fn capitalize(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("capitalize")?;
-    Ok(like(value, capitalized(&text_of(value)?)))
+    Ok(with_trust_of(value, capitalized(&text_of(value)?)))
 }
 
 /// Words begin after white space and `-`, `(`, `{`, `[`, `<`.
@@ -106,7 +106,7 @@ fn title(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
             out.extend(c.to_lowercase());
         }
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 fn trim(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -119,18 +119,18 @@ fn trim(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResul
             text.trim_matches(|c| chars.contains(c))
         }
     };
-    Ok(like(value, trimmed))
+    Ok(with_trust_of(value, trimmed))
 }
 
 fn string(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("string")?;
-    Ok(like(value, text_of(value)?))
+    Ok(with_trust_of(value, text_of(value)?))
 }
 
 fn replace(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [old, new, count] = args.bind("replace", ["old", "new", "count"])?;
-    let new = required("replace", "new", new)?;
-    let old = text_of(&required("replace", "old", old)?)?;
+    let new = require_argument("replace", "new", new)?;
+    let old = text_of(&require_argument("replace", "old", old)?)?;
     let text = text_of(value)?;
     let new_text = text_of(&new)?;
     let count = optional_int("count", count)?.and_then(|count| usize::try_from(count).ok());
@@ -189,14 +189,14 @@ fn indent(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
     if first.is_some_and(|first| first.truthy()) {
         out.insert_str(0, &indention);
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 fn center(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [width] = args.bind("center", ["width"])?;
     let width = width.unwrap_or(Value::Int(80));
     let text = Value::Str(OperatorText::new(text_of(value)?, !value.holds_untrusted()));
-    crate::template::eval::call_method(&text, "center", CallArgs::of(vec![width]))
+    crate::template::eval::call_method(&text, "center", CallArgs::from_positional(vec![width]))
 }
 
 fn wordcount(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -220,7 +220,7 @@ fn truncate(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     let text = text_of(value)?;
     let count = text.chars().count();
     if count <= length + leeway {
-        return Ok(like(value, text));
+        return Ok(with_trust_of(value, text));
     }
     let kept: String = text
         .chars()
@@ -232,7 +232,7 @@ fn truncate(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
         kept.rsplit_once(' ')
             .map_or(kept.as_str(), |(before, _)| before)
     };
-    Ok(like(value, format!("{kept}{end}")))
+    Ok(with_trust_of(value, format!("{kept}{end}")))
 }
 
 fn striptags(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -246,7 +246,7 @@ fn striptags(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
     }
     out.push_str(rest);
     let words: Vec<&str> = out.split_whitespace().collect();
-    Ok(like(value, words.join(" ")))
+    Ok(with_trust_of(value, words.join(" ")))
 }
 
 fn escape(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -262,12 +262,12 @@ fn escape(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
             c => out.push(c),
         }
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }
 
 fn safe(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("safe")?;
-    Ok(like(value, text_of(value)?))
+    Ok(with_trust_of(value, text_of(value)?))
 }
 
 fn split(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -285,7 +285,10 @@ fn split(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
     };
     let pieces = parts(&text.text, separator.as_deref(), limit, false)?;
     Ok(Value::list(
-        pieces.into_iter().map(|piece| like(value, piece)).collect(),
+        pieces
+            .into_iter()
+            .map(|piece| with_trust_of(value, piece))
+            .collect(),
     ))
 }
 
@@ -298,9 +301,12 @@ fn quote(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
     };
     let harmless = |c: char| c.is_ascii_alphanumeric() || "_@%+=:,./-".contains(c);
     if !text.is_empty() && text.chars().all(harmless) {
-        return Ok(like(value, text));
+        return Ok(with_trust_of(value, text));
     }
-    Ok(like(value, format!("'{}'", text.replace('\'', "'\"'\"'"))))
+    Ok(with_trust_of(
+        value,
+        format!("'{}'", text.replace('\'', "'\"'\"'")),
+    ))
 }
 
 fn comment(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> EvalResult {
@@ -371,5 +377,5 @@ fn comment(_: &mut TemplateInterpreter, value: &Value, mut args: CallArgs) -> Ev
     if !end.is_empty() {
         out += &format!("{newline}{end}");
     }
-    Ok(like(value, out))
+    Ok(with_trust_of(value, out))
 }

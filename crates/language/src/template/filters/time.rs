@@ -2,7 +2,7 @@
 
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, flag, required, text_of};
+use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::template::globals::time;
 use crate::value::Value;
@@ -61,6 +61,10 @@ fn to_datetime(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Ev
         Some(format) => text_of(&format)?,
         None => "%Y-%m-%d %H:%M:%S".to_owned(),
     };
-    let text = text_of(&required("to_datetime", "string", Some(value.clone()))?)?;
+    let text = text_of(&require_argument(
+        "to_datetime",
+        "string",
+        Some(value.clone()),
+    )?)?;
     time::strptime(&text, &format)
 }

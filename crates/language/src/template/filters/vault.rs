@@ -1,9 +1,9 @@
 //! `vault` and `unvault`: text that ansible-vault reads and writes, under a password that stands in a variable.
 
-use super::text::{like, only_text};
+use super::text::{only_text, with_trust_of};
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 use crate::vault::{VaultKeyring, VaultSecret, is_encrypted};
@@ -29,7 +29,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[
 const ID: &str = "filter_default";
 
 fn key(secret: Option<Value>, id: Option<Value>) -> EvalResult<(VaultSecret, Option<String>)> {
-    let secret = required("vault", "secret", secret)?;
+    let secret = require_argument("vault", "secret", secret)?;
     let password = only_text("the secret of a vault", &secret)?
         .as_bytes()
         .to_vec();
@@ -69,7 +69,7 @@ fn vault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     };
     let sealed =
         sealed.map_err(|error| TemplateError::new(format!("Unable to encrypt: {error}")))?;
-    Ok(like(value, sealed.to_text()))
+    Ok(with_trust_of(value, sealed.to_text()))
 }
 
 fn unvault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {

@@ -1,6 +1,6 @@
 //! Paths of Windows, as text.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
@@ -56,17 +56,20 @@ fn split(path: &str) -> (String, &str) {
 
 fn win_basename(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("win_basename")?;
-    Ok(like(value, split(&text_of(value)?).1))
+    Ok(with_trust_of(value, split(&text_of(value)?).1))
 }
 
 fn win_dirname(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("win_dirname")?;
-    Ok(like(value, split(&text_of(value)?).0))
+    Ok(with_trust_of(value, split(&text_of(value)?).0))
 }
 
 fn win_splitdrive(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("win_splitdrive")?;
     let text = text_of(value)?;
     let (drive, rest) = split_drive(&text);
-    Ok(Value::tuple(vec![like(value, drive), like(value, rest)]))
+    Ok(Value::tuple(vec![
+        with_trust_of(value, drive),
+        with_trust_of(value, rest),
+    ]))
 }

@@ -1,6 +1,6 @@
 //! `wordwrap`: lines as Python's `textwrap` breaks them.
 
-use super::text::{like, only_text};
+use super::text::{only_text, with_trust_of};
 use super::{FilterEntry, filter};
 use crate::template::eval::args::{CallArgs, optional_int, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter, lines};
@@ -34,5 +34,8 @@ fn wordwrap(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     let wrapped = wrapped
         .iter()
         .map(|line| wrap(line, width, cut, hyphens).join(&separator));
-    Ok(like(value, wrapped.collect::<Vec<_>>().join(&separator)))
+    Ok(with_trust_of(
+        value,
+        wrapped.collect::<Vec<_>>().join(&separator),
+    ))
 }

@@ -1,6 +1,6 @@
 //! Filters of YAML: thin calls of the room that reads and writes it.
 
-use super::text::like;
+use super::text::with_trust_of;
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, optional_int, text_of};
@@ -88,7 +88,7 @@ fn dump(value: &Value, style: &DumpStyle) -> EvalResult {
     // Ansible's variables are copies, so one container that two variables share isn't written as an alias.
     let text = yaml::dump(&value.deep_copy(), style)
         .map_err(|fault| TemplateError::new(format!("to_yaml - {}", fault.message)))?;
-    Ok(like(value, text))
+    Ok(with_trust_of(value, text))
 }
 
 fn to_yaml(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
@@ -115,7 +115,7 @@ fn documents(value: &Value) -> EvalResult<Vec<Value>> {
         found.push(if trusted {
             document
         } else {
-            document.distrusted()
+            document.to_untrusted()
         });
     }
     Ok(found)

@@ -3,7 +3,7 @@
 pub mod time;
 
 use super::TemplateError;
-use super::eval::args::{CallArgs, int_of, required};
+use super::eval::args::{CallArgs, int_of, require_argument};
 use super::eval::objects::{GlobalFunction, JinjaCycler, JinjaJoiner, JinjaNamespace};
 use super::eval::{EvalResult, TemplateInterpreter};
 use super::lookups;
@@ -113,7 +113,7 @@ pub fn call(interp: &mut TemplateInterpreter, name: &str, args: CallArgs) -> Eva
 
 fn range(args: CallArgs) -> EvalResult {
     let [first, second, step] = args.bind("range", ["start", "stop", "step"])?;
-    let first = int_of("range()", &required("range", "stop", first)?)?;
+    let first = int_of("range()", &require_argument("range", "stop", first)?)?;
     let (start, stop) = match second {
         Some(stop) => (first, int_of("range()", &stop)?),
         None => (0, first),
@@ -155,7 +155,7 @@ fn dict(args: CallArgs) -> EvalResult {
         }
     };
     for (name, value) in args.named {
-        entries.insert(Key(Value::written(name, TextOrigin::Template)), value);
+        entries.insert(Key(Value::from_operator(name, TextOrigin::Template)), value);
     }
     Ok(Value::dict(entries))
 }

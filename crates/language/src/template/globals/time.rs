@@ -2,7 +2,7 @@
 
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
-use crate::template::eval::args::{CallArgs, required};
+use crate::template::eval::args::{CallArgs, require_argument};
 use crate::template::eval::objects::downcast;
 use crate::value::{DynamicObject, Value, ValueError};
 use jiff::civil::DateTime;
@@ -122,7 +122,7 @@ pub fn method(receiver: &Value, name: &str, args: CallArgs) -> EvalResult {
     match name {
         "strftime" => {
             let [format] = args.bind(name, ["format"])?;
-            let format = required(name, "format", format)?.to_text();
+            let format = require_argument(name, "format", format)?.to_text();
             Ok(Value::from(strftime(&local(moment.0)?, &format)?))
         }
         "isoformat" => {
@@ -235,7 +235,7 @@ pub fn strptime(text: &str, format: &str) -> EvalResult {
 }
 
 /// The span between two moments; None when they aren't moments.
-pub fn between(one: &Value, other: &Value) -> Option<Result<Value, ValueError>> {
+pub fn span_between(one: &Value, other: &Value) -> Option<Result<Value, ValueError>> {
     let (one, other) = (
         downcast::<NaiveDateTime>(one)?,
         downcast::<NaiveDateTime>(other)?,

@@ -50,7 +50,7 @@ pub(super) fn random_string(
         let least = count(args, least, 0)?;
         let wanted = args.take_flag(flag, true);
         if all.is_none() {
-            chosen.extend(some(&from, least)?);
+            chosen.extend(random_chars(&from, least)?);
             if wanted {
                 pool.extend(from);
             }
@@ -60,7 +60,7 @@ pub(super) fn random_string(
         pool = letters(all);
     }
     let rest = length.saturating_sub(chosen.len());
-    chosen.extend(some(&pool, rest)?);
+    chosen.extend(random_chars(&pool, rest)?);
     chosen.shuffle(&mut rand::rng());
     let text: String = chosen.into_iter().collect();
     let text = match base64 {
@@ -80,7 +80,7 @@ fn count(args: &mut CallArgs, name: &str, default: i64) -> EvalResult<usize> {
 }
 
 /// Letters by chance; an error when there are none to choose from.
-fn some(from: &[char], count: usize) -> EvalResult<Vec<char>> {
+fn random_chars(from: &[char], count: usize) -> EvalResult<Vec<char>> {
     if from.is_empty() && count > 0 {
         return Err(TemplateError::new(
             "random_string: Available characters cannot be None, please change constraints",

@@ -8,7 +8,7 @@ use crate::template::filters;
 use crate::value::{Key, Value, write};
 
 /// Lists become their items, one level deep.
-fn flat(items: &[Value]) -> EvalResult<Vec<Value>> {
+fn flatten_one_level(items: &[Value]) -> EvalResult<Vec<Value>> {
     let mut found = Vec::new();
     for item in items {
         match item {
@@ -20,7 +20,7 @@ fn flat(items: &[Value]) -> EvalResult<Vec<Value>> {
 }
 
 pub(super) fn items(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalResult<Vec<Value>> {
-    flat(&terms(args))
+    flatten_one_level(&terms(args))
 }
 
 pub(super) fn list(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalResult<Vec<Value>> {
@@ -37,7 +37,7 @@ pub(super) fn flattened(
         .iter()
         .any(|item| matches!(item, Value::List(_) | Value::Tuple(_)))
     {
-        found = flat(&found)?;
+        found = flatten_one_level(&found)?;
         strip(&mut found)?;
     }
     Ok(found)
@@ -56,7 +56,7 @@ fn strip(items: &mut [Value]) -> EvalResult<()> {
 
 pub(super) fn dict(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalResult<Vec<Value>> {
     let mut found = Vec::new();
-    for term in flat(&args.positional)? {
+    for term in flatten_one_level(&args.positional)? {
         let Some(entries) = term.entries() else {
             return Err(TemplateError::new("with_dict expects a dict"));
         };
@@ -74,7 +74,7 @@ pub(super) fn indexed_items(
     if let [Value::Dict(_)] = args.positional.as_slice() {
         return Err(TemplateError::new("with_indexed_items expects a list"));
     }
-    let items = flat(&args.positional)?.into_iter();
+    let items = flatten_one_level(&args.positional)?.into_iter();
     Ok((0..)
         .zip(items)
         .map(|(at, item)| Value::tuple(vec![Value::Int(at), item]))
@@ -98,7 +98,10 @@ pub(super) fn nested(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalRe
         let mut longer = Vec::with_capacity(rows.len() * next.len());
         for row in &rows {
             for item in &next {
-                longer.push(Value::list(flat(&[row.clone(), item.clone()])?));
+                longer.push(Value::list(flatten_one_level(&[
+                    row.clone(),
+                    item.clone(),
+                ])?));
             }
         }
         rows = longer;
@@ -106,13 +109,16 @@ pub(super) fn nested(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalRe
     // A row of a single list is what it is, text its letters.
     let last = |row: &Value| match row {
         Value::Str(_) => Ok(Value::list(row.iterate()?)),
-        row => Ok(Value::list(flat(&row.iterate()?)?)),
+        row => Ok(Value::list(flatten_one_level(&row.iterate()?)?)),
     };
     rows.iter().map(last).collect()
 }
 
 /// The first items of all lists, the second ones, and so on; None where a list is shorter.
-pub(super) fn together(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalResult<Vec<Value>> {
+pub(super) fn zip_lists(
+    _: &mut TemplateInterpreter,
+    args: &mut CallArgs,
+) -> EvalResult<Vec<Value>> {
     let mut lists = Vec::new();
     for term in &args.positional {
         lists.push(match term {
@@ -131,7 +137,7 @@ pub(super) fn together(_: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
             .iter()
             .map(|list| list.get(at).cloned().unwrap_or(Value::None))
             .collect();
-        flat(&row).map(Value::list)
+        flatten_one_level(&row).map(Value::list)
     };
     (0..len).map(row).collect()
 }

@@ -5,7 +5,7 @@ use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::template::filters;
 use crate::template::syntax::{self, SyntaxOptions};
-use crate::template::{TemplateError, about};
+use crate::template::{TemplateError, template_variables};
 use crate::value::{OperatorText, Value};
 use indexmap::IndexMap;
 use std::path::PathBuf;
@@ -112,7 +112,7 @@ pub(super) fn template(
         .into_iter()
         .map(|(name, value)| (name.0.to_text(), value))
         .collect();
-    let managed = interp.templar.settings().managed();
+    let managed = interp.templar.settings().ansible_managed();
     let mut found = Vec::new();
     for name in words(args)? {
         let path = locate(interp, "templates", &name)?;
@@ -123,7 +123,7 @@ pub(super) fn template(
         let text = std::fs::read_to_string(&path).map_err(|error| {
             TemplateError::new(format!("{} can't be read: {error}", path.display()))
         })?;
-        let mut vars = about(&name, &path, None, managed.as_deref());
+        let mut vars = template_variables(&name, &path, None, managed.as_deref());
         vars.extend(given.clone());
         let in_file = |mut error: TemplateError| {
             let at = error
@@ -137,7 +137,7 @@ pub(super) fn template(
         let body = options.header(&text).map_err(in_file)?;
         let parsed = syntax::template(body, &options).map_err(in_file)?;
         let value = interp
-            .other(&vars, &parsed, body, convert)
+            .render_other(&vars, &parsed, body, convert)
             .map_err(in_file)?;
         found.push(if stays_text {
             let mut text = OperatorText::new(value.to_text(), !value.holds_untrusted());

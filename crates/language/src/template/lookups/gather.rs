@@ -59,10 +59,10 @@ pub(super) fn merge_variables(
     let mut found = Vec::new();
     for term in words(args)? {
         let mut merged = initial.clone();
-        for (name, value) in fitting(interp, &term, &kind, groups.as_ref())? {
+        for (name, value) in matching_variables(interp, &term, &kind, groups.as_ref())? {
             merged = Some(match merged {
                 None => value,
-                Some(known) => together(&name, &known, &value, strict)?,
+                Some(known) => merge_values(&name, &known, &value, strict)?,
             });
         }
         found.push(merged.unwrap_or(Value::None));
@@ -71,7 +71,7 @@ pub(super) fn merge_variables(
 }
 
 /// Variables whose names fit, with their values; of other hosts too where groups are named.
-fn fitting(
+fn matching_variables(
     interp: &mut TemplateInterpreter,
     term: &str,
     kind: &NameComparison,
@@ -140,13 +140,13 @@ fn fitting(
 }
 
 /// Dictionaries key by key, lists one after the other. `strict`: a value that would be replaced is an error.
-fn together(name: &str, known: &Value, new: &Value, strict: bool) -> EvalResult {
+fn merge_values(name: &str, known: &Value, new: &Value, strict: bool) -> EvalResult {
     if let (Some(low), Some(high)) = (known.entries(), new.entries()) {
         let mut all = low;
         for (key, value) in high {
             let value = match all.get(&key) {
                 None => value,
-                Some(old) => together(&key.0.to_text(), old, &value, strict)?,
+                Some(old) => merge_values(&key.0.to_text(), old, &value, strict)?,
             };
             all.insert(key, value);
         }
@@ -186,12 +186,12 @@ pub(super) fn dependent(
     }
     let mut found = Vec::new();
     if !levels.is_empty() {
-        deeper(interp, &levels, &IndexMap::new(), &mut found)?;
+        expand_level(interp, &levels, &IndexMap::new(), &mut found)?;
     }
     Ok(found)
 }
 
-fn deeper(
+fn expand_level(
     interp: &mut TemplateInterpreter,
     levels: &[(Key, Value)],
     item: &IndexMap<Key, Value>,
@@ -206,7 +206,7 @@ fn deeper(
             let text = format!("{{{{ {} }}}}", expression.text);
             let parsed = syntax::template(&text, &syntax::SyntaxOptions::default())?;
             let vars = IndexMap::from([("item".to_owned(), Value::dict(item.clone()))]);
-            interp.other(&vars, &parsed, &text, true)?
+            interp.render_other(&vars, &parsed, &text, true)?
         }
         other => other.clone(),
     };
@@ -223,7 +223,7 @@ fn deeper(
     for value in values {
         let mut item = item.clone();
         item.insert(name.clone(), value);
-        deeper(interp, rest, &item, found)?;
+        expand_level(interp, rest, &item, found)?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ mod variables;
 
 use super::eval::args::{CallArgs, text_of};
 use super::eval::{EvalResult, TemplateInterpreter};
-use super::filters::short;
+use super::filters::short_name;
 use super::{TemplateError, eval};
 use crate::value::{Value, ValueError};
 pub(super) use files::FOLDER;
@@ -58,7 +58,7 @@ const LOOKUPS: &[(&str, LookupFunction)] = &[
     ("to_paths", |interp, args| {
         gather::as_filter("to_paths", interp, args)
     }),
-    ("together", collections::together),
+    ("together", collections::zip_lists),
     ("url", url::url),
     ("unvault", files::unvault),
     ("varnames", variables::varnames),
@@ -170,7 +170,7 @@ pub const REFUSED: &[(&str, &str)] = &[
 
 /// Why a name is no lookup; None when it is one.
 pub fn problem(name: &str) -> Option<TemplateError> {
-    let own = short(name);
+    let own = short_name(name);
     if LOOKUPS.iter().any(|(known, _)| *known == own) {
         return None;
     }
@@ -192,7 +192,7 @@ pub fn run(
     name: &str,
     args: &mut CallArgs,
 ) -> EvalResult<Vec<Value>> {
-    let own = short(name);
+    let own = short_name(name);
     match LOOKUPS.iter().find(|(known, _)| *known == own) {
         Some((_, run)) => run(interp, args),
         None => Err(problem(name)
@@ -223,9 +223,9 @@ pub fn call(
         }
     }
     // As Ansible does: templates in the terms are rendered, tuples become lists.
-    args.positional = interp.rendered(args.positional)?;
+    args.positional = interp.render_values(args.positional)?;
     for term in &args.positional {
-        eval::output::ValueSurvey::of(term)?;
+        eval::output::ValueSurvey::from_value(term)?;
     }
     let found = match run(interp, &name, &mut args) {
         Ok(found) => found,
@@ -248,7 +248,7 @@ pub fn call(
         if !found.is_empty() {
             interp.taint();
         }
-        found.iter().map(Value::distrusted).collect()
+        found.iter().map(Value::to_untrusted).collect()
     };
     if want_list || found.is_empty() {
         return Ok(Value::list(found));

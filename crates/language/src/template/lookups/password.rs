@@ -138,7 +138,7 @@ fn make(wanted: &PasswordOptions) -> EvalResult<String> {
 }
 
 /// The password in the file; a new one when there is no file or nothing in it.
-fn kept(wanted: &PasswordOptions, path: &Path) -> EvalResult<String> {
+fn read_or_create_password(wanted: &PasswordOptions, path: &Path) -> EvalResult<String> {
     let failed = |error: std::io::Error| {
         TemplateError::new(format!("password: {}: {error}", path.display()))
     };
@@ -222,7 +222,7 @@ pub(super) fn password(
         } else {
             settings.playbook_dir.join(path)
         };
-        found.push(Value::untrusted(kept(&wanted, &path)?));
+        found.push(Value::untrusted(read_or_create_password(&wanted, &path)?));
     }
     Ok(found)
 }

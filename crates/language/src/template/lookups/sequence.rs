@@ -59,7 +59,7 @@ impl SequenceOptions {
     }
 
     /// `[start-]end[/stride][:format]`; false when the term isn't of this form.
-    fn short(&mut self, term: &str) -> EvalResult<bool> {
+    fn parse_shortcut(&mut self, term: &str) -> EvalResult<bool> {
         if term.contains('=') {
             return Ok(false);
         }
@@ -144,7 +144,7 @@ pub(super) fn sequence(_: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
         for (name, value) in &args.named {
             sequence.set(name, &text_of(value)?)?;
         }
-        if !term.is_empty() && !sequence.short(&term)? {
+        if !term.is_empty() && !sequence.parse_shortcut(&term)? {
             for word in term.split_whitespace() {
                 let Some((name, value)) = word.split_once('=') else {
                     return Err(TemplateError::new(format!(

@@ -171,7 +171,7 @@ pub(super) fn entries(
         let value = |value: Option<&str>| match value {
             None => Ok(Value::None),
             Some(text) if options.flag("interpolation", true) => {
-                configparser::ParsedIni::interpolated(&entries, text, 0)
+                configparser::ParsedIni::interpolate_value(&entries, text, 0)
                     .map(Value::untrusted)
                     .map_err(wrong)
             }

@@ -111,32 +111,32 @@ impl Parser {
         if self.skip_op(op) {
             return Ok(());
         }
-        Err(self.unexpected(&format!("'{op}'")))
+        Err(self.unexpected_token(&format!("'{op}'")))
     }
 
     pub fn expect_word(&mut self, name: &str) -> Result<(), TemplateError> {
         if self.skip_name(name) {
             return Ok(());
         }
-        Err(self.unexpected(&format!("'{name}'")))
+        Err(self.unexpected_token(&format!("'{name}'")))
     }
 
     pub fn name(&mut self) -> Result<Arc<str>, TemplateError> {
         match self.peek() {
             Token::Name(_) => match self.next() {
                 Token::Name(name) => Ok(name.into()),
-                _ => Err(self.unexpected("a name")),
+                _ => Err(self.unexpected_token("a name")),
             },
-            _ => Err(self.unexpected("a name")),
+            _ => Err(self.unexpected_token("a name")),
         }
     }
 
     pub fn error(&self, message: impl Into<String>) -> TemplateError {
         let span = self.span();
-        TemplateError::new(message).on(span.line, span.column)
+        TemplateError::new(message).with_position(span.line, span.column)
     }
 
-    pub fn unexpected(&self, expected: &str) -> TemplateError {
+    pub fn unexpected_token(&self, expected: &str) -> TemplateError {
         self.error(format!("unexpected {}, expected {expected}", self.peek()))
     }
 
@@ -169,7 +169,7 @@ impl Parser {
                 self.expression()?
             } else {
                 self.links = 0;
-                self.or()?
+                self.parse_or()?
             });
             if !self.skip_op(",") {
                 break;
@@ -177,7 +177,7 @@ impl Parser {
             is_tuple = true;
         }
         match items.pop() {
-            None => Err(self.unexpected("an expression")),
+            None => Err(self.unexpected_token("an expression")),
             Some(only) if !is_tuple => Ok(only),
             Some(last) => {
                 items.push(last);
@@ -197,12 +197,12 @@ impl Parser {
         }
         // It lies beside what was read before, not around it.
         let before = std::mem::take(&mut self.links);
-        let mut value = self.or()?;
+        let mut value = self.parse_or()?;
         while self.is_name("if") {
             self.link()?;
             let span = self.span();
             self.next();
-            let test = self.or()?;
+            let test = self.parse_or()?;
             let otherwise = if self.skip_name("else") {
                 Some(Box::new(self.expression()?))
             } else {
@@ -222,33 +222,33 @@ impl Parser {
         Ok(value)
     }
 
-    fn or(&mut self) -> Result<Expr, TemplateError> {
-        let mut left = self.and()?;
+    fn parse_or(&mut self) -> Result<Expr, TemplateError> {
+        let mut left = self.parse_and()?;
         while self.is_name("or") {
             self.link()?;
             let span = self.span();
             self.next();
-            let right = self.and()?;
+            let right = self.parse_and()?;
             let kind = ExprKind::Or(Box::new(left), Box::new(right));
             left = Expr { span, kind };
         }
         Ok(left)
     }
 
-    fn and(&mut self) -> Result<Expr, TemplateError> {
-        let mut left = self.not()?;
+    fn parse_and(&mut self) -> Result<Expr, TemplateError> {
+        let mut left = self.parse_not()?;
         while self.is_name("and") {
             self.link()?;
             let span = self.span();
             self.next();
-            let right = self.not()?;
+            let right = self.parse_not()?;
             let kind = ExprKind::And(Box::new(left), Box::new(right));
             left = Expr { span, kind };
         }
         Ok(left)
     }
 
-    fn not(&mut self) -> Result<Expr, TemplateError> {
+    fn parse_not(&mut self) -> Result<Expr, TemplateError> {
         if !self.is_name("not") {
             return self.compare();
         }
@@ -258,7 +258,7 @@ impl Parser {
         if self.depth > MAX_DEPTH {
             return Err(self.error("this expression is nested too deeply"));
         }
-        let kind = ExprKind::Not(Box::new(self.not()?));
+        let kind = ExprKind::Not(Box::new(self.parse_not()?));
         self.depth -= 1;
         Ok(Expr { span, kind })
     }
@@ -384,7 +384,7 @@ impl Parser {
                     text.push_str(more);
                     self.next();
                 }
-                ExprKind::Const(Value::written(text, TextOrigin::Template))
+                ExprKind::Const(Value::from_operator(text, TextOrigin::Template))
             }
             Token::Int(value) => {
                 self.next();
@@ -415,7 +415,7 @@ impl Parser {
                 self.next();
                 ExprKind::Dict(self.dict_items()?)
             }
-            _ => return Err(self.unexpected("an expression")),
+            _ => return Err(self.unexpected_token("an expression")),
         };
         Ok(Expr { span, kind })
     }
@@ -496,7 +496,7 @@ impl Parser {
                 };
                 ExprKind::Item(Box::new(node), Box::new(index))
             }
-            _ => return Err(self.unexpected("a name or a number after '.'")),
+            _ => return Err(self.unexpected_token("a name or a number after '.'")),
         };
         Ok(Expr { span, kind })
     }
@@ -511,7 +511,7 @@ impl Parser {
             if self.is_op(":") {
                 colons += 1;
                 if colons > 2 || !keys.is_empty() {
-                    return Err(self.unexpected("']'"));
+                    return Err(self.unexpected_token("']'"));
                 }
                 self.next();
             } else if self.is_op(",") && colons == 0 {
@@ -520,7 +520,7 @@ impl Parser {
             } else if parts[colons].is_none() {
                 parts[colons] = Some(Box::new(self.expression()?));
             } else {
-                return Err(self.unexpected("']'"));
+                return Err(self.unexpected_token("']'"));
             }
         }
         self.expect_op("]")?;
@@ -581,7 +581,7 @@ impl Parser {
         Ok(arguments)
     }
 
-    fn dotted(&mut self) -> Result<Arc<str>, TemplateError> {
+    fn parse_dotted_name(&mut self) -> Result<Arc<str>, TemplateError> {
         let first = self.name()?;
         if !self.is_op(".") {
             return Ok(first);
@@ -607,7 +607,7 @@ impl Parser {
             inline = false;
             self.link()?;
             let span = self.span();
-            let name = self.dotted()?;
+            let name = self.parse_dotted_name()?;
             let arguments = if self.is_op("(") {
                 self.arguments()?
             } else {
@@ -616,14 +616,14 @@ impl Parser {
             let kind = ExprKind::Filter(node.take().map(Box::new), name, arguments);
             node = Some(Expr { span, kind });
         }
-        node.ok_or_else(|| self.unexpected("a filter"))
+        node.ok_or_else(|| self.unexpected_token("a filter"))
     }
 
     fn test(&mut self, node: Expr) -> Result<Expr, TemplateError> {
         let span = self.span();
         self.expect_word("is")?;
         let negated = self.skip_name("not");
-        let name = self.dotted()?;
+        let name = self.parse_dotted_name()?;
         let mut arguments = Arguments::default();
         match self.peek() {
             Token::Op("(") => arguments = self.arguments()?,

@@ -134,7 +134,7 @@ impl<'a> Lexer<'a> {
 
     fn error(&mut self, at: usize, message: impl Into<String>) -> TemplateError {
         let span = self.span(at);
-        TemplateError::new(message).on(span.line, span.column)
+        TemplateError::new(message).with_position(span.line, span.column)
     }
 
     /// Text and tags, to the end.

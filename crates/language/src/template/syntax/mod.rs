@@ -69,7 +69,7 @@ impl SyntaxOptions {
                     "failed to parse '#jinja2:' header: '{}' has no value",
                     part.trim()
                 ))
-                .on(1, 1)
+                .with_position(1, 1)
                 .hint("Write it as `#jinja2: trim_blocks: True, lstrip_blocks: True`."));
             };
             self.set(name.trim(), value.trim())?;
@@ -86,7 +86,7 @@ impl SyntaxOptions {
             _ => Err(TemplateError::new(format!(
                 "'#jinja2:' header: {name} is True or False, not {value}"
             ))
-            .on(1, 1)),
+            .with_position(1, 1)),
         };
         match name {
             "trim_blocks" => self.trim_blocks = flag()?,
@@ -103,7 +103,7 @@ impl SyntaxOptions {
                 return Err(TemplateError::new(format!(
                     "'#jinja2:' header: '{name}' isn't supported"
                 ))
-                .on(1, 1)
+                .with_position(1, 1)
                 .hint(
                     "Known: trim_blocks, lstrip_blocks, block_start_string, block_end_string, \
                      variable_start_string, variable_end_string, comment_start_string, \
@@ -152,15 +152,15 @@ static CACHE: TemplateCache = LazyLock::new(RwLock::default);
 
 /// A template, parsed once for each text.
 pub fn template(text: &str, options: &SyntaxOptions) -> CachedTemplate {
-    cached(text, options, false, parse_template)
+    parse_cached(text, options, false, parse_template)
 }
 
 /// A bare expression as a template that prints it, parsed once for each text.
 pub fn expression(text: &str) -> CachedTemplate {
-    cached(text, &SyntaxOptions::file(), true, parse_expression)
+    parse_cached(text, &SyntaxOptions::file(), true, parse_expression)
 }
 
-fn cached(
+fn parse_cached(
     text: &str,
     options: &SyntaxOptions,
     bare: bool,
@@ -219,7 +219,7 @@ fn parse_expression(text: &str, options: &SyntaxOptions) -> Result<Template, Tem
     let mut parser = expr::Parser::new(lex::expression(text, options)?);
     let value = parser.tuple(true, None)?;
     if *parser.peek() != lex::Token::End {
-        return Err(parser.unexpected("the end of the expression"));
+        return Err(parser.unexpected_token("the end of the expression"));
     }
     Ok(Template {
         body: vec![Stmt::Print(value)],

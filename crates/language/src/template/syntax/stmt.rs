@@ -70,7 +70,7 @@ impl Parser {
                         ends.join(" or ")
                     )));
                 }
-                _ => return Err(self.unexpected("text or a tag")),
+                _ => return Err(self.unexpected_token("text or a tag")),
             }
         }
     }
@@ -80,7 +80,7 @@ impl Parser {
             self.next();
             return Ok(());
         }
-        Err(self.unexpected(&end.to_string()))
+        Err(self.unexpected_token(&end.to_string()))
     }
 
     fn block_end(&mut self) -> Result<(), TemplateError> {
@@ -98,13 +98,13 @@ impl Parser {
     fn statement(&mut self, ends: &[&str]) -> Result<Option<Stmt>, TemplateError> {
         let span = self.span();
         let Token::Name(word) = self.peek().clone() else {
-            return Err(self.unexpected("the name of a statement"));
+            return Err(self.unexpected_token("the name of a statement"));
         };
         let statement = match word.as_str() {
             "for" => self.for_loop()?,
             "if" => self.condition()?,
             "set" => self.set()?,
-            "with" => self.with()?,
+            "with" => self.parse_with()?,
             "macro" => self.macro_definition()?,
             "call" => self.call_block()?,
             "filter" => {
@@ -205,7 +205,7 @@ impl Parser {
 
     fn as_target(&self, mut targets: Vec<AssignTarget>) -> Result<AssignTarget, TemplateError> {
         match targets.len() {
-            0 => Err(self.unexpected("a name to assign to")),
+            0 => Err(self.unexpected_token("a name to assign to")),
             1 => Ok(targets.remove(0)),
             _ => Ok(AssignTarget::Many(targets)),
         }
@@ -283,7 +283,7 @@ impl Parser {
         })
     }
 
-    fn with(&mut self) -> Result<Stmt, TemplateError> {
+    fn parse_with(&mut self) -> Result<Stmt, TemplateError> {
         self.next();
         let mut assignments = Vec::new();
         while *self.peek() != Token::BlockEnd {
@@ -360,7 +360,7 @@ impl Parser {
         let call = self.expression()?;
         if !matches!(call.kind, ExprKind::Call(..)) {
             return Err(TemplateError::new("`call` needs the call of a macro")
-                .on(call.span.line, call.span.column));
+                .with_position(call.span.line, call.span.column));
         }
         let outer: SeenArguments = self.seen;
         let caller = self.macro_body("caller".into(), signature, "endcall")?;
@@ -429,7 +429,7 @@ impl Parser {
             names.push((from, to));
         }
         if names.is_empty() {
-            return Err(self.unexpected("a name to import"));
+            return Err(self.unexpected_token("a name to import"));
         }
         Ok(Stmt::FromImport {
             name,

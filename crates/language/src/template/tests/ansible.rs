@@ -1,9 +1,11 @@
 //! Tests of Ansible: results of tasks, versions, patterns, sets, files of the controller.
 
-use super::{Comparison, TestEntry, both, holds, in_list, single_argument, truths, version};
+use super::{
+    Comparison, TestEntry, both_operands, compare_values, in_list, single_argument, truths, version,
+};
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
-use crate::template::eval::args::{CallArgs, flag, required, text_of, truth};
+use crate::template::eval::args::{CallArgs, flag, require_argument, text_of, truth};
 use crate::template::filters::{CompiledPattern, PatternFlags, is_address};
 use crate::value::{Value, ValueError};
 use std::path::Path;
@@ -38,26 +40,27 @@ pub(super) const TESTS: &[TestEntry] = &[
     }),
     ("started", |_, value, args| {
         args.none("started")
-            .and_then(|()| counted(value, "started"))
+            .and_then(|()| async_flag(value, "started"))
     }),
     ("finished", |_, value, args| {
         args.none("finished")
-            .and_then(|()| counted(value, "finished"))
+            .and_then(|()| async_flag(value, "finished"))
     }),
     ("match", |_, value, args| pattern("match", value, args)),
     ("search", |_, value, args| pattern("search", value, args)),
     ("regex", |_, value, args| pattern("regex", value, args)),
     ("version", |_, value, args| version::test(value, args)),
     ("subset", |_, value, args| {
-        both("subset", value, args).map(|(own, other)| own.iter().all(|item| in_list(&other, item)))
+        both_operands("subset", value, args)
+            .map(|(own, other)| own.iter().all(|item| in_list(&other, item)))
     }),
     ("superset", |_, value, args| {
-        both("superset", value, args)
+        both_operands("superset", value, args)
             .map(|(own, other)| other.iter().all(|item| in_list(&own, item)))
     }),
     ("contains", |_, value, args| {
         let item = single_argument("contains", args)?;
-        Ok(holds(Comparison::In, &item, value)?)
+        Ok(compare_values(Comparison::In, &item, value)?)
     }),
     ("any", |_, value, args| {
         args.none("any")
@@ -141,7 +144,7 @@ fn result(value: &Value, name: &str) -> EvalResult<bool> {
 }
 
 /// A number in the result of a task in the background; a result without it is done.
-fn counted(value: &Value, name: &str) -> EvalResult<bool> {
+fn async_flag(value: &Value, name: &str) -> EvalResult<bool> {
     Ok(field(value, name)?.is_none_or(|found| found.truthy()))
 }
 
@@ -236,7 +239,7 @@ fn same_file(
 ) -> EvalResult<bool> {
     use std::os::unix::fs::MetadataExt;
     let [other] = args.bind("same_file", ["other"])?;
-    let other = text_of(&required("same_file", "other", other)?)?;
+    let other = text_of(&require_argument("same_file", "other", other)?)?;
     let own = text_of(value)?;
     let identity = |path: &str| {
         std::fs::metadata(path)

@@ -6,10 +6,10 @@ mod version;
 
 pub use version::order as loose_order;
 
-use super::eval::args::{CallArgs, required, truth};
-use super::eval::expr_holds as holds;
+use super::eval::args::{CallArgs, require_argument, truth};
+use super::eval::compare_values;
 use super::eval::{EvalResult, TemplateInterpreter};
-use super::filters::{self, short};
+use super::filters::{self, short_name};
 use super::syntax::ast::Comparison;
 use super::{TemplateError, eval};
 use crate::value::{Value, ValueError};
@@ -98,11 +98,11 @@ const JINJA: &[TestEntry] = &[
     }),
     ("lower", |_, value, args| {
         args.none("lower")
-            .and_then(|()| cased(value, char::is_lowercase, char::is_uppercase))
+            .and_then(|()| has_only_case(value, char::is_lowercase, char::is_uppercase))
     }),
     ("upper", |_, value, args| {
         args.none("upper")
-            .and_then(|()| cased(value, char::is_uppercase, char::is_lowercase))
+            .and_then(|()| has_only_case(value, char::is_uppercase, char::is_lowercase))
     }),
     ("mapping", |_, value, args| {
         args.none("mapping").map(|()| value.is_mapping())
@@ -114,7 +114,7 @@ const JINJA: &[TestEntry] = &[
         args.none("string").map(|()| matches!(value, Value::Str(_)))
     }),
     ("sameas", |_, value, args| {
-        Ok(same(value, &single_argument("sameas", args)?))
+        Ok(is_identical(value, &single_argument("sameas", args)?))
     }),
 ];
 
@@ -149,7 +149,7 @@ const ALIASES: [(&str, &str); 25] = [
 
 fn single_argument(what: &str, args: CallArgs) -> EvalResult {
     let [other] = args.bind(what, ["other"])?;
-    required(what, "other", other)
+    require_argument(what, "other", other)
 }
 
 fn remainder(value: &Value) -> EvalResult<i64> {
@@ -158,20 +158,24 @@ fn remainder(value: &Value) -> EvalResult<i64> {
 }
 
 fn compare(comparison: Comparison, value: &Value, args: CallArgs) -> EvalResult<bool> {
-    Ok(holds(
+    Ok(compare_values(
         comparison,
         value,
         &single_argument("comparison", args)?,
     )?)
 }
 
-fn cased(value: &Value, wanted: fn(char) -> bool, unwanted: fn(char) -> bool) -> EvalResult<bool> {
+fn has_only_case(
+    value: &Value,
+    wanted: fn(char) -> bool,
+    unwanted: fn(char) -> bool,
+) -> EvalResult<bool> {
     let text = super::eval::args::text_of(value)?;
     Ok(text.chars().any(wanted) && !text.chars().any(unwanted))
 }
 
 /// The same object; for what can't be told apart in Python, the same value of the same type.
-fn same(one: &Value, other: &Value) -> bool {
+fn is_identical(one: &Value, other: &Value) -> bool {
     use std::sync::Arc;
     match (one, other) {
         (Value::List(one), Value::List(other)) => Arc::ptr_eq(one, other),
@@ -183,7 +187,7 @@ fn same(one: &Value, other: &Value) -> bool {
 }
 
 fn find(name: &str) -> Option<TestFunction> {
-    let name = short(name);
+    let name = short_name(name);
     let name = ALIASES
         .iter()
         .find(|(alias, _)| *alias == name)
@@ -212,14 +216,17 @@ pub fn problem(name: &str) -> Option<TemplateError> {
     if find(name).is_some() {
         return None;
     }
-    if let Some((_, advice)) = REFUSED.iter().find(|(refused, _)| *refused == short(name)) {
+    if let Some((_, advice)) = REFUSED
+        .iter()
+        .find(|(refused, _)| *refused == short_name(name))
+    {
         let message = format!("the test '{name}' isn't supported");
         return Some(TemplateError::new(message).hint(*advice));
     }
     let known = JINJA.iter().chain(ansible::TESTS).chain(networks::TESTS);
     let known = known.map(|(name, _)| *name);
     let known = known.chain(ALIASES.iter().map(|(alias, _)| *alias));
-    let near = nearest(short(name), known, 2);
+    let near = nearest(short_name(name), known, 2);
     let error = TemplateError::new(format!("there is no test named '{name}'"));
     Some(if near.is_empty() {
         error
@@ -248,7 +255,11 @@ fn in_list(items: &[Value], value: &Value) -> bool {
 }
 
 /// All items of both sides, for tests of sets.
-fn both(what: &str, value: &Value, args: CallArgs) -> EvalResult<(Vec<Value>, Vec<Value>)> {
+fn both_operands(
+    what: &str,
+    value: &Value,
+    args: CallArgs,
+) -> EvalResult<(Vec<Value>, Vec<Value>)> {
     let other = single_argument(what, args)?;
     Ok((value.iterate()?, other.iterate()?))
 }

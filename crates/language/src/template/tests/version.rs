@@ -2,7 +2,7 @@
 
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
-use crate::template::eval::args::{CallArgs, flag, required, text_of};
+use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};
 use crate::value::Value;
 use std::cmp::Ordering;
 
@@ -14,7 +14,7 @@ enum VersionPart {
 }
 
 /// Numbers and words; dots only separate.
-fn loose(text: &str) -> Vec<VersionPart> {
+fn parse_loose(text: &str) -> Vec<VersionPart> {
     let mut parts = Vec::new();
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
@@ -48,7 +48,7 @@ pub fn order(one: &str, other: &str) -> EvalResult<Ordering> {
     if one.is_empty() || other.is_empty() {
         return Err(TemplateError::new("an empty text is no version"));
     }
-    let (one_parts, other_parts) = (loose(one), loose(other));
+    let (one_parts, other_parts) = (parse_loose(one), parse_loose(other));
     for (a, b) in one_parts.iter().zip(&other_parts) {
         let order = match (a, b) {
             (VersionPart::Number(a), VersionPart::Number(b)) => a.cmp(b),
@@ -133,7 +133,7 @@ pub(super) fn test(value: &Value, args: CallArgs) -> EvalResult<bool> {
     let [other, operator, strictly, kind] =
         args.bind("version", ["version", "operator", "strict", "version_type"])?;
     let own = text_of(value)?;
-    let other = text_of(&required("version", "version", other)?)?;
+    let other = text_of(&require_argument("version", "version", other)?)?;
     if own.is_empty() {
         return Err(TemplateError::new("Input version value cannot be empty"));
     }

@@ -40,16 +40,20 @@ pub(super) fn calendar(text: &str) -> Result<(String, String), String> {
     };
     let date = format!(
         "*-{}-{}",
-        part(month, 1, 12, &MONTHS)?,
-        part(day, 1, 31, &[])?
+        convert_field(month, 1, 12, &MONTHS)?,
+        convert_field(day, 1, 31, &[])?
     );
-    let time = format!("{}:{}", part(hour, 0, 23, &[])?, part(minute, 0, 59, &[])?);
+    let time = format!(
+        "{}:{}",
+        convert_field(hour, 0, 23, &[])?,
+        convert_field(minute, 0, 59, &[])?
+    );
     let calendar = format!("{weekdays}{date} {time}:00");
     Ok((calendar, fields.join(" ")))
 }
 
 /// One field: `*`, `*/6`, `1-5`, `1-5/2`, `0,30`.
-fn part(field: &str, least: u32, most: u32, names: &[&str]) -> Result<String, String> {
+fn convert_field(field: &str, least: u32, most: u32, names: &[&str]) -> Result<String, String> {
     let items: Result<Vec<String>, String> = field
         .split(',')
         .map(|item| {

@@ -48,7 +48,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
         let count = files.len();
         files
             .entry(path)
-            .or_insert_with_key(|path| format!("{count}-{}", plain(path)));
+            .or_insert_with_key(|path| format!("{count}-{}", secret_key_name(path)));
     }
     let job_file = pod
         .state
@@ -98,7 +98,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
 }
 
 /// A key of a Secret takes letters, digits, `-`, `_` and `.`.
-fn plain(path: &Path) -> String {
+fn secret_key_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.chars()
         .map(|c| match c.is_ascii_alphanumeric() || "-_.".contains(c) {

@@ -56,7 +56,7 @@ impl ScheduledJob {
     }
 
     /// Whether it can be kept beside the jobs that are there. The one of its name is replaced, if it is for the same cluster.
-    pub fn fits(&self, there: &[Self]) -> Result<(), StepFailure> {
+    pub fn check_conflicts(&self, there: &[Self]) -> Result<(), StepFailure> {
         let name = &self.name;
         let mut others = there.iter().filter(|other| other.name != *name);
         if self.metrics.is_some()
@@ -255,7 +255,7 @@ mod tests {
     fn job() -> ScheduledJob {
         ScheduledJob {
             name: "etcd-backup".to_owned(),
-            timing: CalendarTiming::every("6h").expect("a time"),
+            timing: CalendarTiming::parse_interval("6h").expect("a time"),
             directory: "/root".into(),
             create: vec!["backup".into(), "create".into()],
             drill: None,
@@ -275,19 +275,23 @@ mod tests {
             ..job()
         };
         let there = [of("a", "/one", "hosts.yml")];
-        assert!(of("a", "/one", "hosts.yml").fits(&there).is_ok());
-        assert!(of("a", "/", "/one/hosts.yml").fits(&there).is_ok());
-        let why = of("a", "/two", "hosts.yml").fits(&there);
+        assert!(of("a", "/one", "hosts.yml").check_conflicts(&there).is_ok());
+        assert!(
+            of("a", "/", "/one/hosts.yml")
+                .check_conflicts(&there)
+                .is_ok()
+        );
+        let why = of("a", "/two", "hosts.yml").check_conflicts(&there);
         let why = why.expect_err("another cluster");
         assert!(why.message.contains("/one/hosts.yml"), "{why}");
-        let why = of("b", "/one", "hosts.yml").fits(&there);
+        let why = of("b", "/one", "hosts.yml").check_conflicts(&there);
         assert!(why.expect_err("one file").message.contains("metrics"));
-        assert!(job().fits(&there).is_ok());
+        assert!(job().check_conflicts(&there).is_ok());
         let settings = ScheduledJob {
             directory: "/two".into(),
             ..job()
         };
-        assert!(settings.fits(&[job()]).is_err());
+        assert!(settings.check_conflicts(&[job()]).is_err());
     }
 
     #[test]

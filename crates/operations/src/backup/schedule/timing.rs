@@ -22,7 +22,7 @@ impl CalendarTiming {
     ///
     /// # Errors
     /// The calendar has no such rhythm.
-    pub fn every(text: &str) -> Result<Self, String> {
+    pub fn parse_interval(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
                 "'{text}' is no rhythm of the calendar: minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w are"
@@ -96,7 +96,7 @@ mod tests {
             ("24h", "*-*-* 00:00:00", "0 0 * * *", 1800),
             ("1w", "Mon *-*-* 00:00:00", "0 0 * * 1", 1800),
         ] {
-            let timing = CalendarTiming::every(text).expect("a rhythm");
+            let timing = CalendarTiming::parse_interval(text).expect("a rhythm");
             assert_eq!(timing.calendar, calendar);
             assert_eq!(timing.cron.as_deref(), Some(cron));
             assert_eq!(timing.jitter, jitter, "{text}");
@@ -104,7 +104,7 @@ mod tests {
         for text in [
             "", "h", "0h", "7h", "25m", "60m", "3d", "6", "6 h", "-6h", "é",
         ] {
-            assert!(CalendarTiming::every(text).is_err(), "{text}");
+            assert!(CalendarTiming::parse_interval(text).is_err(), "{text}");
         }
     }
 }

@@ -85,7 +85,7 @@ mod tests {
     fn units_quote_what_they_hold() {
         let job = ScheduledJob {
             name: "b".to_owned(),
-            timing: CalendarTiming::every("6h").expect("a rhythm"),
+            timing: CalendarTiming::parse_interval("6h").expect("a rhythm"),
             directory: "/srv/a b".into(),
             create: Vec::new(),
             drill: None,

@@ -129,7 +129,7 @@ fn data(content: &[u8]) -> Option<&str> {
 }
 
 /// The file with another certificate in place of its first one; everything else stays.
-pub(super) fn replaced(content: &[u8], new: &IssuedCertificate) -> Option<Vec<u8>> {
+pub(super) fn replace_certificate(content: &[u8], new: &IssuedCertificate) -> Option<Vec<u8>> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
     let text = std::str::from_utf8(content).ok()?;
@@ -199,7 +199,7 @@ mod tests {
         let normal = |text: &str| text.replace('\r', "");
         let file =
             format!("-----BEGIN PRIVATE KEY-----\nAA==\n-----END PRIVATE KEY-----\n{old}{chain}");
-        let after = replaced(file.as_bytes(), &issued).expect("replaced");
+        let after = replace_certificate(file.as_bytes(), &issued).expect("replaced");
         let wanted = file.replace(&old, &new);
         assert_eq!(normal(&String::from_utf8_lossy(&after)), normal(&wanted));
 
@@ -212,7 +212,7 @@ mod tests {
             certificate(config.as_bytes()),
             IssuedCertificate::read(old.as_bytes())
         );
-        let after = replaced(config.as_bytes(), &issued).expect("replaced");
+        let after = replace_certificate(config.as_bytes(), &issued).expect("replaced");
         assert_eq!(certificate(&after), Some(issued));
         assert!(String::from_utf8_lossy(&after).ends_with("\n    client-key-data: QUFB\n"));
     }

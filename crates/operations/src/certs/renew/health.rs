@@ -63,7 +63,7 @@ impl HealthBefore {
         Ok(Self::Known {
             site: site.clone(),
             etcd: Arc::new(etcd),
-            unwell: unwell(&view).map(|seen| seen.member.id).collect(),
+            unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
             voters: format!(
                 "{} of {} voters of etcd are healthy, {} more may fail",
                 voters.healthy,
@@ -121,7 +121,7 @@ impl HealthBefore {
         loop {
             let why = match connect_etcd(site).await {
                 Err(why) => why.message,
-                Ok((_, view)) => match worse(&view, before) {
+                Ok((_, view)) => match find_regression(&view, before) {
                     None => {
                         let voters = view.voters();
                         return Ok(format!(
@@ -151,16 +151,16 @@ async fn connect_etcd(site: &ClusterSite) -> Result<(EtcdCluster, ClusterView), 
     Ok((etcd, view))
 }
 
-fn unwell(view: &ClusterView) -> impl Iterator<Item = &ObservedMember> {
+fn unhealthy_voters(view: &ClusterView) -> impl Iterator<Item = &ObservedMember> {
     view.members
         .iter()
         .filter(|s| !s.healthy() && !s.member.learner)
 }
 
-fn worse(view: &ClusterView, before: &BTreeSet<u64>) -> Option<String> {
+fn find_regression(view: &ClusterView, before: &BTreeSet<u64>) -> Option<String> {
     if view.stale || view.leader.is_none() {
         return Some("the members agree on no leader".to_owned());
     }
-    let new = unwell(view).find(|seen| !before.contains(&seen.member.id))?;
+    let new = unhealthy_voters(view).find(|seen| !before.contains(&seen.member.id))?;
     Some(format!("{} is unwell", new.member.label()))
 }

@@ -61,7 +61,7 @@ pub async fn run(
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let unwell = node::unwell(&ground.remotes, &plan.targets, now).await?;
+    let unwell = node::unhealthy_control_planes(&ground.remotes, &plan.targets, now).await?;
     let work = Arc::new(renew_context::RenewContext {
         unwell,
         run: Arc::clone(run),
@@ -78,7 +78,7 @@ pub async fn run(
         .map(|host| steps::node(host, &work))
         .chain([steps::verify(&work)])
         .collect();
-    let part = PlanPart::new(plan.notes, steps).keeps(INTENT, &work.intent);
+    let part = PlanPart::new(plan.notes, steps).with_intent_file(INTENT, &work.intent);
     // With expired certificates there is no way into etcd, and no lock there.
     let lease = match work.health.etcd().filter(|_| !options.plan_only) {
         Some(etcd) => Some(locks::lock_cluster(site, run, etcd, &locks::lock_value(run)).await?),

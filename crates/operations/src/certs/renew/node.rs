@@ -1,6 +1,6 @@
 //! One node: its files, what its etcd shows, and the processes that read the files.
 
-use super::collect_facts::{certificate, replaced};
+use super::collect_facts::{certificate, replace_certificate};
 use super::facts::{CertificateLocation, RenewTarget};
 use super::processes;
 use super::renew_context::RenewContext;
@@ -23,7 +23,7 @@ const SHOWN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Hosts whose control plane isn't at work now, although all of its certificates are good.
-pub(super) async fn unwell(
+pub(super) async fn unhealthy_control_planes(
     remotes: &BTreeMap<String, RemoteHost>,
     targets: &[RenewTarget],
     now: Timestamp,
@@ -34,7 +34,7 @@ pub(super) async fn unwell(
         let mut places = targets.iter().flat_map(|target| &target.places);
         let reads =
             places.any(|place| place.host == *host && processes::reader(&place.path).is_some());
-        if reads && control_plane::lacks(remote).await?.is_some() {
+        if reads && control_plane::why_not_serving(remote).await?.is_some() {
             unwell.insert(host.clone());
         }
     }
@@ -78,20 +78,20 @@ impl RenewContext {
                 return Ok(Some(format!("{} is the old one", place.path)));
             }
         }
-        if let Some(url) = self.behind(remote).await? {
+        if let Some(url) = self.stale_endpoint(remote).await? {
             return Ok(Some(format!("{url} shows an old certificate")));
         }
-        let old = processes::old(remote, &self.paths(host)).await?;
+        let old = processes::find_stale_processes(remote, &self.paths(host)).await?;
         if let Some(old) = old.first() {
             return Ok(Some(format!("{} has read the old certificate", old.name)));
         }
         if !self.has_control_plane(host) {
             return Ok(None);
         }
-        let there = ControlPlane::of(remote).await?;
+        let there = ControlPlane::read_from_host(remote).await?;
         // Without etcd no API server gets ready: then all are looked at in the end.
         if !self.health.comes_later()
-            && let Some(why) = there.lacks(remote).await
+            && let Some(why) = there.why_not_serving(remote).await
         {
             return Ok(Some(why));
         }
@@ -112,16 +112,16 @@ impl RenewContext {
     }
 
     /// Wait until the control plane of this node is at work with its new certificates.
-    pub(super) async fn serves(&self, host: &str) -> Result<(), StepFailure> {
+    pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
         match self.has_control_plane(host) {
-            true => control_plane::serves(self.remote(host)?, &self.stop).await,
+            true => control_plane::start_and_wait(self.remote(host)?, &self.stop).await,
             false => Ok(()),
         }
     }
 
     /// An address at which the etcd of this node shows another certificate than that of its file, although its file is one
     /// of those that were made anew. Where nobody answers, nothing is shown.
-    async fn behind(&self, remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+    async fn stale_endpoint(&self, remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
         let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
         let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
@@ -181,12 +181,12 @@ impl RenewContext {
             new.push((place, self.successor(target).await?));
         }
         self.health.gate(false).await?;
-        self.go_on()?;
+        self.check_cancelled()?;
         for (place, new) in &new {
             self.put(remote, place, new).await?;
         }
         let begin = Instant::now();
-        while let Some(url) = self.behind(remote).await? {
+        while let Some(url) = self.stale_endpoint(remote).await? {
             if begin.elapsed() > SHOWN {
                 return Err(StepFailure::new(format!(
                     "{host}: {url} still shows the old certificate, {} s after the new one was put in place",
@@ -198,7 +198,7 @@ impl RenewContext {
         }
         self.reload(host).await?;
         if !self.health.comes_later() {
-            self.serves(host).await?;
+            self.wait_for_control_plane(host).await?;
         }
         self.health.gate(false).await.map(drop)
     }
@@ -206,7 +206,7 @@ impl RenewContext {
     async fn reload(&self, host: &str) -> Result<(), StepFailure> {
         let remote = self.remote(host)?;
         let paths = self.paths(host);
-        let old = processes::old(remote, &paths).await?;
+        let old = processes::find_stale_processes(remote, &paths).await?;
         if old.is_empty() {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl RenewContext {
             return Ok(());
         }
         let of_it = there.is_some_and(|there| there.identity == new.identity);
-        let text = replaced(content.expose(), new).map(Secret::new);
+        let text = replace_certificate(content.expose(), new).map(Secret::new);
         let (true, Some(text)) = (of_it, text) else {
             return Err(StepFailure::new(format!(
                 "{}: {} was changed meanwhile",
@@ -236,7 +236,7 @@ impl RenewContext {
             ))
             .hint("find out who else renews certificates here, then run this again"));
         };
-        let before = self.before(place);
+        let before = self.backup_path(place);
         let args = json!({ "argv": ["cp", "-p", "--", place.path, before], "creates": before });
         remote
             .run(remote.task("command", args), IndexMap::new())
@@ -248,7 +248,7 @@ impl RenewContext {
         Ok(())
     }
 
-    fn before(&self, place: &CertificateLocation) -> String {
+    fn backup_path(&self, place: &CertificateLocation) -> String {
         format!("{}{BEFORE}{}", place.path, self.run.id())
     }
 
@@ -260,10 +260,10 @@ impl RenewContext {
         let remote = self.remote(host)?;
         let mut count = 0;
         for (_, place) in self.places(host) {
-            let (path, before) = (quote(&place.path), quote(&self.before(place)));
+            let (path, before) = (quote(&place.path), quote(&self.backup_path(place)));
             let args = json!({ "_raw_params":
                 format!("cmp -s {before} {path} || {{ cp -p -- {before} {path}.back && mv -fT -- {path}.back {path}; }}"),
-                "removes": self.before(place) });
+                "removes": self.backup_path(place) });
             let outcome = remote
                 .run(remote.task("shell", args), IndexMap::new())
                 .await?;

@@ -46,7 +46,7 @@ impl StaleProcess {
 }
 
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
-pub(super) async fn old(
+pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<Vec<StaleProcess>, StepFailure> {
@@ -116,10 +116,13 @@ fn stale_processes(text: &str, read: &[(&str, &str)]) -> Vec<StaleProcess> {
 pub(super) async fn restart(remote: &RemoteHost, paths: &[&str]) -> Result<(), StepFailure> {
     // A process that starts now would look older than the files.
     tokio::time::sleep(Duration::from_secs(BLUR.unsigned_abs() + 2)).await;
-    for process in old(remote, paths).await? {
+    for process in find_stale_processes(remote, paths).await? {
         remote.script(&process.restart()).await?;
     }
-    ControlPlane::of(remote).await?.start(remote).await
+    ControlPlane::read_from_host(remote)
+        .await?
+        .start(remote)
+        .await
 }
 
 #[cfg(test)]

@@ -41,9 +41,9 @@ impl RenewContext {
         });
     }
 
-    pub(super) fn go_on(&self) -> Result<(), StepFailure> {
+    pub(super) fn check_cancelled(&self) -> Result<(), StepFailure> {
         match self.stop.is_cancelled() {
-            true => Err(StepFailure::stopped()),
+            true => Err(StepFailure::stopped_by_operator()),
             false => Ok(()),
         }
     }
@@ -102,7 +102,7 @@ impl RenewContext {
         }
         let health = self.health.gate(true).await?;
         for host in &hosts {
-            self.serves(host).await?;
+            self.wait_for_control_plane(host).await?;
         }
         let first = self.targets.iter().map(|target| match target.made {
             true => target.issued.not_after,

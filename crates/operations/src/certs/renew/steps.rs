@@ -17,7 +17,7 @@ pub(super) fn node(host: &str, work: &Arc<RenewContext>) -> Box<dyn OperationSte
         .title(format!("Put new certificates on {host}"))
         .sentence(sentence)
         .undo(undo)
-        .on(&Arc::new((Arc::clone(work), host.to_owned())))
+        .bind_context(&Arc::new((Arc::clone(work), host.to_owned())))
 }
 
 async fn check((work, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
@@ -36,5 +36,5 @@ pub(super) fn verify(work: &Arc<RenewContext>) -> Box<dyn OperationStep> {
     StepDefinition::new("verify", RenewContext::check_verified, RenewContext::verify)
         .title("Verify all certificates and the cluster")
         .sentence("every file and every port holds the new one, every member serves")
-        .on(work)
+        .bind_context(work)
 }

@@ -33,8 +33,12 @@ pub(super) fn check_cluster(
     match &overview.etcd {
         Some(etcd) => findings.extend(members(etcd, &entered)),
         None if has(GROUP) => findings.push(
-            of_all("etcd", FindingState::Bad, unseen(overview, "etcd"))
-                .advise("look closer: kopsrun etcd status"),
+            of_all(
+                "etcd",
+                FindingState::Bad,
+                unavailable_reason(overview, "etcd"),
+            )
+            .advise("look closer: kopsrun etcd status"),
         ),
         None => findings.push(
             of_all(
@@ -51,7 +55,7 @@ pub(super) fn check_cluster(
             of_all(
                 "kubernetes",
                 FindingState::Bad,
-                unseen(overview, "Kubernetes"),
+                unavailable_reason(overview, "Kubernetes"),
             )
             .advise("does an API server run? journalctl -u kube-apiserver, or crictl logs for a static pod"),
         ),
@@ -64,7 +68,7 @@ pub(super) fn check_cluster(
             .advise("put the control plane there, as kubespray does, or name a kubeconfig: --kubeconfig FILE"),
         ),
     }
-    findings.extend(ends(certificates));
+    findings.extend(expiry_findings(certificates));
     for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
         findings.push(
             DoctorFinding::new(
@@ -99,7 +103,7 @@ fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
 }
 
 /// Why this couldn't be looked at.
-fn unseen(overview: &ClusterOverview, what: &str) -> String {
+fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
     let why = problem(overview, what).unwrap_or("it can't be looked at");
     why.trim().replace('\n', " ")
 }
@@ -251,7 +255,7 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
 }
 
 /// A line for each host: one renewal mends all of it.
-fn ends(certificates: &CertificateListing) -> Vec<DoctorFinding> {
+fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let mut hosts: Vec<&str> = Vec::new();
     // A kubelet signs the certificate of its port itself, and nobody looks at it.

@@ -184,7 +184,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
 }
 
 /// What no machine can know alone.
-pub(super) fn together(machines: &[(String, MachineReadings)]) -> Vec<DoctorFinding> {
+pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let same = |of: fn(&MachineReadings) -> &str| {
         let mut hosts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -308,7 +308,7 @@ mod tests {
             ("b".to_owned(), machine("1", "b")),
             ("c".to_owned(), machine("2", "a")),
         ];
-        let told: Vec<String> = together(&all).into_iter().map(|f| f.told).collect();
+        let told: Vec<String> = compare_machines(&all).into_iter().map(|f| f.told).collect();
         assert!(
             told[0].starts_with("a and b have the same /etc/machine-id"),
             "{told:?}"

@@ -59,7 +59,7 @@ impl DoctorFinding {
         self
     }
 
-    fn failed(about: &str, what: &'static str, why: StepFailure) -> Self {
+    fn from_failure(about: &str, what: &'static str, why: StepFailure) -> Self {
         // The host has a column of its own.
         let own = format!("{about}: ");
         let told = why.message.strip_prefix(&own).unwrap_or(&why.message);
@@ -97,7 +97,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             Err(finding) => findings.push(finding),
         }
     }
-    findings.extend(machine::together(&seen));
+    findings.extend(machine::compare_machines(&seen));
     let entered = |host: &str| seen.iter().any(|(name, _)| name == host);
     // Where none answers, Kubernetes itself is what is wrong.
     if overview.kubernetes.is_some() {
@@ -156,8 +156,10 @@ async fn check_route(
 async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, DoctorFinding> {
     let remote = match site.host(host).await {
         Ok(remote) => remote,
-        Err(LinkFailure::Config(why)) => return Err(DoctorFinding::failed(host, "inventory", why)),
-        Err(why) => return Err(DoctorFinding::failed(host, "ssh", why.into())),
+        Err(LinkFailure::Config(why)) => {
+            return Err(DoctorFinding::from_failure(host, "inventory", why));
+        }
+        Err(why) => return Err(DoctorFinding::from_failure(host, "ssh", why.into())),
     };
     // The first task brings the agent: the way of the second is short, and tells the time.
     if let Err(why) = remote.link.run(remote.task("ping", json!({})), ()).await {
@@ -165,8 +167,8 @@ async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, Doct
             LinkError::NoSudo { .. } | LinkError::SudoPassword { .. } => "root",
             _ => "ssh",
         };
-        return Err(DoctorFinding::failed(host, what, why.into()));
+        return Err(DoctorFinding::from_failure(host, what, why.into()));
     }
     let seen = MachineReadings::read_machine(&remote).await;
-    seen.map_err(|why| DoctorFinding::failed(host, "ssh", why))
+    seen.map_err(|why| DoctorFinding::from_failure(host, "ssh", why))
 }

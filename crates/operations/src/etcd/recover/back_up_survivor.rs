@@ -56,9 +56,9 @@ pub(super) async fn rescue(
         run.as_ref(),
     )
     .await?;
-    part(site, run, survivor, "stop").await?;
+    run_playbook_tag(site, run, survivor, "stop").await?;
     let begin = Instant::now();
-    while survivor.host.running().await?.etcd {
+    while survivor.host.running_processes().await?.etcd {
         if begin.elapsed() > ENDING {
             return Err(StepFailure::new(format!(
                 "etcd still runs on {name}, {} s after it was stopped",
@@ -116,7 +116,7 @@ pub(super) async fn rescue(
         path: &path,
         told: Box::new(told),
     };
-    let set = backup::of(site, &create, origin, None, run.as_ref()).await?;
+    let set = backup::take_set(site, &create, origin, None, run.as_ref()).await?;
     drill::drill(site, &set, &wanted, run.as_ref()).await?;
     Ok(set.manifest.set)
 }
@@ -128,12 +128,12 @@ pub(super) async fn start_again(
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
     let name = &survivor.host.remote.name;
-    part(site, run, survivor, "start").await?;
-    part(site, run, survivor, "control-plane").await?;
+    run_playbook_tag(site, run, survivor, "start").await?;
+    run_playbook_tag(site, run, survivor, "control-plane").await?;
     Ok(format!("etcd of {name} runs again, as before"))
 }
 
-async fn part(
+async fn run_playbook_tag(
     site: &ClusterSite,
     run: &Arc<RecordedRun>,
     survivor: &SurvivingData,

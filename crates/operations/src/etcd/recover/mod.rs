@@ -81,7 +81,7 @@ pub async fn run(
     };
     restore.set = match made_before(site, run, options).await? {
         Some(set) => set,
-        None => match rescued(site, options, &restore, run, stop).await? {
+        None => match rescue_survivor(site, options, &restore, run, stop).await? {
             Ok(set) => {
                 // What is going to happen was shown and confirmed.
                 restore.yes = true;
@@ -100,7 +100,7 @@ async fn made_before(
     options: &RecoverOptions,
 ) -> Result<Option<String>, StepFailure> {
     let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
-    let Some(rescued) = earlier(site, run)?.filter(wanted) else {
+    let Some(rescued) = find_earlier_rescue(site, run)?.filter(wanted) else {
         return Ok(None);
     };
     if !select_survivor::is_all(site, run, &rescued).await? {
@@ -114,7 +114,7 @@ async fn made_before(
 }
 
 /// The name of the set that holds what was left, or how it ended without one.
-async fn rescued(
+async fn rescue_survivor(
     site: &ClusterSite,
     options: &RecoverOptions,
     restore: &restore_etcd::RestoreEtcdOptions,
@@ -177,7 +177,10 @@ fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepF
 }
 
 /// What the newest try has rescued, unless it came to its end: what is lost after that is another matter.
-fn earlier(site: &ClusterSite, run: &RecordedRun) -> Result<Option<RescuedSet>, StepFailure> {
+fn find_earlier_rescue(
+    site: &ClusterSite,
+    run: &RecordedRun,
+) -> Result<Option<RescuedSet>, StepFailure> {
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let mine = runs
         .into_iter()
@@ -203,7 +206,7 @@ struct RescueStep {
 }
 
 impl RescueStep {
-    fn rescued(&self, set: String) -> RescuedSet {
+    fn to_rescued_set(&self, set: String) -> RescuedSet {
         RescuedSet {
             set,
             host: self.survivor.host.remote.name.clone(),
@@ -233,7 +236,7 @@ impl OperationStep for RescueStep {
         Box::pin(async {
             // A run that is gone on with may have made one of other data before.
             let made = read(&self.run.dir().join(RESCUED));
-            let made = made.filter(|made| *made == self.rescued(made.set.clone()));
+            let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
             Ok(match made {
                 Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
                 None => StepCheck::Needed,
@@ -246,7 +249,7 @@ impl OperationStep for RescueStep {
             let set =
                 back_up_survivor::rescue(&self.site, &self.run, &self.options, &self.survivor)
                     .await?;
-            note_rescued_set(&self.run, &self.rescued(set))
+            note_rescued_set(&self.run, &self.to_rescued_set(set))
         })
     }
 

@@ -51,7 +51,7 @@ pub(super) async fn gather(
         StepFailure::new(format!("{} holds no snapshot of etcd", options.set))
             .hint("kopsrun backup list shows which sets have keys")
     })?;
-    let snapshot = opened(site, &set).await?;
+    let snapshot = open_snapshot(site, &set).await?;
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     if group.is_empty() {
         return Err(StepFailure::new(format!(
@@ -97,7 +97,7 @@ pub(super) async fn gather(
         })
         .map(|m| m.name.clone())
         .collect();
-    let earlier = earlier(site, run)?;
+    let earlier = find_earlier_intent(site, run)?;
     let made = earlier.as_ref().map(RestoreIntent::cluster_id);
     let mut notes = Vec::new();
     for host in &hosts {
@@ -240,7 +240,7 @@ async fn homes(
     if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
         return Err(why);
     }
-    bring(options, run, of, &mut hosts).await?;
+    collect_binaries(options, run, of, &mut hosts).await?;
     Ok(hosts)
 }
 
@@ -260,7 +260,7 @@ fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
 }
 
 /// The plain snapshot of a set of which every file was compared with the manifest.
-async fn opened(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile, StepFailure> {
+async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile, StepFailure> {
     let (of, keys) = (set.clone(), site.backup_keys.clone());
     let work = move || {
         let verdict = snapshot::verify(&of, &keys);
@@ -291,7 +291,7 @@ async fn read_host(
     let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
     let there = settings_of::settings(remote).await.map_err(failed)?;
     let archived = match (&there, set) {
-        (None, Some(set)) => archived(site, set, &remote.name)?,
+        (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
         _ => None,
     };
     let (settings, from) = match (there, &archived) {
@@ -314,7 +314,7 @@ async fn read_host(
     member_host::read_member_host(remote, settings, service, archived.is_some()).await
 }
 
-fn archived(
+fn open_node_archive(
     site: &ClusterSite,
     set: &BackupSet,
     node: &str,
@@ -322,7 +322,7 @@ fn archived(
     if set.manifest.node(node).is_none() {
         return Ok(None);
     }
-    let (tar, _) = set.verified(node, &site.backup_keys)?;
+    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
     Ok(Some(ArchivedHost {
         node: node.to_owned(),
         tar,
@@ -330,13 +330,13 @@ fn archived(
 }
 
 /// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
-async fn bring(
+async fn collect_binaries(
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
     of: Option<EtcdVersion>,
     hosts: &mut [RestoreHost],
 ) -> Result<(), StepFailure> {
-    let fits = |version: EtcdVersion| of.is_none_or(|of| version.takes(of));
+    let fits = |version: EtcdVersion| of.is_none_or(|of| version.can_start_from(of));
     let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
     let lacks = |host: &RestoreHost| match host.machine.version {
         None => true,
@@ -357,11 +357,11 @@ async fn bring(
             std::fs::create_dir_all(&dir)
                 .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
             // What a step before this one has brought.
-            found = EtcdPrograms::brought(&dir).filter(|brought| fits(brought.programs.version));
+            found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
             for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
                 for host in hosts.iter() {
                     if found.is_none() {
-                        found = EtcdPrograms::of(&host.remote, &release, &dir).await?;
+                        found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
                     }
                 }
             }
@@ -424,7 +424,7 @@ async fn peers(
         .flat_map(|h| h.machine.place.peer_urls.clone())
         .collect();
     for (host, _) in closed {
-        if let Ok(Some(host_access)) = archived(site, set, host)
+        if let Ok(Some(host_access)) = open_node_archive(site, set, host)
             && let Ok(Some(settings)) = settings_of::settings(&host_access).await
         {
             urls.extend(settings.peer_urls());
@@ -476,7 +476,7 @@ fn last_seen(
 }
 
 /// What the newest restore that came to no end had decided.
-pub(crate) fn earlier(
+pub(crate) fn find_earlier_intent(
     site: &ClusterSite,
     run: &RecordedRun,
 ) -> Result<Option<RestoreIntent>, StepFailure> {
@@ -501,8 +501,10 @@ impl RestoreHost {
         let name = programs.restorer.file_name().unwrap_or_default();
         self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
-        let keeps_own =
-            self.service.pod || self.version.is_some_and(|own| own.takes(programs.version));
+        let keeps_own = self.service.pod
+            || self
+                .version
+                .is_some_and(|own| own.can_start_from(programs.version));
         if !keeps_own {
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));

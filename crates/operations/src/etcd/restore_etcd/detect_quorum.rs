@@ -37,7 +37,10 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
         let Ok(etcd) = EtcdCluster::open(accesses).await else {
             return roll;
         };
-        let (view, running) = tokio::join!(etcd.cluster_view(), join_all(remotes.iter().map(runs)));
+        let (view, running) = tokio::join!(
+            etcd.cluster_view(),
+            join_all(remotes.iter().map(may_run_etcd))
+        );
         let running = remotes.iter().zip(running).filter(|(_, runs)| *runs);
         let running: Vec<&str> = running.map(|(remote, _)| remote.name.as_str()).collect();
         let possible = match view {
@@ -48,7 +51,7 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
                     return roll;
                 }
                 roll.alive = alive(&view);
-                let possible = roll.alive.len() + starting(&etcd, &view, &running);
+                let possible = roll.alive.len() + count_starting(&etcd, &view, &running);
                 let enough = possible >= view.voters().quorum();
                 roll.members = view.members;
                 enough
@@ -87,7 +90,7 @@ fn alive(view: &ClusterView) -> Vec<LiveMember> {
 }
 
 /// Hosts on which an etcd runs that doesn't answer yet.
-fn starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
+fn count_starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
     let answers = |host: &str| {
         let gate = etcd.gates().find(|gate| gate.host_access.host() == host);
         let urls = gate
@@ -100,7 +103,7 @@ fn starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> usize {
 }
 
 /// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
-pub(crate) async fn runs(remote: &RemoteHost) -> bool {
+pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
     let script = r#"case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading) echo runs; exit 0;; esac
 for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; [ "$n" != etcd ] || { echo runs; exit 0; }; done; exit 0"#;
     let said = remote.script(script).await;

@@ -45,7 +45,7 @@ impl RestoreIntent {
     }
 
     /// Where the data go that were there. All tries of a restore share it, so each of them can put them back.
-    pub fn aside(&self) -> String {
+    pub fn old_data_name(&self) -> String {
         format!(
             "member.before-{}",
             self.token.trim_start_matches("kopsrun-")

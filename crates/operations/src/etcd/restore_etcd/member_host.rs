@@ -155,7 +155,7 @@ impl RestoreHost {
     }
 
     /// What runs there now: the processes themselves, whatever systemd says.
-    pub(crate) async fn running(&self) -> Result<RunningProcesses, StepFailure> {
+    pub(crate) async fn running_processes(&self) -> Result<RunningProcesses, StepFailure> {
         let script = r#"for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in
 etcd) echo etcd;;
 kube-apiserver|kube-controller|kube-scheduler) echo "part $n";;
@@ -179,7 +179,7 @@ exit 0"#;
     }
 
     /// Ports of the member on which somebody still listens, as this host sees it.
-    pub(crate) async fn listening(&self) -> Vec<String> {
+    pub(crate) async fn open_ports(&self) -> Vec<String> {
         use kopsrun_cluster::host_access::HostAccess;
         let urls = self.settings.client_urls().into_iter();
         let mut open = Vec::new();
@@ -215,7 +215,9 @@ for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
     );
     for host in hosts {
         if !host.remote.script(&script).await?.trim().is_empty()
-            || control_plane::lacks(&host.remote).await?.is_some()
+            || control_plane::why_not_serving(&host.remote)
+                .await?
+                .is_some()
         {
             return Ok(StepCheck::Needed);
         }
@@ -231,7 +233,7 @@ pub(crate) async fn start_control_planes(
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
     let serve = hosts.iter();
-    let serve = serve.map(|host| control_plane::serves(&host.remote, stop));
+    let serve = serve.map(|host| control_plane::start_and_wait(&host.remote, stop));
     join_all(serve).await.into_iter().collect()
 }
 

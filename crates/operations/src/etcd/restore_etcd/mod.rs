@@ -104,7 +104,7 @@ pub async fn run(
     });
     work.check_step_file()?;
     let part = PlanPart::new([plan.notes, ground.notes].concat(), steps::steps(&work))
-        .keeps(INTENT, &work.intent);
+        .with_intent_file(INTENT, &work.intent);
     let title = format!("Restore etcd from {}", options.set);
     let manner = RunManner {
         plan_only: options.plan_only,
@@ -140,7 +140,7 @@ pub struct OldData {
 
 /// Old data that restores have left on the hosts of the group. Refused while any host can't be looked at, or the cluster
 /// isn't well: then they may still be needed.
-pub async fn asides(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
+pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
     let (etcd, closed) = crate::etcd::status::open(site).await?;
     if let Some((host, why)) = closed.first() {
         return Err(StepFailure::new(format!(

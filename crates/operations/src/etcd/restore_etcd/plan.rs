@@ -37,13 +37,16 @@ pub fn plan(
     overrides: &RestoreOverrides,
     token: &str,
 ) -> Result<RestorePlan, StepFailure> {
-    let ours = facts.earlier.as_ref().filter(|intent| same(intent, facts));
+    let ours = facts
+        .earlier
+        .as_ref()
+        .filter(|intent| same_intent(intent, facts));
     let serves = |intent: &&RestoreIntent| {
         let now = facts.quorum.as_ref();
         now.is_some_and(|now| now.cluster_id == intent.cluster_id())
     };
     if let Some(intent) = ours.filter(serves) {
-        return Ok(go_on(facts, intent));
+        return Ok(resume_plan(facts, intent));
     }
     gates(facts, overrides)?;
     // What is left of a cluster that was at work isn't mixed with the backup: it gets ids of its own again.
@@ -67,7 +70,7 @@ pub fn plan(
 }
 
 /// The new cluster serves, so what lies on the hosts may have been written since: nothing is stopped or moved any more.
-fn go_on(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
+fn resume_plan(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
     let is_there = |machine: &RestoreMachine| {
         let data = machine.data;
         data.is_some_and(|data| intent.is_restored_member(&machine.place, data))
@@ -92,7 +95,7 @@ fn go_on(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
 }
 
 /// The earlier try was for this set and these members.
-fn same(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
+fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
     intent.set == facts.set
         && intent
             .members
@@ -144,12 +147,15 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             }),
         });
     }
-    whose(facts, overrides)?;
+    check_cluster_identity(facts, overrides)?;
     who_may_run(facts, overrides)?;
     machines(&facts.machines, facts.set_version, facts.set_size)
 }
 
-fn whose(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+fn check_cluster_identity(
+    facts: &RestoreFacts,
+    overrides: &RestoreOverrides,
+) -> Result<(), StepFailure> {
     if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
         return Err(
             StepFailure::new(format!("{} is of another cluster: {why}", facts.set))
@@ -214,7 +220,7 @@ pub(super) fn machines(
         if !machine.can_run {
             return Err(no_kubelet(host));
         }
-        let fits = |version| of.is_none_or(|of| EtcdVersion::takes(version, of));
+        let fits = |version| of.is_none_or(|of| EtcdVersion::can_start_from(version, of));
         match machine.version {
             None => {
                 return Err(StepFailure::new(format!(

@@ -206,7 +206,7 @@ fn a_restored_cluster_that_serves_is_left_alone() {
 #[test]
 fn all_tries_move_old_data_to_the_same_place() {
     let intent = decide(&lost(), "kopsrun-20261217-173913-bnwe");
-    assert_eq!(intent.aside(), "member.before-20261217-173913-bnwe");
+    assert_eq!(intent.old_data_name(), "member.before-20261217-173913-bnwe");
 }
 
 #[test]

@@ -69,7 +69,11 @@ impl RestoreContext {
         }
     }
 
-    pub(super) async fn part(&self, host: &RestoreHost, part: &str) -> Result<(), StepFailure> {
+    pub(super) async fn run_playbook_tag(
+        &self,
+        host: &RestoreHost,
+        part: &str,
+    ) -> Result<(), StepFailure> {
         self.parts()
             .run(&host.remote.name, part, self.vars(host))
             .await
@@ -81,7 +85,12 @@ impl RestoreContext {
         hosts: Vec<&RestoreHost>,
         part: &str,
     ) -> Result<(), StepFailure> {
-        let all = join_all(hosts.into_iter().map(|host| self.part(host, part))).await;
+        let all = join_all(
+            hosts
+                .into_iter()
+                .map(|host| self.run_playbook_tag(host, part)),
+        )
+        .await;
         all.into_iter().collect()
     }
 
@@ -122,7 +131,7 @@ impl RestoreContext {
             ("etcd_programs", json!(programs)),
             (
                 "etcd_aside",
-                json!(format!("{}/{}", host.data_dir, self.intent.aside())),
+                json!(format!("{}/{}", host.data_dir, self.intent.old_data_name())),
             ),
             ("etcd_snapshot", json!(self.snapshot.path())),
             ("etcd_restoring", json!(restoring)),
@@ -152,9 +161,9 @@ impl RestoreContext {
         });
     }
 
-    pub(super) fn go_on(&self) -> Result<(), StepFailure> {
+    pub(super) fn check_cancelled(&self) -> Result<(), StepFailure> {
         match self.stop.is_cancelled() {
-            true => Err(StepFailure::stopped()),
+            true => Err(StepFailure::stopped_by_operator()),
             false => Ok(()),
         }
     }
@@ -168,7 +177,9 @@ impl RestoreContext {
     }
 
     /// Hosts whose data aren't those of the new cluster yet, and what lies there.
-    pub(super) async fn behind(&self) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
+    pub(super) async fn unrestored_hosts(
+        &self,
+    ) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
         let data = try_join_all(self.hosts.iter().map(RestoreHost::data_now)).await?;
         let all = self.hosts.iter().zip(data);
         Ok(all
@@ -178,7 +189,7 @@ impl RestoreContext {
 
     /// Somebody who runs, in words.
     pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
-        let running = try_join_all(self.hosts.iter().map(RestoreHost::running)).await?;
+        let running = try_join_all(self.hosts.iter().map(RestoreHost::running_processes)).await?;
         for (host, running) in self.hosts.iter().zip(running) {
             let name = &host.remote.name;
             if running.etcd {
@@ -193,7 +204,7 @@ impl RestoreContext {
                 )));
             }
         }
-        let ports = join_all(self.hosts.iter().map(RestoreHost::listening)).await;
+        let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;
         Ok(ports
             .into_iter()
             .flatten()

@@ -17,7 +17,7 @@ impl RestoreContext {
     }
 
     /// Why the cluster isn't formed yet; none: all members serve, under the ids that they should have.
-    pub(super) fn unformed(&self, view: &ClusterView) -> Option<String> {
+    pub(super) fn why_not_formed(&self, view: &ClusterView) -> Option<String> {
         let wanted = self.intent.cluster_id();
         if view.cluster_id != wanted {
             return Some(format!(

@@ -111,7 +111,7 @@ pub async fn run(
             }
             None => (
                 oldest,
-                PlanPart::new(Vec::new(), steps::back(&work, oldest)?),
+                PlanPart::new(Vec::new(), steps::rollback_steps(&work, oldest)?),
             ),
         };
         let manner = RunManner {

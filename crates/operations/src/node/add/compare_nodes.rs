@@ -43,7 +43,7 @@ impl NodeSoftware<'_> {
     }
 
     /// What none of the others has.
-    pub(super) fn alone(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
+    pub(super) fn unique_programs_and_authority(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
         let programs = self.programs.iter();
         let alone = programs.filter(|program| {
             let has = |other: &NodeSoftware<'_>| other.programs.contains(program);
@@ -58,7 +58,7 @@ impl NodeSoftware<'_> {
     }
 
     /// Settings that aren't the same on both, but for the names and addresses of the two.
-    pub(super) fn differs(&self, other: &NodeSoftware<'_>) -> Vec<String> {
+    pub(super) fn differing_settings(&self, other: &NodeSoftware<'_>) -> Vec<String> {
         let adoption = HostSubstitution {
             from: self.who.clone(),
             to: other.who.clone(),
@@ -143,12 +143,15 @@ pub(super) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
             [&nodes[..index], &nodes[index + 1..]].concat(),
         );
         let settings = (0..alike).filter(|other| *other != index).map(|other| {
-            let both = [node.differs(&nodes[other]), nodes[other].differs(node)];
+            let both = [
+                node.differing_settings(&nodes[other]),
+                nodes[other].differing_settings(node),
+            ];
             (other, BTreeSet::from_iter(both.concat()))
         });
         TemplateChoice {
             index,
-            programs: node.alone(&others),
+            programs: node.unique_programs_and_authority(&others),
             settings: settings.min_by_key(|(_, paths)| paths.len()),
         }
     });
@@ -221,7 +224,7 @@ mod tests {
         let alone = |one: &ProgramOrigin, others: &[&ProgramOrigin]| {
             let others: Vec<NodeSoftware<'_>> =
                 others.iter().map(|other| other.witness()).collect();
-            one.witness().alone(&others)
+            one.witness().unique_programs_and_authority(&others)
         };
         assert!(alone(&good, &[&also, &bad]).is_empty());
         assert_eq!(
@@ -235,11 +238,11 @@ mod tests {
     fn settings_are_the_same_but_for_names() {
         let one = node("node1", "10.0.0.1", "aa", "QUJD");
         let mut two = node("node2", "10.0.0.2", "aa", "QUJD");
-        assert!(one.witness().differs(&two.witness()).is_empty());
+        assert!(one.witness().differing_settings(&two.witness()).is_empty());
         let unit = two.files.values_mut().next().expect("a unit");
         unit.bytes = Secret::new(b"[Service]\nExecStart=/tmp/kubelet\n".to_vec());
         assert_eq!(
-            one.witness().differs(&two.witness()),
+            one.witness().differing_settings(&two.witness()),
             ["/etc/systemd/system/kubelet.service"]
         );
     }

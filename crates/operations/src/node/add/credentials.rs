@@ -25,7 +25,7 @@ pub(crate) async fn place(
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
-    let missing = missing(shares, remote, adoption).await?;
+    let missing = missing_files(shares, remote, adoption).await?;
     make_directories(&missing, remote).await?;
     for share in &missing {
         match share {
@@ -41,7 +41,7 @@ pub(crate) async fn place(
 }
 
 /// What isn't in place yet.
-pub(crate) async fn missing<'a>(
+pub(crate) async fn missing_files<'a>(
     shares: &'a [NodeFile],
     remote: &RemoteHost,
     adoption: &HostSubstitution,
@@ -54,8 +54,8 @@ pub(crate) async fn missing<'a>(
             rights,
         } => !there
             .get(path)
-            .is_some_and(|now| same(now, content.expose(), rights)),
-        NodeFile::Sibling(sibling) => !good(sibling, &there, adoption),
+            .is_some_and(|now| same_file(now, content.expose(), rights)),
+        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &there, adoption),
     };
     Ok(shares.iter().filter(lacks).collect())
 }
@@ -73,12 +73,12 @@ async fn read_existing(
     list_certs::files(remote, &paths).await
 }
 
-fn same(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
+fn same_file(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
     now.bytes.expose() == content && now.rights() == *rights
 }
 
 /// It is made out to the new node, by the authority of now, with its key beside it: from a backup, or by an earlier try.
-fn good(
+fn is_valid_certificate(
     sibling: &SiblingCertificate,
     there: &BTreeMap<String, HostFile>,
     adoption: &HostSubstitution,

@@ -35,7 +35,7 @@ sed -n 's/^ *certificate-authority-data: */authority /p' /etc/kubernetes/kubelet
 exit 0"#;
 
 impl NewMachineInspection {
-    pub(super) async fn at(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(super) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
         let text = remote
             .script(&[clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))

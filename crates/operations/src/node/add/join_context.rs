@@ -156,7 +156,7 @@ impl JoinContext {
             .map(|address| {
                 format!(
                     "https://{}:{}",
-                    api_route::bracketed(&address),
+                    api_route::url_host(&address),
                     kopsrun_cluster::kube::PORT
                 )
             })

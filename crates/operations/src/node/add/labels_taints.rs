@@ -30,11 +30,11 @@ pub(super) struct NodeMarks {
 }
 
 impl NodeMarks {
-    pub(super) fn of(node: &Node) -> Self {
+    pub(super) fn from_node(node: &Node) -> Self {
         let labels = node.metadata.labels.iter().flatten();
         let own = |(key, value): (&str, &str)| {
             OWN_LABELS.iter().any(|own| key.starts_with(own))
-                || maintenance_cordon::is_ours((key, value))
+                || maintenance_cordon::is_maintenance_label((key, value))
         };
         let mut taints = taints(node);
         taints.retain(|taint| !taint.key.starts_with(OWN_TAINTS));
@@ -49,7 +49,7 @@ impl NodeMarks {
 
     /// What a new node of the same kind gets: the role, and what keeps others' pods off it.
     pub(super) fn role_of(node: &Node) -> Self {
-        let mut marks = Self::of(node);
+        let mut marks = Self::from_node(node);
         marks.labels.retain(|key, _| key.starts_with(ROLE));
         marks.taints.retain(|taint| taint.key.starts_with(ROLE));
         marks
@@ -101,8 +101,8 @@ impl NodeMarks {
     }
 
     /// What the node lacks of them; none: nothing.
-    fn lacks(&self, node: &Node) -> Option<Self> {
-        let there = Self::of(node);
+    fn missing_on(&self, node: &Node) -> Option<Self> {
+        let there = Self::from_node(node);
         let mut lacks = self.clone();
         lacks
             .labels
@@ -112,13 +112,13 @@ impl NodeMarks {
     }
 
     pub(super) fn are_on(&self, node: &Node) -> bool {
-        self.lacks(node).is_none()
+        self.missing_on(node).is_none()
     }
 
     pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
         let gone = || StepFailure::new(format!("the node {name} has gone"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
-        let Some(lacks) = self.lacks(&node) else {
+        let Some(lacks) = self.missing_on(&node) else {
             return Ok(());
         };
         // Taints first: nothing is to be scheduled there meanwhile.
@@ -160,7 +160,7 @@ mod tests {
             ] },
         }))
         .expect("a node");
-        let marks = NodeMarks::of(&node);
+        let marks = NodeMarks::from_node(&node);
         assert_eq!(marks.labels.len(), 2);
         assert_eq!(marks.taints.len(), 2);
         assert!(marks.are_on(&node));

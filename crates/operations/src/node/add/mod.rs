@@ -117,7 +117,10 @@ pub async fn run(
             (&kube, options.ready_timeout),
         )
         .await?;
-        let mut part = joining.machine.then(joining.kubelet).then(joining.node);
+        let mut part = joining
+            .machine
+            .followed_by(joining.kubelet)
+            .followed_by(joining.node);
         part = match options
             .nodes
             .iter()
@@ -130,12 +133,12 @@ pub async fn run(
                     without: None,
                     with: Some(plane.clone()),
                 };
-                move_endpoint::part(site, &kube, (None, Some(plane)), stop)
+                move_endpoint::build_steps(site, &kube, (None, Some(plane)), stop)
                     .await?
-                    .then(part)
+                    .followed_by(part)
                     .ends_with(Some(balancers.step()))
             }
-            None => api_route::notes(site).await.then(part),
+            None => api_route::notes(site).await.followed_by(part),
         };
         for host in &options.nodes {
             let of = (COMMAND, host.as_str());
@@ -216,7 +219,7 @@ pub(crate) async fn build_steps(
     {
         peer.kubeconfig = peer.kubeconfig.replace(&own, &endpoint);
     }
-    let provisioner = NodeProvisioner::of(site, &hosts[0], CHOICES)?;
+    let provisioner = NodeProvisioner::for_host(site, &hosts[0], CHOICES)?;
     let provisioner = provisioner.unwrap_or(match peer.kubeadm && !plane {
         true => NodeProvisioner::Kubeadm,
         false => NodeProvisioner::Binaries,
@@ -352,7 +355,7 @@ async fn peer(
         }
     }
     if let Some(choice) = choose(&read) {
-        let note = compared(&choice, &read);
+        let note = describe_comparison(&choice, &read);
         let (peer, node) = read.swap_remove(choice.index);
         return Ok((peer, node, note));
     }
@@ -392,7 +395,7 @@ fn has_packages(site: &ClusterSite, host: &str) -> bool {
 }
 
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
-fn compared(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Vec<String> {
+fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Vec<String> {
     let name_of = |index: usize| &read[index].0.remote.name;
     let name = name_of(choice.index);
     let mut notes = Vec::new();
@@ -425,7 +428,7 @@ async fn new_node(
     peer: &TemplateNode,
 ) -> Result<NewNode, StepFailure> {
     let remote: RemoteHost = site.host(host).await?;
-    let look = NewMachineInspection::at(&remote).await?;
+    let look = NewMachineInspection::read_from(&remote).await?;
     let node = node::find(site, all, host);
     let who = node_names::of_new_machine(site, &remote, all, peer).await?;
     let name = &who.name;
@@ -488,7 +491,7 @@ pub(crate) fn state_before_replacement(
             uid: now
                 .and_then(|node| node.metadata.uid.clone())
                 .unwrap_or_default(),
-            marks: now.map(NodeMarks::of).unwrap_or_default(),
+            marks: now.map(NodeMarks::from_node).unwrap_or_default(),
         },
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct SiblingCertificate {
 ///
 /// # Errors
 /// A certificate is made out to the peer, and the authority that signed it has no key there.
-pub(crate) fn shares(
+pub(crate) fn files_to_copy(
     files: &BTreeMap<String, HostFile>,
     adoption: &HostSubstitution,
     others: &[String],
@@ -192,7 +192,7 @@ mod tests {
             each.collect()
         };
         assert_eq!(
-            told(shares(&files, &adoption, &others).expect("shares")),
+            told(files_to_copy(&files, &adoption, &others).expect("shares")),
             [
                 "/s/member-node6.pem with /s/member-node6-key.pem by /s/ca-key.pem",
                 "/e/kubelet.env--node-ip=10.0.0.6\n",
@@ -203,7 +203,7 @@ mod tests {
             ]
         );
         files.remove("/s/ca-key.pem");
-        let why = shares(&files, &adoption, &others).expect_err("nobody can sign");
+        let why = files_to_copy(&files, &adoption, &others).expect_err("nobody can sign");
         assert!(why.contains("member-node1.pem"), "{why}");
     }
 }

@@ -87,7 +87,7 @@ impl<'a> ServerLine<'a> {
     }
 
     /// The same line for another control plane, with the same kind of address where it has one.
-    fn of(&self, plane: &BackendHost) -> Option<String> {
+    fn line_for_node(&self, plane: &BackendHost) -> Option<String> {
         let own = &plane.addresses[self.kind];
         let mut addresses = [own].into_iter().chain(&plane.addresses);
         let address = addresses.find(|address| !address.is_empty())?;
@@ -106,7 +106,11 @@ impl<'a> ServerLine<'a> {
 
 /// The settings with a server for each control plane of these names, made as the last one is; none: they have those already, or are
 /// about something else. `known` are control planes that there are or were.
-fn pointed(text: &str, known: &[BackendHost], wanted: &BTreeSet<String>) -> Option<String> {
+fn rewrite_upstreams(
+    text: &str,
+    known: &[BackendHost],
+    wanted: &BTreeSet<String>,
+) -> Option<String> {
     let lines: Vec<(&str, Option<ServerLine<'_>>)> = text
         .split_inclusive('\n')
         .map(|line| (line, ServerLine::read(line, known)))
@@ -132,7 +136,7 @@ fn pointed(text: &str, known: &[BackendHost], wanted: &BTreeSet<String>) -> Opti
         let new = known
             .iter()
             .filter(|plane| wanted.contains(&plane.name) && !is_there(plane));
-        for line in new.filter_map(|plane| model.of(plane)) {
+        for line in new.filter_map(|plane| model.line_for_node(plane)) {
             made.push_str(&format!("{before}{line}\n"));
         }
     }
@@ -148,7 +152,7 @@ impl UpdateBalancers {
             .title("Tell the nodes' balancers where the API servers are")
             .sentence("nginx or haproxy on each node, where there is one, one node after the other")
             .undo(Self::undo)
-            .on(&Arc::new(self))
+            .bind_context(&Arc::new(self))
     }
 
     async fn undo(&self) -> Result<String, StepFailure> {
@@ -180,7 +184,9 @@ impl UpdateBalancers {
     }
 
     /// Hosts whose balancer is behind, with the file as it should be; and those that can't be asked.
-    async fn behind(&self) -> (Vec<(RemoteHost, String, HostFile, String)>, Vec<String>) {
+    async fn outdated_balancers(
+        &self,
+    ) -> (Vec<(RemoteHost, String, HostFile, String)>, Vec<String>) {
         let (known, wanted) = self.planes();
         let mut hosts = node::workers(&self.site);
         hosts.extend(known.iter().map(|plane| plane.name.clone()));
@@ -192,7 +198,7 @@ impl UpdateBalancers {
             let files = list_certs::files(&remote, FILES).await?;
             let changed = files.into_iter().filter_map(|(path, content)| {
                 let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
-                let text = pointed(&text, &known, &wanted)?;
+                let text = rewrite_upstreams(&text, &known, &wanted)?;
                 Some((remote.clone(), path, content, text))
             });
             Ok::<_, StepFailure>(changed.collect::<Vec<_>>())
@@ -208,7 +214,7 @@ impl UpdateBalancers {
     }
 
     async fn check_balancers(&self) -> Result<StepCheck, StepFailure> {
-        let (behind, _) = self.behind().await;
+        let (behind, _) = self.outdated_balancers().await;
         Ok(match behind.is_empty() {
             true => StepCheck::Done("those that there are know the API servers".to_owned()),
             false => StepCheck::Needed,
@@ -216,7 +222,7 @@ impl UpdateBalancers {
     }
 
     async fn point(&self) -> Result<(), StepFailure> {
-        let (behind, closed) = self.behind().await;
+        let (behind, closed) = self.outdated_balancers().await;
         for why in closed {
             self.run.emit(RunEvent::Note {
                 level: MessageLevel::Warning,
@@ -292,23 +298,30 @@ mod tests {
         let nginx = "upstream kube_apiserver {\n  least_conn;\n  server 10.0.0.1:6443;\n  server 10.0.0.2:6443;\n}\n\
                      server {\n  listen 127.0.0.1:6443;\n  proxy_pass kube_apiserver;\n}\n";
         // nginx ends the address with a semicolon, which is the port's.
-        let moved = pointed(nginx, &planes(&[1, 2, 12]), &names(&[1, 12])).expect("a change");
+        let moved =
+            rewrite_upstreams(nginx, &planes(&[1, 2, 12]), &names(&[1, 12])).expect("a change");
         assert_eq!(moved, nginx.replace("10.0.0.2:", "10.0.0.12:"));
-        assert_eq!(pointed(nginx, &planes(&[1, 2]), &names(&[1, 2])), None);
-        assert_eq!(pointed(nginx, &planes(&[1, 2]), &names(&[])), None);
         assert_eq!(
-            pointed("server { listen 80; }", &planes(&[1]), &names(&[1])),
+            rewrite_upstreams(nginx, &planes(&[1, 2]), &names(&[1, 2])),
+            None
+        );
+        assert_eq!(
+            rewrite_upstreams(nginx, &planes(&[1, 2]), &names(&[])),
+            None
+        );
+        assert_eq!(
+            rewrite_upstreams("server { listen 80; }", &planes(&[1]), &names(&[1])),
             None
         );
         let public = "  server 1.1.1.1:6443;\n";
         assert_eq!(
-            pointed(public, &planes(&[1, 3]), &names(&[3])).as_deref(),
+            rewrite_upstreams(public, &planes(&[1, 3]), &names(&[3])).as_deref(),
             Some("  server 1.1.1.3:6443;\n")
         );
         for name in ["cp1", "master1", "10.0.0.1"] {
             let haproxy = format!("backend api\n  server {name} 10.0.0.1:6443 check verify none\n");
             assert_eq!(
-                pointed(&haproxy, &planes(&[1, 3]), &names(&[1, 3])).expect("a change"),
+                rewrite_upstreams(&haproxy, &planes(&[1, 3]), &names(&[1, 3])).expect("a change"),
                 format!("{haproxy}  server cp3 10.0.0.3:6443 check verify none\n")
             );
         }

@@ -57,7 +57,7 @@ pub(crate) fn is_local(url: &str) -> bool {
     host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
 }
 
-pub(crate) fn bracketed(host: &str) -> String {
+pub(crate) fn url_host(host: &str) -> String {
     match host.contains(':') {
         true => format!("[{host}]"),
         false => host.to_owned(),

@@ -1,7 +1,7 @@
 //! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
 //! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
 
-use super::bracketed;
+use super::url_host;
 use super::virtual_address;
 use super::{NodeRoute, cluster_endpoint, describe, host_and_port, is_ready, names_of, read_all};
 use crate::engine::cluster_site::ClusterSite;
@@ -54,11 +54,12 @@ impl EndpointChange {
         {
             if let Some(new) = node::address(site, &host)
                 && let Ok(remote) = site.host(&host).await
-                && let Ok(plane) = control_plane::ControlPlane::of(&remote).await
+                && let Ok(plane) = control_plane::ControlPlane::read_from_host(&remote).await
                 && let Some((_, port)) = plane.api
                 && is_ready(&remote, &new, port).await
                 && let Some(shown) = port_certificate::server_certificate(&remote, &new, port).await
-                && CertificateInfo::der(&shown).is_some_and(|certificate| certificate.covers(&new))
+                && CertificateInfo::der(&shown)
+                    .is_some_and(|certificate| certificate.covers_host(&new))
             {
                 return Some(Self {
                     old: names_of(site, leaving),
@@ -86,8 +87,8 @@ impl EndpointChange {
             .find_map(|key| line.trim_start().strip_prefix(key))?;
         let (host, _) = host_and_port(value.trim().trim_matches(['"', '\'']))
             .filter(|(host, _)| self.old.contains(host))?;
-        let (before, after) = line.rsplit_once(&bracketed(&host))?;
-        Some(format!("{before}{}{after}", bracketed(new)))
+        let (before, after) = line.rsplit_once(&url_host(&host))?;
+        Some(format!("{before}{}{after}", url_host(new)))
     }
 
     /// kubeadm writes the API servers' flags from its list of external etcd members at each upgrade.
@@ -123,7 +124,7 @@ struct EndpointMove {
 ///
 /// # Errors
 /// A node would lose the last address that it knows.
-pub(crate) async fn part(
+pub(crate) async fn build_steps(
     site: &ClusterSite,
     kube: &KubeClient,
     (leaving, coming): (Option<&str>, Option<&str>),
@@ -176,7 +177,7 @@ pub(crate) async fn part(
         StepDefinition::new("api-endpoint", check, run)
             .title(format!("Move clients off the API server of {leaving}"))
             .sentence(sentence)
-            .on(&Arc::new(work))
+            .bind_context(&Arc::new(work))
     });
     let hand_over = virtual_address::step(site, leaving, routes, stop).await?;
     Ok(PlanPart::new(notes, Vec::new())
@@ -301,12 +302,12 @@ impl EndpointMove {
             .change
             .old
             .iter()
-            .map(|host| bracketed(host).replace('[', r"\[").replace('.', r"\."))
+            .map(|host| url_host(host).replace('[', r"\[").replace('.', r"\."))
             .collect();
         let script = format!(
             "old={}; new={}; {REWRITE}",
             quote(&old.join("|")),
-            quote(&bracketed(new))
+            quote(&url_host(new))
         );
         let restarted = remote.script(&script).await?;
         if let Some(node) = node.filter(|_| restarted.contains("kubelet")) {

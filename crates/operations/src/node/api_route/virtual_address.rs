@@ -58,7 +58,7 @@ pub(super) async fn step(
         .title(format!("Move the virtual address off {leaving}"))
         .sentence("stop keepalived or kube-vip there, and see that another node takes over")
         .undo(undo);
-    Ok(Some(step.on(&Arc::new(work))))
+    Ok(Some(step.bind_context(&Arc::new(work))))
 }
 
 async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {

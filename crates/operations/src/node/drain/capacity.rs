@@ -28,7 +28,7 @@ pub fn unschedulable_pods<'a>(
         .collect();
     for pod in all.iter().filter(|pod| !has_finished(pod)) {
         if let Some(free) = node_of(pod).and_then(|home| free.get_mut(home)) {
-            let taken = requested(pod);
+            let taken = resource_requests(pod);
             free.cpu -= taken.cpu;
             free.memory -= taken.memory;
             free.pods -= taken.pods;
@@ -37,7 +37,7 @@ pub fn unschedulable_pods<'a>(
     let mut largest: Vec<(&Pod, ResourceAmount)> = moving
         .iter()
         .filter(|pod| !has_finished(pod))
-        .map(|pod| (pod, requested(pod)))
+        .map(|pod| (pod, resource_requests(pod)))
         .collect();
     largest.sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
     let mut homeless = Vec::new();
@@ -70,7 +70,7 @@ fn allocatable(node: &Node) -> ResourceAmount {
 }
 
 /// What the scheduler counts: all containers together, or the largest that runs before them.
-fn requested(pod: &Pod) -> ResourceAmount {
+fn resource_requests(pod: &Pod) -> ResourceAmount {
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };

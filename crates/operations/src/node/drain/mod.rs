@@ -8,7 +8,7 @@ pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 use crate::engine::StepFailure;
 use kopsrun_cluster::kube::{
     DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, controller, is_ready,
-    is_silent,
+    is_unreachable,
 };
 use kopsrun_journal::{EventSink, RunEvent};
 use serde::{Deserialize, Serialize};
@@ -93,7 +93,7 @@ impl DrainSettings {
 
 impl PodSurvey {
     /// Nothing would be lost that nobody has agreed to.
-    pub fn agreed(&self) -> Result<(), StepFailure> {
+    pub fn check_allowed_losses(&self) -> Result<(), StepFailure> {
         let of = |loss| {
             let pods = self.refuse.iter().filter(move |(l, _)| *l == loss);
             pods.map(|(_, pod)| label(pod)).collect::<Vec<_>>()
@@ -121,7 +121,7 @@ impl PodSurvey {
     }
 
     /// Budgets that allow no eviction of these pods now, for the plan.
-    pub fn blocked<'a>(
+    pub fn blocking_budgets<'a>(
         &'a self,
         budgets: &'a [DisruptionBudget],
     ) -> impl Iterator<Item = String> + 'a {
@@ -147,7 +147,7 @@ pub async fn count_remaining_pods(
     settings: &DrainSettings,
 ) -> Result<usize, StepFailure> {
     let survey = settings.survey(kube, node).await?;
-    Ok(survey.refuse.len() + remaining(kube, node, &survey.evict).await?.len())
+    Ok(survey.refuse.len() + remaining_pods(kube, node, &survey.evict).await?.len())
 }
 
 /// Evict what has to go and wait until it is gone. The node is cordoned already.
@@ -164,14 +164,14 @@ pub async fn drain(
     let (mut said, mut silence) = (String::new(), ApiSilence::default());
     loop {
         if stop.is_cancelled() {
-            return Err(StepFailure::stopped());
+            return Err(StepFailure::stopped_by_operator());
         }
         let survey = settings.survey(kube, node).await;
         let Some(survey) = silence.or_later(survey).await? else {
             continue;
         };
-        survey.agreed()?;
-        let left = remaining(kube, node, &survey.evict).await;
+        survey.check_allowed_losses()?;
+        let left = remaining_pods(kube, node, &survey.evict).await;
         let Some(left) = silence.or_later(left).await? else {
             continue;
         };
@@ -179,9 +179,9 @@ pub async fn drain(
             return Ok(());
         }
         if begin.elapsed() > limit {
-            return Err(late(kube, node, &left, &asked, limit).await);
+            return Err(timeout_failure(kube, node, &left, &asked, limit).await);
         }
-        for pod in left.iter().filter(|pod| !ending(pod)) {
+        for pod in left.iter().filter(|pod| !is_terminating(pod)) {
             let due = |(last, why): &(Instant, Option<String>)| {
                 // Granted evictions show at once; one that doesn't was lost.
                 last.elapsed() > if why.is_some() { AGAIN } else { AGAIN * 2 }
@@ -228,7 +228,7 @@ impl ApiSilence {
             }
             Err(error) => error,
         };
-        if error.definite() || self.0.get_or_insert_with(Instant::now).elapsed() > SILENCE {
+        if error.is_final() || self.0.get_or_insert_with(Instant::now).elapsed() > SILENCE {
             return Err(error.into());
         }
         tokio::time::sleep(PAUSE).await;
@@ -238,23 +238,24 @@ impl ApiSilence {
 
 /// Pods that keep the node from being empty. Where the kubelet is silent, those that were told to end never will be seen to:
 /// they go with the node's object.
-async fn remaining<'a>(
+async fn remaining_pods<'a>(
     kube: &KubeClient,
     node: &str,
     pods: &'a [Pod],
 ) -> Result<Vec<&'a Pod>, KubeError> {
-    let (ending, running): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| ending(pod));
+    let (ending, running): (Vec<&Pod>, Vec<&Pod>) =
+        pods.iter().partition(|pod| is_terminating(pod));
     if ending.is_empty() || !running.is_empty() {
         return Ok(pods.iter().collect());
     }
     match kube.node(node).await? {
-        Some(node) if !is_silent(&node) => Ok(ending),
+        Some(node) if !is_unreachable(&node) => Ok(ending),
         _ => Ok(Vec::new()),
     }
 }
 
 /// What kept the node from being empty in time: which budget of whom, or a pod that doesn't end.
-async fn late(
+async fn timeout_failure(
     kube: &KubeClient,
     node: &str,
     left: &[&Pod],
@@ -273,7 +274,7 @@ async fn late(
         let names: Vec<&str> = guards.map(DisruptionBudget::name).collect();
         let why = asked.get(&uid(pod)).and_then(|(_, why)| why.as_deref());
         let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
-        let told = match (ending(pod), why) {
+        let told = match (is_terminating(pod), why) {
             (false, Some(why)) => {
                 forbidden = true;
                 let names = names.join(" and ");
@@ -304,7 +305,7 @@ async fn late(
     failure.hint("--drain-timeout gives it more time")
 }
 
-fn ending(pod: &Pod) -> bool {
+fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 

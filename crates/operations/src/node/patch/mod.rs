@@ -186,7 +186,7 @@ async fn read_hosts(
             "the package {name} is installed on none of these hosts"
         )));
     }
-    let mut report = report::unfinished(site, run).unwrap_or_default();
+    let mut report = report::find_unfinished_report(site, run).unwrap_or_default();
     for (host, (_, state)) in &hosts {
         report
             .entry(host.clone())
@@ -216,7 +216,7 @@ async fn targets(
         }
         let mut ready = readiness::ReadinessConditions::default();
         if let Some(node) = node {
-            node::is_told(&work.site, node, host)?;
+            node::check_inventory_groups(&work.site, node, host)?;
             ready.drivers = work.kube.drivers(node::name(node)).await?;
         }
         targets.push(RollingTarget {

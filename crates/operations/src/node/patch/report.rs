@@ -37,7 +37,7 @@ pub(super) struct PatchedHost {
 }
 
 /// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
-pub(super) fn unfinished(
+pub(super) fn find_unfinished_report(
     site: &ClusterSite,
     run: &RecordedRun,
 ) -> Option<BTreeMap<String, PatchedHost>> {

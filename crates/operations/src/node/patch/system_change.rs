@@ -77,7 +77,7 @@ impl SystemChange {
             let (etcd, _) = status::open(&work.site).await?;
             let view = etcd.cluster_view().await?;
             if let Some(own) = members::of_host(&work.site, &view, host) {
-                members::hand_over(&etcd, &view, own.member.id).await?;
+                members::move_leader_away(&etcd, &view, own.member.id).await?;
             }
         }
         let updates = packages.state("updates").await?.updates;

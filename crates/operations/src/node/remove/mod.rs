@@ -28,7 +28,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
-    KubeClient, Node, Pod, controller, cordoned_by, is_silent, machine_id, node_of, ready,
+    KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
@@ -91,18 +91,18 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let kube = node::open(site).await?;
-    let work = locked(site, options, run, stop, &kube);
+    let work = run_locked(site, options, run, stop, &kube);
     driver::with_cluster_lock(site, run, options.plan_only, work).await
 }
 
-async fn locked(
+async fn run_locked(
     site: &ClusterSite,
     options: &RemoveOptions,
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
     kube: &KubeClient,
 ) -> Result<OperationReport, OperationStop> {
-    let (part, node) = part(site, options, run, stop, kube).await?;
+    let (part, node) = build_steps(site, options, run, stop, kube).await?;
     let title = match options.goal {
         RemoveGoal::Drain => format!("Drain {node}"),
         RemoveGoal::Remove => format!("Remove the node {node}"),
@@ -114,7 +114,7 @@ async fn locked(
     let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
     if options.goal == RemoveGoal::Drain
         && ended.end == RunEnd::Done
-        && let Err(why) = maintenance_cordon::hand_over(kube, &node, run).await
+        && let Err(why) = maintenance_cordon::keep_cordon(kube, &node, run).await
     {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
@@ -137,7 +137,7 @@ async fn locked(
 }
 
 /// The steps by which the node leaves, and its name in Kubernetes.
-pub(crate) async fn part(
+pub(crate) async fn build_steps(
     site: &ClusterSite,
     options: &RemoveOptions,
     run: &Arc<RecordedRun>,
@@ -213,19 +213,20 @@ pub(crate) async fn part(
     let steps = plan
         .steps
         .iter()
-        .map(|action| steps::step(*action, &node).on(&work));
+        .map(|action| steps::step(*action, &node).bind_context(&work));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook);
     if leaves {
-        part = part
-            .then(move_endpoint::part(site, kube, (Some(&work.options.node), None), stop).await?);
+        part = part.followed_by(
+            move_endpoint::build_steps(site, kube, (Some(&work.options.node), None), stop).await?,
+        );
     } else if !work.options.replaced && work.options.goal == RemoveGoal::Remove {
-        part = part.then(api_route::notes(site).await);
+        part = part.followed_by(api_route::notes(site).await);
     }
     let part = part
         .ends_with(balancers)
-        .then(PlanPart::new(Vec::new(), steps.collect()));
+        .followed_by(PlanPart::new(Vec::new(), steps.collect()));
     Ok((part.ends_with(servers), node))
 }
 
@@ -252,7 +253,7 @@ async fn collect_facts(
     let (remote, unreachable) = match (options.goal, known) {
         (RemoveGoal::Drain, _) => (None, None),
         (RemoveGoal::Remove, false) => {
-            let silent = found.is_some_and(is_silent);
+            let silent = found.is_some_and(is_unreachable);
             let why = || StepFailure::new("it is not in the inventory");
             (None, silent.then(why))
         }
@@ -262,7 +263,7 @@ async fn collect_facts(
         },
     };
     let other_machine = match (&remote, found) {
-        (Some(remote), Some(node)) => !node::is_at_home(node, remote).await?,
+        (Some(remote), Some(node)) => !node::runs_on_machine(node, remote).await?,
         (Some(remote), None) => {
             is_no_other(site, nodes, remote, kube).await?;
             false
@@ -271,7 +272,7 @@ async fn collect_facts(
     };
     let survey = options.drain.survey(kube, node).await?;
     if unreachable.is_none() && !other_machine {
-        survey.agreed()?;
+        survey.check_allowed_losses()?;
     }
     let everywhere = kube.pods().await?;
     let homeless = capacity::unschedulable_pods(&survey.evict, node, nodes, &everywhere);
@@ -287,7 +288,7 @@ async fn collect_facts(
             false => (None, None),
         };
     if let (RemoveGoal::Remove, Some(found)) = (options.goal, found) {
-        node::is_told(site, found, &options.node)?;
+        node::check_inventory_groups(site, found, &options.node)?;
         let is_here = |pod: &Pod| node_of(pod) == Some(node);
         if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
             return Err(StepFailure::new(format!(
@@ -324,7 +325,7 @@ async fn collect_facts(
         others_take_pods: others.iter().filter(|o| drain::takes_pods(o)).count(),
         evict: survey.evict.len(),
         stay: survey.stay,
-        blocked: survey.blocked(&kube.budgets().await?).collect(),
+        blocked: survey.blocking_budgets(&kube.budgets().await?).collect(),
         homeless: homeless.into_iter().map(drain::label).collect(),
     };
     Ok((facts, remote, membership))

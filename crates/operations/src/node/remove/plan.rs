@@ -52,11 +52,11 @@ pub struct RemoveFacts {
 impl RemoveFacts {
     /// Nothing of the node runs any more, and nobody can be asked there.
     pub fn machine_is_gone(&self) -> bool {
-        self.unreachable.is_some() || self.other_machine && self.is_silent()
+        self.unreachable.is_some() || self.other_machine && self.is_unreachable()
     }
 
     /// Kubernetes hears nothing of its kubelet. One that says that it isn't ready runs, and so do its pods.
-    fn is_silent(&self) -> bool {
+    fn is_unreachable(&self) -> bool {
         !self.there || self.ready == "Unknown"
     }
 }
@@ -139,13 +139,13 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
         ))
         .hint("leave it away"));
     }
-    if !facts.in_inventory && !facts.is_silent() {
+    if !facts.in_inventory && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
             "{node} is not in the inventory, so its kubelet can't be stopped, and would bring the node back"
         ))
         .hint("add the host to the inventory, or stop its kubelet by hand first"));
     }
-    if facts.other_machine && !facts.is_silent() {
+    if facts.other_machine && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
             "another machine stands at the address of {node}, whose kubelet still speaks to the cluster"
         ))
@@ -154,7 +154,7 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
     }
     match &facts.unreachable {
         // Its kubelet speaks to the API server, so the machine runs, whatever anybody says.
-        Some(why) if !facts.is_silent() => Err(StepFailure::new(format!(
+        Some(why) if !facts.is_unreachable() => Err(StepFailure::new(format!(
             "{node} runs, and its machine can't be entered: {}",
             why.message
         ))

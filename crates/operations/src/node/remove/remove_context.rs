@@ -5,7 +5,7 @@ use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{Node, is_silent};
+use kopsrun_cluster::kube::{Node, is_unreachable};
 use serde_json::json;
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ impl RemoveContext {
     }
 
     /// Run one part of the step file on the machine.
-    pub(super) async fn shape(&self, part: &str) -> Result<(), StepFailure> {
+    pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
         let host = &self.options.node;
         let services = self.services();
         let told = vars([
@@ -75,9 +75,9 @@ pub(super) fn already_gone() -> StepCheck {
 }
 
 /// Looked at again before what can't be taken back: a machine that was off may have been switched on.
-pub(super) async fn must_be_silent(work: &RemoveContext) -> Result<(), StepFailure> {
+pub(super) async fn require_unreachable(work: &RemoveContext) -> Result<(), StepFailure> {
     match work.node().await? {
-        Some(node) if !is_silent(&node) => Err(StepFailure::new(format!(
+        Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(
             "the kubelet of {} speaks again: its machine isn't off",
             work.node
         ))

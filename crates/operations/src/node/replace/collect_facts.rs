@@ -126,7 +126,7 @@ pub(super) async fn confirm_key(
         Err(LinkFailure::Link(error)) if about_key(&error) => {
             match host_key(site, options, run, home).await? {
                 Some(MachineState::NewKey { shown, expected }) => {
-                    Err(unconfirmed(home, &shown, &expected))
+                    Err(unconfirmed_host_key(home, &shown, &expected))
                 }
                 _ => Ok(()),
             }
@@ -190,7 +190,7 @@ async fn host_key(
             .confirm(format!("Is this the new machine of {name}?"), details)
             .await;
         if !asked {
-            return Err(unconfirmed(name, &shown, &expected));
+            return Err(unconfirmed_host_key(name, &shown, &expected));
         }
         "the operator"
     };
@@ -209,7 +209,7 @@ async fn host_key(
     Ok(None)
 }
 
-fn unconfirmed(name: &str, shown: &str, expected: &[String]) -> StepFailure {
+fn unconfirmed_host_key(name: &str, shown: &str, expected: &[String]) -> StepFailure {
     let known = match expected {
         [] => "no key was known".to_owned(),
         known => format!("known was {}", known.join(", ")),
@@ -235,7 +235,7 @@ pub(super) async fn majority(
         if !view.stale {
             return Ok(());
         }
-        if !view.enough_run() || Instant::now() > until {
+        if !view.quorum_is_running() || Instant::now() > until {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
             return Err(quorum_lost(&view, &ground.hosts(site, &members)));
         }
@@ -476,13 +476,13 @@ impl ClusterAccess {
         };
         let mut there = None;
         if let Some(remote) = self.remotes.get(&home.host) {
-            match gate.wrong(remote).await? {
+            match gate.find_problem(remote).await? {
                 None => return Ok((CertificateSource::OnMachine, None)),
                 why => there = why,
             }
         }
         let why = match from_backup(site, &home.host) {
-            Ok((set, archived)) => match gate.wrong(&archived).await? {
+            Ok((set, archived)) => match gate.find_problem(&archived).await? {
                 None => {
                     return Ok((
                         CertificateSource::Backup(set.manifest.set.clone()),
@@ -504,7 +504,7 @@ impl ClusterAccess {
             return Ok((CertificateSource::New(template_member.host.clone()), None));
         }
         Ok((
-            CertificateSource::Missing(missing(&home.host, why, there)),
+            CertificateSource::Missing(missing_certificates(&home.host, why, there)),
             None,
         ))
     }
@@ -527,7 +527,7 @@ struct CertificateProblem {
 
 impl MemberAddresses {
     /// What is wrong with them, as they are behind `host_access`; none: they can be used.
-    async fn wrong(
+    async fn find_problem(
         &self,
         host_access: &dyn HostAccess,
     ) -> Result<Option<CertificateProblem>, StepFailure> {
@@ -577,12 +577,16 @@ async fn information(
 /// The newest set that has this node, and what it has of it.
 fn from_backup(site: &ClusterSite, node: &str) -> Result<(BackupSet, ArchivedHost), StepFailure> {
     let set = cluster_identity::newest(site, node, None)?;
-    let (tar, _) = set.verified(node, &site.backup_keys)?;
+    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
     let node = node.to_owned();
     Ok((set, ArchivedHost { node, tar }))
 }
 
-fn missing(host: &str, why: StepFailure, there: Option<CertificateProblem>) -> StepFailure {
+fn missing_certificates(
+    host: &str,
+    why: StepFailure,
+    there: Option<CertificateProblem>,
+) -> StepFailure {
     let mut failure = StepFailure::new(format!(
         "there are no usable certificates for {host}: {}",
         why.message
@@ -599,7 +603,11 @@ fn missing(host: &str, why: StepFailure, there: Option<CertificateProblem>) -> S
 }
 
 /// What the latest run on this node set out to do, if it didn't get to its end.
-fn earlier(root: &Path, me: &RecordedRun, options: &ReplaceOptions) -> Option<ReplaceIntent> {
+fn find_earlier_intent(
+    root: &Path,
+    me: &RecordedRun,
+    options: &ReplaceOptions,
+) -> Option<ReplaceIntent> {
     let runs = kopsrun_journal::list(root).ok()?;
     let intents = runs
         .iter()
@@ -624,7 +632,7 @@ pub(super) async fn facts(
     let (view, term_stable) = view(&ground.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let node = ground.place(site, &options.node, &members)?;
-    let earlier = earlier(&site.runs, run, options);
+    let earlier = find_earlier_intent(&site.runs, run, options);
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let listed = group.iter().any(|host| host.as_ref() == options.node);
     if !listed && earlier.is_none() && node.find(&members).is_none() {

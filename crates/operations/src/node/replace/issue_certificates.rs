@@ -6,7 +6,7 @@ use super::replace_context::TemplateMember;
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::add::node_files::{NodeFile, shares};
+use crate::node::add::node_files::{NodeFile, files_to_copy};
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
 use kopsrun_cluster::RemoteHost;
 use std::collections::BTreeSet;
@@ -45,6 +45,6 @@ pub(super) async fn issue(
     let others: Vec<String> = others
         .filter(|host| *host != template_member.host && *host != home.host)
         .collect();
-    let shares = shares(&files, &adoption, &others).map_err(StepFailure::new)?;
+    let shares = files_to_copy(&files, &adoption, &others).map_err(StepFailure::new)?;
     Ok((shares, adoption))
 }

@@ -8,7 +8,7 @@ use crate::engine::driver::PlanPart;
 use crate::engine::poll::poll_until;
 use crate::node::{self, maintenance_cordon};
 use crate::{node::add, node::remove};
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_silent};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// cluster noticing.
 ///
 /// `member`: its host is a member of etcd too, so a healthy node is no reason to refuse.
-pub(super) async fn part(
+pub(super) async fn build_steps(
     site: &ClusterSite,
     options: &ReplaceOptions,
     member: bool,
@@ -43,7 +43,7 @@ pub(super) async fn part(
             true => Ok(None),
             false => add::build_steps(site, &home, None, &all, (run, stop), (kube, patience))
                 .await
-                .map(|joining| Some((joining.machine.then(joining.kubelet), joining.node))),
+                .map(|joining| Some((joining.machine.followed_by(joining.kubelet), joining.node))),
         };
     }
     // A control plane may do without kubelets.
@@ -77,10 +77,14 @@ pub(super) async fn part(
             add::build_steps(site, &[home], Some(&before), &all, course, (kube, patience)).await?;
         let mut part = joining.node;
         if leaves {
-            part = part.then(remove::part(site, &leaving, run, stop, kube).await?.0);
+            part = part.followed_by(
+                remove::build_steps(site, &leaving, run, stop, kube)
+                    .await?
+                    .0,
+            );
         }
         part.keeps.push(before.as_run_file());
-        return Ok(Some((joining.machine.then(joining.kubelet), part)));
+        return Ok(Some((joining.machine.followed_by(joining.kubelet), part)));
     }
     let same = match old {
         Some(old) => is_the_same(site, options, old).await?,
@@ -103,14 +107,16 @@ pub(super) async fn part(
                 "to set it up anew on its own machine: kopsrun replace-node {node} --in-place"
             )));
         }
-        if !same && !is_silent(old) {
-            falls_silent(node::name(old), run, stop, kube).await?;
+        if !same && !is_unreachable(old) {
+            wait_until_unreachable(node::name(old), run, stop, kube).await?;
             all = kube.nodes().await?;
         }
     }
     let mut part = PlanPart::default();
     if leaves {
-        part = remove::part(site, &leaving, run, stop, kube).await?.0;
+        part = remove::build_steps(site, &leaving, run, stop, kube)
+            .await?
+            .0;
     }
     part.keeps.push(before.as_run_file());
     let joining =
@@ -124,11 +130,15 @@ pub(super) async fn part(
     Ok(Some(match same || options.in_place {
         true => (
             PlanPart::default(),
-            part.then(machine).then(kubelet).then(node),
+            part.followed_by(machine)
+                .followed_by(kubelet)
+                .followed_by(node),
         ),
         // The new kubelet has the name of the old one.
-        false if !kubelet.steps.is_empty() => (machine.then(part).then(kubelet), node),
-        false => (machine, part.then(node)),
+        false if !kubelet.steps.is_empty() => {
+            (machine.followed_by(part).followed_by(kubelet), node)
+        }
+        false => (machine, part.followed_by(node)),
     }))
 }
 
@@ -139,14 +149,14 @@ async fn is_the_same(
     old: &Node,
 ) -> Result<bool, StepFailure> {
     match site.host(&options.node).await {
-        Ok(machine) => node::is_at_home(old, &machine).await,
+        Ok(machine) => node::runs_on_machine(old, &machine).await,
         Err(why) if is_ready(old) => Err(why.into()),
         Err(_) => Ok(false),
     }
 }
 
 /// Another machine stands at the address of the node, whose kubelet spoke a moment ago: Kubernetes takes 40 s to notice that it is gone.
-async fn falls_silent(
+async fn wait_until_unreachable(
     node: &str,
     run: &RecordedRun,
     stop: &CancellationToken,
@@ -159,7 +169,7 @@ async fn falls_silent(
     });
     let look = async || {
         let now = kube.node(node).await?;
-        Ok(match now.as_ref().is_none_or(is_silent) {
+        Ok(match now.as_ref().is_none_or(is_unreachable) {
             true => Ok(()),
             false => Err(format!(
                 "the kubelet of {node} still speaks to the cluster, but isn't on the machine at its address"
@@ -179,7 +189,7 @@ pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
         };
         let (all, planes) = (kube.nodes().await?, node::planes(site));
         Ok(match node::find(site, &all, host) {
-            Some(node) => !node::is_at_home(node, &site.host(host).await?).await?,
+            Some(node) => !node::runs_on_machine(node, &site.host(host).await?).await?,
             None => {
                 planes.iter().any(|plane| plane == host)
                     && planes

@@ -54,7 +54,7 @@ pub fn initial_cluster<'a>(
     home: &MemberHost,
 ) -> String {
     let mut pairs: Vec<String> = staying
-        .filter(|m| m.started() && !m.peer_urls.contains(&home.peer_url))
+        .filter(|m| m.has_started() && !m.peer_urls.contains(&home.peer_url))
         .flat_map(|m| m.peer_urls.iter().map(|u| format!("{}={u}", m.name)))
         .chain([format!("{}={}", home.member, home.peer_url)])
         .collect();

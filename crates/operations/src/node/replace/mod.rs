@@ -164,7 +164,7 @@ async fn attempt(
         false => Some(locks::lock_cluster(site, run, &ground.etcd, &mark).await?),
     };
     let lock = Arc::new(tokio::sync::Mutex::new(lease));
-    let result = locked(site, options, run, stop, ground, (&lock, mark)).await;
+    let result = run_locked(site, options, run, stop, ground, (&lock, mark)).await;
     release(lock.lock().await.take()).await;
     result.map_err(|why| match (stop.is_cancelled(), why) {
         (true, OperationStop::Refused(why)) => {
@@ -189,7 +189,7 @@ async fn without_member(
 ) -> Result<OperationReport, OperationStop> {
     let (run, stop) = course;
     let work = async {
-        let part = kubernetes_steps::part(site, options, false, course, kube).await?;
+        let part = kubernetes_steps::build_steps(site, options, false, course, kube).await?;
         let (node, home) = (&options.node, options.target_host());
         let title = match home == node {
             true => format!("Replace {node}"),
@@ -204,7 +204,10 @@ async fn without_member(
         let (machine, part) = part.unwrap_or_default();
         let part = part.ends_with(balancers(site, options, run));
         let routes = api_routes(site, options, kube, stop).await?;
-        let part = routes.then(machine).then(part).ends_with(hook);
+        let part = routes
+            .followed_by(machine)
+            .followed_by(part)
+            .ends_with(hook);
         let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
         if ended.end == RunEnd::Done {
             forget_facts(site, home, run);
@@ -235,7 +238,7 @@ async fn api_routes(
         (node != home).then_some(node),
         (node != home || options.adds).then_some(home),
     );
-    move_endpoint::part(site, kube, moving, stop).await
+    move_endpoint::build_steps(site, kube, moving, stop).await
 }
 
 /// Where a control plane came or moved, the nodes' balancers follow.
@@ -288,7 +291,7 @@ async fn kubernetes_steps(
             options.target_host()
         )));
     }
-    let node = kubernetes_steps::part(site, options, true, course, &kube).await?;
+    let node = kubernetes_steps::build_steps(site, options, true, course, &kube).await?;
     let (machine, mut part) = node.unwrap_or_default();
     if options.target_host() != options.node || options.adds {
         let leaves = options.with.as_ref().map(|_| options.node.clone());
@@ -305,11 +308,11 @@ async fn kubernetes_steps(
     let (run, of) = (course.0, (COMMAND, options.target_host()));
     let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
     let routes = api_routes(site, options, &kube, course.1).await?;
-    Ok((routes.then(machine), part.ends_with(hook)))
+    Ok((routes.followed_by(machine), part.ends_with(hook)))
 }
 
 /// With the cluster's lock in hand: look, decide, ask, do.
-async fn locked(
+async fn run_locked(
     site: &ClusterSite,
     options: &ReplaceOptions,
     run: &Arc<RecordedRun>,
@@ -357,12 +360,12 @@ async fn locked(
         planned: planned.collect(),
         ..PlanPart::default()
     }
-    .keeps(INTENT, &plan.intent(&facts));
+    .with_intent_file(INTENT, &plan.intent(&facts));
     let whole = |member| {
         PlanPart::new(plan.notes.clone(), Vec::new())
-            .then(machine)
-            .then(member)
-            .then(node)
+            .followed_by(machine)
+            .followed_by(member)
+            .followed_by(node)
     };
     let manner = RunManner {
         plan_only: options.plan_only,
@@ -396,7 +399,9 @@ async fn locked(
         verified: std::sync::OnceLock::new(),
         stop: stop.clone(),
     });
-    member.steps = definitions().map(|(_, step)| step.on(&work)).collect();
+    member.steps = definitions()
+        .map(|(_, step)| step.bind_context(&work))
+        .collect();
     work.check_step_file().await?;
     let mut ended = driver::plan_confirm_run(site, run, title, whole(member), manner, stop).await?;
     if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
@@ -481,7 +486,7 @@ async fn describe_state(work: &replace_context::ReplaceContext) -> String {
 
 /// Facts of the machine that is gone would mislead the next play.
 fn forget_facts(site: &ClusterSite, host: &str, run: &RecordedRun) {
-    let Some(cache) = FactCache::of(&site.request.facts) else {
+    let Some(cache) = FactCache::from_settings(&site.request.facts) else {
         return;
     };
     if let Err(error) = cache.clear(host) {

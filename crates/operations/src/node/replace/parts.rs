@@ -20,7 +20,7 @@ impl ReplaceContext {
     }
 
     /// Run one part of the step file on one host.
-    pub(super) async fn shape(
+    pub(super) async fn run_playbook_tag(
         &self,
         host: &str,
         part: &str,

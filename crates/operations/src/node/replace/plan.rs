@@ -141,7 +141,7 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
 /// Why nothing can be done without a majority, and what can.
 pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFailure {
     let (voters, quorum) = (view.voters(), view.voters().quorum());
-    if view.enough_run() {
+    if view.quorum_is_running() {
         return StepFailure::new(format!(
             "enough of the {} voters run, but none answers a linearizable read: they have no leader",
             voters.total
@@ -255,7 +255,7 @@ fn who_is_who(
     };
     // A learner that has started and whose data are gone can't start again under its id: it has to go like a dead voter.
     let lost_its_data = |m: &EtcdMember| {
-        m.started()
+        m.has_started()
             && match facts.machine {
                 MachineState::Reachable { running, data } => {
                     !running
@@ -338,7 +338,7 @@ fn branch(
         return Ok(ReplaceStrategy::LearnerFirst);
     }
     if overrides.in_place {
-        allowed(facts.view.voters(), false)?;
+        check_quorum(facts.view.voters(), false)?;
         return Ok(ReplaceStrategy::InPlace);
     }
     Err(StepFailure::new(format!(
@@ -354,7 +354,7 @@ fn branch(
     )))
 }
 
-fn allowed(voters: VoterCount, dead: bool) -> Result<(), StepFailure> {
+fn check_quorum(voters: VoterCount, dead: bool) -> Result<(), StepFailure> {
     kopsrun_cluster::etcd::quorum::may_replace(voters, dead, true)
         .map(drop)
         .map_err(|why: UnsafeChange| {
@@ -496,7 +496,7 @@ fn build_steps(
             MoveLeader => !leads,
             Remove => old.is_none(),
             AddLearner => new.is_some(),
-            Start => voter || new.is_some_and(EtcdMember::started),
+            Start => voter || new.is_some_and(EtcdMember::has_started),
             CatchUp | Promote => voter,
             Retire | Verify => false,
         };

@@ -94,7 +94,7 @@ impl ReplaceContext {
     /// An error once the operator has stopped the run; for loops that change nothing while they wait.
     pub(super) fn check_cancelled(&self) -> Result<(), StepFailure> {
         match self.stop.is_cancelled() {
-            true => Err(StepFailure::stopped()),
+            true => Err(StepFailure::stopped_by_operator()),
             false => Ok(()),
         }
     }
@@ -133,7 +133,7 @@ impl ReplaceContext {
     }
 
     /// What is missing for the member to be started; none: the machine is ready.
-    pub(super) async fn unprepared(&self) -> Result<Option<&'static str>, StepFailure> {
+    pub(super) async fn missing_prerequisite(&self) -> Result<Option<&'static str>, StepFailure> {
         let look = self.inspect_target().await?;
         if self.lacks_program(&look) {
             return Ok(Some("etcd of the same version"));

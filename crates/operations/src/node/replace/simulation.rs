@@ -216,7 +216,7 @@ impl SimulatedStep {
         self.plan.old.as_ref().is_some_and(|old| old.id == peer.id)
     }
 
-    fn look(&self) -> Result<StepCheck, StepFailure> {
+    fn check_model(&self) -> Result<StepCheck, StepFailure> {
         let world = self.world.lock_world();
         let model = &world.model;
         let facts = model.facts();
@@ -342,7 +342,7 @@ impl SimulatedStep {
         }
     }
 
-    /// As [`super::act::undo_add`] and [`super::shape::undo_start`].
+    /// As `undo` of the steps `add_learner` and `start`.
     fn take_back(&self) {
         let mut world = self.world.lock_world();
         let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
@@ -389,7 +389,7 @@ impl OperationStep for SimulatedStep {
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
         Box::pin(async {
             self.world.wait(&self.run).await;
-            self.look()
+            self.check_model()
         })
     }
 
@@ -499,7 +499,7 @@ impl SimulatedOperator {
         let steps: Vec<Box<dyn OperationStep>> = steps.collect();
         let planned: Vec<PlannedStep> = steps
             .iter()
-            .map(|step| engine::planned(step.as_ref(), false))
+            .map(|step| engine::planned_step(step.as_ref(), false))
             .collect();
         let shown = record.emit_synced(RunEvent::Plan {
             title: String::new(),

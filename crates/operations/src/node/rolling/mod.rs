@@ -106,7 +106,7 @@ pub(crate) trait NodeChange: Send + Sync {
     }
 
     /// A hint for hosts on which it failed.
-    fn way_back(&self, _hosts: &[&str]) -> Option<String> {
+    fn rollback_hint(&self, _hosts: &[&str]) -> Option<String> {
         None
     }
 }
@@ -145,7 +145,7 @@ impl RollingContext {
             .sentence(format!(
                 "bring {what} to all of them; nothing is changed yet"
             ))
-            .on(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
+            .bind_context(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
     }
 
     /// Shows the plan, asks, and runs it. `done` is said at the end.
@@ -159,7 +159,7 @@ impl RollingContext {
             plan_only: self.options.plan_only,
             yes: self.options.yes,
         };
-        let part = part.then(api_route::notes(&self.site).await);
+        let part = part.followed_by(api_route::notes(&self.site).await);
         let ended =
             driver::plan_confirm_run(&self.site, &self.run, title, part, manner, &self.stop)
                 .await?;

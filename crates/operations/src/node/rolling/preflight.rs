@@ -41,7 +41,7 @@ impl RollingContext {
             {
                 return Ok(Err(why));
             }
-            Ok(match self.burden(wave).await {
+            Ok(match self.exceeded_limit(wave).await {
                 Ok(None) => Ok(()),
                 Ok(Some(why)) => Err(why),
                 Err(error) => Err(error.message),
@@ -52,7 +52,7 @@ impl RollingContext {
     }
 
     /// What would be too much; none: nothing.
-    async fn burden(&self, wave: &[RollingTarget]) -> Result<Option<String>, StepFailure> {
+    async fn exceeded_limit(&self, wave: &[RollingTarget]) -> Result<Option<String>, StepFailure> {
         // kured may have begun since the plan was made.
         let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;

@@ -27,8 +27,8 @@ pub(crate) async fn survey_pods(
         whole.evict.extend(survey.evict);
         whole.refuse.extend(survey.refuse);
     }
-    whole.agreed()?;
-    let mut notes: Vec<String> = whole.blocked(&budgets).collect();
+    whole.check_allowed_losses()?;
+    let mut notes: Vec<String> = whole.blocking_budgets(&budgets).collect();
     if !homeless.is_empty() {
         notes.push(format!(
             "by what they request these fit on no other node, and wait for their own: {}",

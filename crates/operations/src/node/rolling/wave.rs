@@ -70,8 +70,8 @@ impl RollingContext {
             .title(title)
             .sentence(sentence)
             .undo(undo)
-            .undo_only_if(|wave| !wave.half_way().is_empty())
-            .on(&Arc::new(wave)))
+            .undo_only_if(|wave| !wave.lock_progress().is_empty())
+            .bind_context(&Arc::new(wave)))
     }
 
     async fn sleep(&self, time: Duration, text: &str) {
@@ -119,13 +119,13 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
                         .await?
                         .is_some()
             }
-            false => wave.half_way().contains_key(&target.host),
+            false => wave.lock_progress().contains_key(&target.host),
         };
         if is_out || !work.change.is_applied(work, target).await? {
             return Ok(StepCheck::Needed);
         }
     }
-    wave.half_way().clear();
+    wave.lock_progress().clear();
     Ok(StepCheck::Done("fit for work".to_owned()))
 }
 
@@ -141,16 +141,16 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         work.stop.cancel();
     }
     if work.stop.is_cancelled() {
-        return Err(StepFailure::stopped());
+        return Err(StepFailure::stopped_by_operator());
     }
     work.can_take_down(&wave.targets).await?;
     if work.probe_worked.get().is_none() {
-        let works = work.probe(&work.stop).works().await;
+        let works = work.probe(&work.stop).works_on_other_nodes().await;
         work.probe_worked.get_or_init(|| works);
     }
     let each = wave.targets.iter().map(|target| async {
         let result = wave.change_node(target).await;
-        let mut half_way = wave.half_way();
+        let mut half_way = wave.lock_progress();
         match (&result, half_way.get_mut(&target.host)) {
             (Ok(()), _) => drop(half_way.remove(&target.host)),
             (Err(failure), Some(NodeProgress::Changed(why))) => why.clone_from(&failure.message),
@@ -163,7 +163,7 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
 
 /// Nodes whose software is the old one are in service again. The others wait for a decision.
 async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
-    let (work, half_way) = (&*wave.work, wave.half_way().clone());
+    let (work, half_way) = (&*wave.work, wave.lock_progress().clone());
     let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
     for target in &wave.targets {
         match half_way.get(&target.host) {
@@ -187,13 +187,13 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
     ));
     Err(work
         .change
-        .way_back(&stuck)
+        .rollback_hint(&stuck)
         .into_iter()
         .fold(failure, StepFailure::hint))
 }
 
 impl NodeWave {
-    fn half_way(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
+    fn lock_progress(&self) -> MutexGuard<'_, BTreeMap<String, NodeProgress>> {
         self.half_way.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -218,7 +218,8 @@ impl NodeWave {
         let (work, name, host) = (&*self.work, &target.name, &target.host);
         // One that an earlier run has left out of service may be half changed: it stays out when this run gives up.
         if target.is_node && !work.is_held(name).await? {
-            self.half_way().insert(host.clone(), NodeProgress::Held);
+            self.lock_progress()
+                .insert(host.clone(), NodeProgress::Held);
         }
         self.hook(HookMoment::Before, target).await?;
         work.change.note_service(work, host, false)?;
@@ -235,13 +236,13 @@ impl NodeWave {
             .await?;
             ready.heartbeat = work.kube.heartbeat(name).await?;
         }
-        self.half_way()
+        self.lock_progress()
             .insert(host.clone(), NodeProgress::Changed(String::new()));
         work.change.apply(work, target).await?;
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
             work.probe(&CancellationToken::new())
-                .prove(
+                .verify_node(
                     host,
                     work.options.ready_timeout.0,
                     work.probe_worked.get().copied(),
@@ -275,7 +276,7 @@ impl NodeWave {
         let work = &self.work;
         let (go_on, limit) = (CancellationToken::new(), work.options.ready_timeout.0);
         if target.plane {
-            api::serves(&work.site, &target.host, limit, &go_on).await?;
+            api::wait_for_apiserver(&work.site, &target.host, limit, &go_on).await?;
         }
         if target.is_node {
             readiness::wait(
@@ -290,7 +291,7 @@ impl NodeWave {
         }
         // A new kubelet starts static pods again, some seconds after its node is ready.
         if target.plane {
-            api::serves(&work.site, &target.host, limit, &go_on).await?;
+            api::wait_for_apiserver(&work.site, &target.host, limit, &go_on).await?;
         }
         Ok(())
     }

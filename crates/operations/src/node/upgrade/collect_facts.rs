@@ -46,7 +46,7 @@ pub(super) async fn facts(
             };
             let seen = observe_node(&node, host, server, to, options)?;
             if seen.chosen {
-                node::is_told(site, &node, &seen.host)?;
+                node::check_inventory_groups(site, &node, &seen.host)?;
             }
             Ok::<_, StepFailure>(ObservedNode {
                 plane,
@@ -73,14 +73,14 @@ pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<EtcdVersion
 }
 
 /// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
-pub(super) async fn removed(
+pub(super) async fn removed_api_usage(
     site: &ClusterSite,
     planes: &[(String, String)],
     to: EtcdVersion,
 ) -> Vec<String> {
     let asked = planes.iter().map(|(_, host)| async move {
         let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
-        Some(removed_apis::removed(&metrics, to))
+        Some(removed_apis::parse_removed_apis(&metrics, to))
     });
     let found = futures::future::join_all(asked).await;
     let found: BTreeSet<String> = found.into_iter().flatten().flatten().collect();

@@ -136,7 +136,7 @@ impl NodeChange for KubernetesChange {
         })
     }
 
-    fn way_back(&self, hosts: &[&str]) -> Option<String> {
+    fn rollback_hint(&self, hosts: &[&str]) -> Option<String> {
         let first = self
             .targets
             .iter()

@@ -55,11 +55,11 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.rolling.plan_only)?;
     let kube = node::open(site).await?;
-    let work = locked(site, options, run, stop, &kube);
+    let work = run_locked(site, options, run, stop, &kube);
     driver::with_cluster_lock(site, run, options.rolling.plan_only, work).await
 }
 
-async fn locked(
+async fn run_locked(
     site: &ClusterSite,
     options: &UpgradeOptions,
     run: &Arc<RecordedRun>,
@@ -94,7 +94,7 @@ async fn locked(
         notes.push("kubespray upgrades etcd too, to the version of its checkout".to_owned());
     }
     if targets.iter().any(|target| target.node.plane) {
-        notes.extend(collect_facts::removed(site, &planes, to).await);
+        notes.extend(collect_facts::removed_api_usage(site, &planes, to).await);
         // The way back is taken when something is broken already.
         if let Some(limit) = options.rolling.backup_age.filter(|_| !options.back) {
             let set = recent_backup::require_recent_backup(site, limit).await?;

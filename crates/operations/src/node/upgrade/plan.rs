@@ -113,7 +113,7 @@ fn notes(facts: &UpgradeFacts, to: EtcdVersion, options: &UpgradeOptions) -> Vec
     let workers = facts.nodes.iter().filter(|node| !node.plane).count();
     notes.push(format!(
         "of {workers} workers at most {} are out of service at once{}",
-        options.rolling.budget.total.of(workers),
+        options.rolling.budget.total.count_out_of(workers),
         options
             .rolling
             .budget

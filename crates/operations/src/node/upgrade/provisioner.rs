@@ -48,7 +48,7 @@ pub(super) struct SoftwareTarget<'a> {
 impl NodeProvisioner {
     /// The one that can bring another version.
     pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let Some(told) = Self::of(site, host, CHOICES)? else {
+        let Some(told) = Self::for_host(site, host, CHOICES)? else {
             let why = format!("nothing says what installs Kubernetes on {host}");
             return Err(StepFailure::new(why).hint(CHOICES));
         };

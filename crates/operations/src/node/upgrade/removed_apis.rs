@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 const COUNTED: &str = "apiserver_requested_deprecated_apis{";
 
 /// `policy/v1beta1 poddisruptionbudgets` for each, from the metrics of an API server (since 1.19).
-pub(super) fn removed(metrics: &str, to: EtcdVersion) -> BTreeSet<String> {
+pub(super) fn parse_removed_apis(metrics: &str, to: EtcdVersion) -> BTreeSet<String> {
     let counted = metrics
         .lines()
         .filter_map(|line| line.strip_prefix(COUNTED));
@@ -42,7 +42,8 @@ apiserver_requested_deprecated_apis{group="",removed_release="",resource="compon
 apiserver_requested_deprecated_apis{group="extensions",removed_release="1.22",resource="ingresses",subresource="",version="v1beta1"} 1
 apiserver_request_total{code="200"} 3
 "#;
-        let told = |text: &str| removed(metrics, EtcdVersion::parse(text).expect("a version"));
+        let told =
+            |text: &str| parse_removed_apis(metrics, EtcdVersion::parse(text).expect("a version"));
         assert!(told("1.21.0").is_empty());
         assert_eq!(told("1.24.0").len(), 1);
         let all: Vec<String> = told("1.25.3").into_iter().collect();

@@ -21,13 +21,13 @@ const ETCD: [(u32, [u32; 3], u32); 5] = [
     (34, [3, 5, 11], 6),
     (36, [3, 5, 24], 6),
 ];
-fn since<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
+fn rule_for_minor<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
     let row = table.iter().rev().find(|(from, _)| *from <= minor);
     row.unwrap_or(&table[0]).1
 }
 
 fn is_too_old(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
-    kubelet.minor + since(&BEHIND, kubelet.minor) < server.minor
+    kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
 }
 
 /// Whether a kubelet may speak to an API server: it is never newer, and not much older.
@@ -35,7 +35,7 @@ pub(crate) fn is_supported_skew(kubelet: EtcdVersion, server: EtcdVersion) -> bo
     kubelet.minor <= server.minor && !is_too_old(kubelet, server)
 }
 
-fn refused(why: String) -> StepFailure {
+fn skew_refusal(why: String) -> StepFailure {
     StepFailure::new(why).hint(format!("Kubernetes' rules for versions: {POLICY}"))
 }
 
@@ -54,11 +54,11 @@ pub(super) fn check_skew(
             let Some(now) = now else { continue };
             let told = format!("{what} of {} runs v{now}", node.name);
             if now.major != to.major {
-                return Err(refused(format!("{told}: nobody knows a way to v{to}")));
+                return Err(skew_refusal(format!("{told}: nobody knows a way to v{to}")));
             }
             match back {
                 false if now > to => {
-                    return Err(refused(format!("{told}, which is newer than v{to}")).hint(
+                    return Err(skew_refusal(format!("{told}, which is newer than v{to}")).hint(
                         "there is no way back but to the programs that a node had before: --back",
                     ));
                 }
@@ -80,7 +80,7 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
         if now.minor.abs_diff(to.minor) > APART {
             let next = now.minor.min(to.minor) + 1;
-            return Err(refused(format!(
+            return Err(skew_refusal(format!(
                 "the API server of {} runs v{now}: it goes, and lives beside others, one minor version at a time",
                 node.name
             ))
@@ -93,14 +93,14 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     // They go first, so all kubelets meet them as they are now.
     for node in nodes {
         if is_too_old(node.kubelet, to) {
-            return Err(refused(format!(
+            return Err(skew_refusal(format!(
                 "the kubelet of {} runs v{}, which is too old for an API server of v{to}",
                 node.name, node.kubelet
             ))
             .hint(format!("upgrade it first: --limit {}", node.name)));
         }
         if !node.chosen && !node.plane && node.kubelet.minor > to.minor {
-            return Err(refused(format!(
+            return Err(skew_refusal(format!(
                 "the kubelet of {} runs v{}, which is too new for an API server of v{to}",
                 node.name, node.kubelet
             )));
@@ -118,7 +118,7 @@ fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     let mut servers = stay.filter_map(|node| Some((node, node.server?)));
     match servers.find(|(_, server)| server.minor < to.minor) {
         None => Ok(()),
-        Some((plane, server)) => Err(refused(format!(
+        Some((plane, server)) => Err(skew_refusal(format!(
             "the API server of {} runs v{server}, and the kubelet of {} mustn't be newer",
             plane.name, worker.name
         ))
@@ -145,7 +145,7 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
         ))
         .hint(format!(
             "upgrade etcd first (kopsrun etcd upgrade): {}",
-            way(now, least)
+            etcd_upgrade_path(now, least)
         )));
     }
     if now.minor >= *comes_with {
@@ -158,15 +158,15 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
     };
     Ok(Some(format!(
         "Kubernetes v{to} comes with etcd 3.{comes_with}; the way there from {now} is {}",
-        way(now, wanted)
+        etcd_upgrade_path(now, wanted)
     )))
 }
 
 /// The versions that etcd goes through.
-fn way(now: EtcdVersion, wanted: EtcdVersion) -> String {
+fn etcd_upgrade_path(now: EtcdVersion, wanted: EtcdVersion) -> String {
     let mut stations = Vec::new();
     for minor in now.minor..=wanted.minor {
-        let leaves = since(&LEAVES, minor);
+        let leaves = rule_for_minor(&LEAVES, minor);
         let least = match minor == wanted.minor {
             true => wanted.patch,
             false => leaves,

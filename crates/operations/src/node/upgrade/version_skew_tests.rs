@@ -118,6 +118,6 @@ fn etcd_is_judged_and_its_way_told() {
         (etcd_of(5, 40), etcd_of(6, 0), "3.6.0 or newer"),
         (etcd_of(5, 2), etcd_of(5, 11), "3.5.11 or newer"),
     ] {
-        assert_eq!(way(now, wanted), expected, "{now}");
+        assert_eq!(etcd_upgrade_path(now, wanted), expected, "{now}");
     }
 }

@@ -1,6 +1,6 @@
 //! `etcd_health`: how well the members are, by a linearizable read on each.
 
-use super::{described, open, refused};
+use super::{add_cluster_facts, failure_result, open};
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use kopsrun_cluster::{ClusterView, MemberHealth};
@@ -36,19 +36,19 @@ async fn check_etcd_health(
     };
     let view = match etcd.cluster_view().await {
         Ok(view) => view,
-        Err(error) => return Ok(refused(&error)),
+        Err(error) => return Ok(failure_result(&error)),
     };
-    let wrong = wrong(&view, require);
+    let wrong = unmet_requirements(&view, require);
     let done = if wrong.is_empty() {
         TaskResult::changed(false).with("msg", "etcd is well")
     } else {
         TaskResult::failed(wrong.join("; ")).with("changed", false)
     };
-    Ok(described(done, &view))
+    Ok(add_cluster_facts(done, &view))
 }
 
 /// What keeps the cluster from being as well as is required.
-fn wrong(view: &ClusterView, require: &str) -> Vec<String> {
+fn unmet_requirements(view: &ClusterView, require: &str) -> Vec<String> {
     let voters = view.voters();
     let mut wrong = Vec::new();
     if view.stale || !voters.has_quorum() {

@@ -1,6 +1,6 @@
 //! `etcd_member`: one member added as a learner, promoted, or removed, behind the gates of `kopsrun replace-node`.
 
-use super::{described, open, refused};
+use super::{add_cluster_facts, failure_result, open};
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use kopsrun_cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount, may_remove};
@@ -22,7 +22,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     };
     let view = match etcd.cluster_view().await {
         Ok(view) => view,
-        Err(error) => return Ok(refused(&error)),
+        Err(error) => return Ok(failure_result(&error)),
     };
     let wanted = MemberArgs {
         state: call.text("state").unwrap_or_else(|| "present".to_owned()),
@@ -32,9 +32,9 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     };
     let todo = match wanted.todo(&view) {
         Ok(Some(todo)) => todo,
-        Ok(None) => return Ok(described(TaskResult::changed(false), &view)),
+        Ok(None) => return Ok(add_cluster_facts(TaskResult::changed(false), &view)),
         Err(why) => {
-            return Ok(described(
+            return Ok(add_cluster_facts(
                 TaskResult::failed(why).with("changed", false),
                 &view,
             ));
@@ -42,21 +42,21 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     };
     if call.check {
         let done = TaskResult::changed(true).with("msg", todo.sentence());
-        return Ok(described(done, &view));
+        return Ok(add_cluster_facts(done, &view));
     }
     let sentence = todo.sentence();
     match carry_out(call, &etcd, &wanted, todo).await {
         Ok(id) => {
             let view = match etcd.cluster_view().await {
                 Ok(view) => view,
-                Err(error) => return Ok(refused(&error)),
+                Err(error) => return Ok(failure_result(&error)),
             };
             let done = TaskResult::changed(true)
                 .with("msg", sentence)
                 .with("id", format!("{id:x}"));
-            Ok(described(done, &view))
+            Ok(add_cluster_facts(done, &view))
         }
-        Err(why) => Ok(described(TaskResult::failed(why), &view)),
+        Err(why) => Ok(add_cluster_facts(TaskResult::failed(why), &view)),
     }
 }
 

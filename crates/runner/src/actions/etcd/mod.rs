@@ -17,15 +17,15 @@ async fn open(call: &ModuleCall<'_>) -> Result<Result<EtcdCluster, TaskResult>, 
     let host_access = TransportHostAccess::new(call)?;
     Ok(EtcdCluster::open(vec![Arc::new(host_access)])
         .await
-        .map_err(|error| refused(&error)))
+        .map_err(|error| failure_result(&error)))
 }
 
-fn refused(error: &EtcdError) -> TaskResult {
+fn failure_result(error: &EtcdError) -> TaskResult {
     TaskResult::failed(error.to_string())
 }
 
 /// Everything that was seen, under names of their own.
-fn described(done: TaskResult, view: &ClusterView) -> TaskResult {
+fn add_cluster_facts(done: TaskResult, view: &ClusterView) -> TaskResult {
     let voters = view.voters();
     let members = serde_json::to_value(&view.members).unwrap_or_default();
     let leader = view.leader.and_then(|id| view.by_id(id));

@@ -1,6 +1,6 @@
 //! `etcd_snapshot`: the database of one member as a backup set on the controller, read back before it counts.
 
-use super::{open, refused};
+use super::{failure_result, open};
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use kopsrun_backup::snapshot::{SnapshotMember, take};
@@ -29,7 +29,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     };
     let view = match etcd.cluster_view().await {
         Ok(view) => view,
-        Err(error) => return Ok(refused(&error)),
+        Err(error) => return Ok(failure_result(&error)),
     };
     let Some(source) = SnapshotMember::choose_member(&view) else {
         return Ok(TaskResult::failed(

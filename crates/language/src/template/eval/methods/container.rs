@@ -2,8 +2,10 @@
 
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
-use crate::template::eval::args::{CallArgs, int_of, optional_int, required};
-use crate::value::{Dict, Key, List, TextOrigin, Value, ValueError, index_of, read, sorted, write};
+use crate::template::eval::args::{CallArgs, int_of, optional_int, require_argument};
+use crate::value::{
+    Dict, Key, List, TextOrigin, Value, ValueError, index_of, read, try_sort, write,
+};
 use indexmap::IndexMap;
 
 pub(super) const LIST: [&str; 11] = [
@@ -38,7 +40,7 @@ fn count(items: usize) -> Value {
 /// `count` and `index`.
 pub(super) fn sequence(items: &[Value], name: &str, args: CallArgs) -> EvalResult {
     let [value, start, stop] = args.bind(name, ["value", "start", "stop"])?;
-    let value = required(name, "value", value)?;
+    let value = require_argument(name, "value", value)?;
     if let Value::Undefined(missing) = &value {
         return Err(ValueError::undefined(missing).into());
     }
@@ -61,18 +63,18 @@ pub(super) fn list(items: &List, name: &str, args: CallArgs) -> EvalResult {
     match name {
         "append" => {
             let [value] = args.bind(name, ["object"])?;
-            let value = required(name, "object", value)?;
+            let value = require_argument(name, "object", value)?;
             write(items).push(value);
         }
         "extend" => {
             let [more] = args.bind(name, ["iterable"])?;
-            let more = required(name, "iterable", more)?.iterate()?;
+            let more = require_argument(name, "iterable", more)?.iterate()?;
             write(items).extend(more);
         }
         "insert" => {
             let [at, value] = args.bind(name, ["index", "object"])?;
-            let at = int_of("index", &required(name, "index", at)?)?;
-            let value = required(name, "object", value)?;
+            let at = int_of("index", &require_argument(name, "index", at)?)?;
+            let value = require_argument(name, "object", value)?;
             let mut items = write(items);
             let len = i64::try_from(items.len()).unwrap_or(i64::MAX);
             let at = if at < 0 { at + len } else { at }.clamp(0, len);
@@ -91,7 +93,7 @@ pub(super) fn list(items: &List, name: &str, args: CallArgs) -> EvalResult {
         }
         "remove" => {
             let [value] = args.bind(name, ["value"])?;
-            let value = required(name, "value", value)?;
+            let value = require_argument(name, "value", value)?;
             let at = read(items).iter().position(|item| *item == value);
             let at = at.ok_or_else(|| TemplateError::new("list.remove(x): x not in list"))?;
             write(items).remove(at);
@@ -140,7 +142,7 @@ pub fn sort(
         true => other.0.order(&one.0),
         false => one.0.order(&other.0),
     };
-    let keyed = sorted(keyed, &mut order)?;
+    let keyed = try_sort(keyed, &mut order)?;
     items.extend(keyed.into_iter().map(|(_, item)| item));
     Ok(())
 }
@@ -150,9 +152,9 @@ pub(super) fn dict(entries: &Dict, name: &str, args: CallArgs) -> EvalResult {
         "update" => update(entries, args),
         "pop" => {
             let [key, default] = args.bind(name, ["key", "default"])?;
-            let key = Key::of(&required(name, "key", key)?)?;
+            let key = Key::from_value(&require_argument(name, "key", key)?)?;
             let found = write(entries).shift_remove(&key);
-            found.or(default).ok_or_else(|| missing(&key))
+            found.or(default).ok_or_else(|| missing_key_error(&key))
         }
         "popitem" => {
             args.none(name)?;
@@ -163,14 +165,14 @@ pub(super) fn dict(entries: &Dict, name: &str, args: CallArgs) -> EvalResult {
         }
         "setdefault" => {
             let [key, default] = args.bind(name, ["key", "default"])?;
-            let key = Key::of(&required(name, "key", key)?)?;
+            let key = Key::from_value(&require_argument(name, "key", key)?)?;
             let default = default.unwrap_or(Value::None);
             Ok(write(entries).entry(key).or_insert(default).clone())
         }
         "__setitem__" => {
             let [key, value] = args.bind(name, ["key", "value"])?;
-            let key = Key::of(&required(name, "key", key)?)?;
-            let value = required(name, "value", value)?;
+            let key = Key::from_value(&require_argument(name, "key", key)?)?;
+            let value = require_argument(name, "value", value)?;
             write(entries).insert(key, value);
             Ok(Value::None)
         }
@@ -183,19 +185,19 @@ pub(super) fn dict(entries: &Dict, name: &str, args: CallArgs) -> EvalResult {
             let [keys, value] = args.bind(name, ["iterable", "value"])?;
             let value = value.unwrap_or(Value::None);
             let mut made = IndexMap::new();
-            for key in required(name, "iterable", keys)?.iterate()? {
-                made.insert(Key::of(&key)?, value.clone());
+            for key in require_argument(name, "iterable", keys)?.iterate()? {
+                made.insert(Key::from_value(&key)?, value.clone());
             }
             Ok(Value::dict(made))
         }
         "get" | "__getitem__" => {
             let [key, default] = args.bind(name, ["key", "default"])?;
-            let key = Key::of(&required(name, "key", key)?)?;
+            let key = Key::from_value(&require_argument(name, "key", key)?)?;
             let found = read(entries).get(&key).cloned();
             match found {
                 Some(found) => Ok(found),
                 None if name == "get" => Ok(default.unwrap_or(Value::None)),
-                None => Err(missing(&key)),
+                None => Err(missing_key_error(&key)),
             }
         }
         _ => {
@@ -205,7 +207,7 @@ pub(super) fn dict(entries: &Dict, name: &str, args: CallArgs) -> EvalResult {
     }
 }
 
-fn missing(key: &Key) -> TemplateError {
+fn missing_key_error(key: &Key) -> TemplateError {
     TemplateError::new(format!("the dictionary has no key {}", key.0.repr()))
 }
 
@@ -215,7 +217,7 @@ fn update(entries: &Dict, args: CallArgs) -> EvalResult {
         new.extend(pairs(given)?);
     }
     for (name, value) in args.named {
-        new.insert(Key(Value::written(name, TextOrigin::Template)), value);
+        new.insert(Key(Value::from_operator(name, TextOrigin::Template)), value);
     }
     write(entries).extend(new);
     Ok(Value::None)
@@ -235,7 +237,7 @@ pub fn pairs(value: &Value) -> EvalResult<IndexMap<Key, Value>> {
                 pair.len()
             )));
         };
-        entries.insert(Key::of(key)?, value.clone());
+        entries.insert(Key::from_value(key)?, value.clone());
     }
     Ok(entries)
 }
@@ -244,7 +246,7 @@ pub fn pairs(value: &Value) -> EvalResult<IndexMap<Key, Value>> {
 pub(super) fn read_only(entries: &IndexMap<Key, Value>, name: &str, args: CallArgs) -> EvalResult {
     if matches!(name, "get" | "__contains__") {
         let [key, default] = args.bind(name, ["key", "default"])?;
-        let key = Key::of(&required(name, "key", key)?)?;
+        let key = Key::from_value(&require_argument(name, "key", key)?)?;
         let found = entries.get(&key).cloned();
         return Ok(if name == "get" {
             found.or(default).unwrap_or(Value::None)

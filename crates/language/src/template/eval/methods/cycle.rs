@@ -23,7 +23,7 @@ pub(super) fn would_contain_itself(receiver: &Value, name: &str, args: &CallArgs
         if takes_items {
             !is_same(value, receiver) && contains(value, receiver)
         } else {
-            holds(value, receiver)
+            is_or_contains(value, receiver)
         }
     })
 }
@@ -36,15 +36,19 @@ fn is_same(one: &Value, other: &Value) -> bool {
     }
 }
 
-fn holds(value: &Value, receiver: &Value) -> bool {
+fn is_or_contains(value: &Value, receiver: &Value) -> bool {
     is_same(value, receiver) || contains(value, receiver)
 }
 
 fn contains(value: &Value, receiver: &Value) -> bool {
     match value {
-        Value::List(items) => read(items).iter().any(|item| holds(item, receiver)),
-        Value::Tuple(items) => items.iter().any(|item| holds(item, receiver)),
-        Value::Dict(entries) => read(entries).values().any(|item| holds(item, receiver)),
+        Value::List(items) => read(items)
+            .iter()
+            .any(|item| is_or_contains(item, receiver)),
+        Value::Tuple(items) => items.iter().any(|item| is_or_contains(item, receiver)),
+        Value::Dict(entries) => read(entries)
+            .values()
+            .any(|item| is_or_contains(item, receiver)),
         _ => false,
     }
 }

@@ -14,7 +14,7 @@ use crate::template::globals::time;
 use crate::value::{Value, ValueError};
 
 /// True when the value has a method of the name.
-pub fn has(value: &Value, name: &str) -> bool {
+pub fn has_method(value: &Value, name: &str) -> bool {
     match value {
         Value::Str(_) => text::NAMES.contains(&name),
         Value::List(_) => container::LIST.contains(&name),

@@ -1,7 +1,7 @@
 //! Methods of text.
 
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, int_of, optional_int, required};
+use crate::template::eval::args::{CallArgs, int_of, optional_int, require_argument};
 use crate::template::eval::{EvalResult, format};
 use crate::value::{OperatorText, Value, ValueError};
 
@@ -81,7 +81,7 @@ pub(super) fn call(receiver: &OperatorText, name: &str, args: CallArgs) -> EvalR
         "format" => format::brace(receiver, &args),
         "format_map" => {
             let [mapping] = args.bind(name, ["mapping"])?;
-            let entries = required(name, "mapping", mapping)?
+            let entries = require_argument(name, "mapping", mapping)?
                 .entries()
                 .unwrap_or_default();
             let named = entries
@@ -116,7 +116,7 @@ pub(super) fn call(receiver: &OperatorText, name: &str, args: CallArgs) -> EvalR
                 lines.map(|line| piece(receiver, line)).collect(),
             ))
         }
-        _ => args.none(name).map(|()| Value::Bool(is(text, name))),
+        _ => args.none(name).map(|()| Value::Bool(test_text(text, name))),
     }
 }
 
@@ -125,7 +125,7 @@ fn piece(receiver: &OperatorText, text: &str) -> Value {
 }
 
 fn text_argument(what: &str, value: Option<Value>) -> EvalResult<std::sync::Arc<str>> {
-    match required(what, "text", value)? {
+    match require_argument(what, "text", value)? {
         Value::Str(text) => Ok(text.text),
         Value::Undefined(missing) => Err(ValueError::undefined(&missing).into()),
         other => Err(TemplateError::new(format!(
@@ -170,7 +170,7 @@ fn swapcase(text: &str) -> String {
 
 fn justify(receiver: &OperatorText, name: &str, args: CallArgs) -> EvalResult {
     let [width, fill] = args.bind(name, ["width", "fillchar"])?;
-    let width = int_of("width", &required(name, "width", width)?)?.clamp(0, 1 << 20);
+    let width = int_of("width", &require_argument(name, "width", width)?)?.clamp(0, 1 << 20);
     let fill = match fill {
         Some(fill) => fill.to_text(),
         None => " ".to_owned(),
@@ -247,7 +247,7 @@ fn affix(text: &str, name: &str, args: CallArgs) -> EvalResult {
     let [affixes, start, end] = args.bind(name, ["prefix", "start", "end"])?;
     let start = optional_int("start", start)?;
     let (_, inside) = window(text, start, optional_int("end", end)?);
-    let affixes = match required(name, "prefix", affixes)? {
+    let affixes = match require_argument(name, "prefix", affixes)? {
         Value::Tuple(affixes) => affixes.to_vec(),
         one => vec![one],
     };
@@ -294,7 +294,7 @@ fn join(receiver: &OperatorText, args: CallArgs) -> EvalResult {
     let [items] = args.bind("join", ["iterable"])?;
     let mut out = String::new();
     let mut trusted = receiver.trusted;
-    for (at, item) in required("join", "iterable", items)?
+    for (at, item) in require_argument("join", "iterable", items)?
         .iterate()?
         .iter()
         .enumerate()
@@ -463,7 +463,7 @@ pub fn lines(text: &str, keep: bool) -> Vec<&str> {
     found
 }
 
-fn is(text: &str, name: &str) -> bool {
+fn test_text(text: &str, name: &str) -> bool {
     let all = |accept: fn(char) -> bool| !text.is_empty() && text.chars().all(accept);
     match name {
         "isalnum" => all(char::is_alphanumeric),

@@ -61,16 +61,16 @@ pub fn call(name: &str, args: &[JmesNode], current: &Value) -> FunctionResult {
             return Err(format!("{name}() takes no `&…` there"));
         }
         let list = eval(&args[1 - at], current)?;
-        return by(name, each, &list);
+        return call_with_expression(name, each, &list);
     }
     let mut values = Vec::with_capacity(args.len());
     for arg in args {
         values.push(eval(arg, current)?);
     }
-    plain(name, &values)
+    call_with_values(name, &values)
 }
 
-fn refused(name: &str, value: &Value, wanted: &str) -> String {
+fn wrong_type_message(name: &str, value: &Value, wanted: &str) -> String {
     format!(
         "{name}() takes {wanted}, not {} ({})",
         kind(value),
@@ -93,17 +93,17 @@ fn kind(value: &Value) -> &'static str {
 }
 
 fn list_of(name: &str, value: &Value) -> Result<Vec<Value>, String> {
-    items(value).ok_or_else(|| refused(name, value, "an array"))
+    items(value).ok_or_else(|| wrong_type_message(name, value, "an array"))
 }
 
 fn text<'v>(name: &str, value: &'v Value) -> Result<&'v str, String> {
     value
         .as_str()
-        .ok_or_else(|| refused(name, value, "a string"))
+        .ok_or_else(|| wrong_type_message(name, value, "a string"))
 }
 
 /// The functions that apply an expression to each item.
-fn by(name: &str, each: &JmesNode, list: &Value) -> FunctionResult {
+fn call_with_expression(name: &str, each: &JmesNode, list: &Value) -> FunctionResult {
     let list = list_of(name, list)?;
     let mut pairs = Vec::with_capacity(list.len());
     for item in list {
@@ -145,18 +145,18 @@ fn one_kind(name: &str, values: &[Value]) -> Result<(), String> {
     let other = values
         .iter()
         .find(|value| !is_number(value) && value.as_str().is_none());
-    Err(refused(
+    Err(wrong_type_message(
         name,
         other.unwrap_or(&values[0]),
         "numbers only or strings only",
     ))
 }
 
-fn plain(name: &str, args: &[Value]) -> FunctionResult {
+fn call_with_values(name: &str, args: &[Value]) -> FunctionResult {
     let value = &args[0];
     let number = || match is_number(value) {
         true => Ok(value.to_float().unwrap_or(f64::NAN)),
-        false => Err(refused(name, value, "a number")),
+        false => Err(wrong_type_message(name, value, "a number")),
     };
     let whole = |found: f64| {
         num_traits::FromPrimitive::from_f64(found).map_or(Value::Float(found), Value::integer)
@@ -184,7 +184,13 @@ fn plain(name: &str, args: &[Value]) -> FunctionResult {
         }
         "length" => match value.length() {
             Some(length) => Value::Int(i64::try_from(length).unwrap_or(i64::MAX)),
-            None => return Err(refused(name, value, "a string, an array or an object")),
+            None => {
+                return Err(wrong_type_message(
+                    name,
+                    value,
+                    "a string, an array or an object",
+                ));
+            }
         },
         "keys" | "values" | "merge" => objects(name, args)?,
         "not_null" => args
@@ -210,7 +216,7 @@ fn objects(name: &str, args: &[Value]) -> FunctionResult {
     let mut merged: IndexMap<Key, Value> = IndexMap::new();
     for arg in args {
         let entries = arg.entries().filter(|_| arg.is_mapping());
-        merged.extend(entries.ok_or_else(|| refused(name, arg, "objects"))?);
+        merged.extend(entries.ok_or_else(|| wrong_type_message(name, arg, "objects"))?);
     }
     Ok(match name {
         "keys" => Value::list(merged.into_keys().map(|key| key.0).collect()),
@@ -224,7 +230,7 @@ fn lists(name: &str, value: &Value) -> FunctionResult {
     let mut list = list_of(name, value)?;
     if matches!(name, "sum" | "avg") {
         if let Some(other) = list.iter().find(|item| !is_number(item)) {
-            return Err(refused(name, other, "numbers"));
+            return Err(wrong_type_message(name, other, "numbers"));
         }
         let mut total = Value::Int(0);
         for item in &list {

@@ -51,20 +51,20 @@ pub fn tokens(text: &str) -> Result<Vec<JmesToken>, String> {
             '0'..='9' => number(rest)?,
             '-' if rest[1..].starts_with(|c: char| c.is_ascii_digit()) => number(rest)?,
             '\'' => {
-                let (inner, after) = closed(rest, '\'')?;
+                let (inner, after) = split_quoted(rest, '\'')?;
                 (
                     JmesToken::Literal(Value::from(inner.replace("\\'", "'"))),
                     after,
                 )
             }
             '"' => {
-                let (inner, after) = closed(rest, '"')?;
+                let (inner, after) = split_quoted(rest, '"')?;
                 let name = json::load(&format!("\"{inner}\""))
                     .map_err(|_| format!("\"{inner}\" isn't a name"))?;
                 (JmesToken::Quoted(name.to_text()), after)
             }
             '`' => {
-                let (inner, after) = closed(rest, '`')?;
+                let (inner, after) = split_quoted(rest, '`')?;
                 let inner = inner.replace("\\`", "`");
                 (JmesToken::Literal(literal(inner.trim_start())), after)
             }
@@ -92,7 +92,7 @@ fn number(text: &str) -> Result<(JmesToken, &str), String> {
 }
 
 /// What stands between two quotes, which a backslash protects inside.
-fn closed(text: &str, quote: char) -> Result<(&str, &str), String> {
+fn split_quoted(text: &str, quote: char) -> Result<(&str, &str), String> {
     let inner = &text[1..];
     let mut escaped = false;
     for (at, c) in inner.char_indices() {

@@ -8,7 +8,7 @@ mod parse;
 
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, required, text_of};
+use crate::template::eval::args::{CallArgs, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
 
@@ -23,7 +23,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[filter(
 
 fn json_query(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [expression] = args.bind("json_query", ["expr"])?;
-    let expression = text_of(&required("json_query", "expr", expression)?)?;
+    let expression = text_of(&require_argument("json_query", "expr", expression)?)?;
     search(&expression, value).map_err(|problem| {
         TemplateError::new(format!("json_query: {problem} in the query `{expression}`"))
             .hint("The language is described on https://jmespath.org.")

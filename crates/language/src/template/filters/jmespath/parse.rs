@@ -108,12 +108,12 @@ impl JmesParser {
         token
     }
 
-    fn is(&self, sign: &str) -> bool {
+    fn is_sign(&self, sign: &str) -> bool {
         matches!(self.peek(), JmesToken::Sign(found) if found == sign)
     }
 
     fn eat(&mut self, sign: &str) -> bool {
-        let is = self.is(sign);
+        let is = self.is_sign(sign);
         self.at += usize::from(is);
         is
     }
@@ -150,7 +150,7 @@ impl JmesParser {
             JmesToken::Literal(value) => return Ok(JmesNode::Literal(value)),
             JmesToken::Name(name) if self.eat("(") => return self.function(name),
             JmesToken::Name(name) => return Ok(JmesNode::Field(name)),
-            JmesToken::Quoted(_) if self.is("(") => {
+            JmesToken::Quoted(_) if self.is_sign("(") => {
                 return Err("a function's name has no quotes".to_owned());
             }
             JmesToken::Quoted(name) => return Ok(JmesNode::Field(name)),
@@ -164,10 +164,10 @@ impl JmesParser {
         };
         match sign {
             "*" => {
-                let each = if self.is("]") {
+                let each = if self.is_sign("]") {
                     JmesNode::Current
                 } else {
-                    self.projected(20)?
+                    self.parse_projection(20)?
                 };
                 Ok(JmesNode::EachValue(
                     Box::new(JmesNode::Current),
@@ -182,7 +182,7 @@ impl JmesParser {
                 Ok(inner)
             }
             "!" => Ok(JmesNode::Not(Box::new(self.expression(45)?))),
-            "[]" => self.flat(JmesNode::Current),
+            "[]" => self.parse_flatten(JmesNode::Current),
             "[" => self.bracket(),
             "&" => Ok(JmesNode::Reference(Box::new(self.expression(0)?))),
             "@" => Ok(JmesNode::Current),
@@ -196,14 +196,14 @@ impl JmesParser {
         };
         let base = Box::new(left);
         Ok(match sign {
-            "." if self.eat("*") => JmesNode::EachValue(base, Box::new(self.projected(20)?)),
+            "." if self.eat("*") => JmesNode::EachValue(base, Box::new(self.parse_projection(20)?)),
             "." => JmesNode::Then(base, Box::new(self.after_dot(40)?)),
             "|" => JmesNode::Then(base, Box::new(self.expression(1)?)),
             "||" => JmesNode::Or(base, Box::new(self.expression(2)?)),
             "&&" => JmesNode::And(base, Box::new(self.expression(3)?)),
             "[?" => return self.filter(*base),
-            "[]" => return self.flat(*base),
-            "[" => return self.indexed(*base),
+            "[]" => return self.parse_flatten(*base),
+            "[" => return self.parse_index(*base),
             other => {
                 let comparison = match other {
                     "==" => JmesComparison::Eq,
@@ -219,8 +219,8 @@ impl JmesParser {
         })
     }
 
-    fn flat(&mut self, base: JmesNode) -> Result<JmesNode, String> {
-        let each = self.projected(9)?;
+    fn parse_flatten(&mut self, base: JmesNode) -> Result<JmesNode, String> {
+        let each = self.parse_projection(9)?;
         Ok(JmesNode::Each(
             Box::new(JmesNode::Flat(Box::new(base))),
             Box::new(each),
@@ -230,10 +230,10 @@ impl JmesParser {
     fn filter(&mut self, base: JmesNode) -> Result<JmesNode, String> {
         let condition = Box::new(self.expression(0)?);
         self.expect("]")?;
-        let each = if self.is("[]") {
+        let each = if self.is_sign("[]") {
             JmesNode::Current
         } else {
-            self.projected(21)?
+            self.parse_projection(21)?
         };
         Ok(JmesNode::Filtered {
             base: Box::new(base),
@@ -247,11 +247,11 @@ impl JmesParser {
         match self.peek() {
             JmesToken::Number(_) | JmesToken::Sign(":") => {
                 let index = self.index()?;
-                self.sliced(JmesNode::Current, index)
+                self.project_slice(JmesNode::Current, index)
             }
             JmesToken::Sign("*") if self.ahead(1) == JmesToken::Sign("]") => {
                 self.at += 2;
-                let each = self.projected(20)?;
+                let each = self.parse_projection(20)?;
                 Ok(JmesNode::Each(Box::new(JmesNode::Current), Box::new(each)))
             }
             _ => self.list(),
@@ -259,24 +259,24 @@ impl JmesParser {
     }
 
     /// After `[` behind an expression.
-    fn indexed(&mut self, base: JmesNode) -> Result<JmesNode, String> {
+    fn parse_index(&mut self, base: JmesNode) -> Result<JmesNode, String> {
         if matches!(self.peek(), JmesToken::Number(_) | JmesToken::Sign(":")) {
             let index = self.index()?;
-            return self.sliced(base, index);
+            return self.project_slice(base, index);
         }
         self.expect("*")?;
         self.expect("]")?;
-        let each = self.projected(20)?;
+        let each = self.parse_projection(20)?;
         Ok(JmesNode::Each(Box::new(base), Box::new(each)))
     }
 
-    fn sliced(&mut self, base: JmesNode, index: JmesNode) -> Result<JmesNode, String> {
+    fn project_slice(&mut self, base: JmesNode, index: JmesNode) -> Result<JmesNode, String> {
         let slice = matches!(index, JmesNode::Slice(_));
         let found = JmesNode::Then(Box::new(base), Box::new(index));
         if !slice {
             return Ok(found);
         }
-        let each = self.projected(20)?;
+        let each = self.parse_projection(20)?;
         Ok(JmesNode::Each(Box::new(found), Box::new(each)))
     }
 
@@ -301,7 +301,7 @@ impl JmesParser {
     }
 
     /// What is done with each item of a projection.
-    fn projected(&mut self, least: u8) -> Result<JmesNode, String> {
+    fn parse_projection(&mut self, least: u8) -> Result<JmesNode, String> {
         let next = self.peek();
         if power(&next) < STOPS {
             return Ok(JmesNode::Current);
@@ -367,7 +367,7 @@ impl JmesParser {
 
     fn function(&mut self, name: String) -> Result<JmesNode, String> {
         let mut args = Vec::new();
-        while !self.is(")") {
+        while !self.is_sign(")") {
             args.push(self.expression(0)?);
             if !self.eat(",") {
                 break;

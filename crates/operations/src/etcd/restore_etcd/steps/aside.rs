@@ -14,7 +14,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    let left = work.behind().await?;
+    let left = work.unrestored_hosts().await?;
     Ok(
         match left.iter().find(|(_, data)| *data != DataDirState::None) {
             Some(_) => StepCheck::Needed,
@@ -25,7 +25,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.must_be_stopped().await?;
-    let behind = work.behind().await?;
+    let behind = work.unrestored_hosts().await?;
     let old = behind
         .into_iter()
         .filter(|(_, data)| *data != DataDirState::None);

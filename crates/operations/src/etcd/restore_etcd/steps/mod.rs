@@ -32,5 +32,5 @@ pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<Box<dyn OperationStep>> {
         backup::step(),
     ];
     let all = data.into_iter().filter(|_| !work.running).chain(cluster);
-    all.map(|step| step.on(work)).collect()
+    all.map(|step| step.bind_context(work)).collect()
 }

@@ -20,13 +20,13 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    if work.behind().await?.is_empty() {
+    if work.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
             "nothing is to be restored there".to_owned(),
         ));
     }
     for host in &work.hosts {
-        if let Some(what) = unprepared(host).await? {
+        if let Some(what) = missing_prerequisite(host).await? {
             work.note(
                 MessageLevel::Info,
                 format!("{} lacks {what}", host.remote.name),
@@ -43,20 +43,20 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let mut lacking = Vec::new();
     for host in &work.hosts {
-        if unprepared(host).await?.is_some() {
+        if missing_prerequisite(host).await?.is_some() {
             lacking.push(host);
         }
     }
     for host in &lacking {
         // Certificates that are there may be newer than those of the set.
-        if host.bare || uncertified(host).await? {
+        if host.bare || lacks_certificates(host).await? {
             files_of_set(work, host).await?;
         }
     }
     work.parts_on(lacking, "prepare").await
 }
 
-async fn unprepared(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
+async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
     use crate::node::replace::inspect_machine;
     let look =
         inspect_machine::inspect_machine(&host.remote, &host.data_dir, &host.program).await?;
@@ -92,10 +92,10 @@ async fn unprepared(host: &RestoreHost) -> Result<Option<&'static str>, StepFail
             return Ok(Some("programs that fit the data"));
         }
     }
-    Ok(uncertified(host).await?.then_some("certificates"))
+    Ok(lacks_certificates(host).await?.then_some("certificates"))
 }
 
-async fn uncertified(host: &RestoreHost) -> Result<bool, StepFailure> {
+async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
     for name in ["TRUSTED_CA_FILE", "CERT_FILE", "KEY_FILE"] {
         let Some(path) = host.settings.get(name) else {
             continue;
@@ -120,7 +120,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
             work.set.manifest.set
         )));
     }
-    work.part(host, "prepare").await?;
+    work.run_playbook_tag(host, "prepare").await?;
     let mut only: Vec<String> = kopsrun_backup::PATHS
         .iter()
         .map(|&p| p.to_owned())

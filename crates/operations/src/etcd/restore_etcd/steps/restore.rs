@@ -12,7 +12,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.behind().await?.is_empty() {
+    Ok(match work.unrestored_hosts().await?.is_empty() {
         true => StepCheck::Done(format!(
             "the data of {:x} are in place",
             work.intent.cluster_id()
@@ -23,7 +23,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.must_be_stopped().await?;
-    let behind = work.behind().await?;
+    let behind = work.unrestored_hosts().await?;
     work.parts_on(
         behind.into_iter().map(|(host, _)| host).collect(),
         "restore",

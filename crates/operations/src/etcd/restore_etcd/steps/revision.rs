@@ -26,7 +26,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
         };
     }
     let past = set_revision(work);
-    Ok(match etcd.compacted(past).await? {
+    Ok(match etcd.is_compacted(past).await? {
         true => StepCheck::Done(format!(
             "revision {revision}; whoever watches from {past} or before is told to start anew"
         )),

@@ -21,7 +21,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let members = work.members();
-    let running = members.iter().copied().map(RestoreHost::running);
+    let running = members.iter().copied().map(RestoreHost::running_processes);
     let running = try_join_all(running).await?;
     if running.iter().any(|r| !r.etcd) {
         return Ok(StepCheck::Needed);
@@ -30,7 +30,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Needed);
     };
     Ok(match etcd.cluster_view().await {
-        Ok(view) if work.unformed(&view).is_none() => {
+        Ok(view) if work.why_not_formed(&view).is_none() => {
             StepCheck::Done(format!("{} members serve", members.len()))
         }
         _ => StepCheck::Needed,
@@ -44,7 +44,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     loop {
         let why = match work.etcd().await {
             Ok(etcd) => match etcd.cluster_view().await {
-                Ok(view) => match work.unformed(&view) {
+                Ok(view) => match work.why_not_formed(&view) {
                     None => return Ok(()),
                     Some(why) => why,
                 },
@@ -65,7 +65,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             done: None,
             total: None,
         });
-        work.go_on()?;
+        work.check_cancelled()?;
         tokio::time::sleep(PAUSE).await;
     }
 }

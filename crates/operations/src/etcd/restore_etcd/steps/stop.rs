@@ -22,7 +22,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 /// Who runs that has to be stopped: everybody, until all data are the new cluster's.
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    if work.behind().await?.is_empty() {
+    if work.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
             "all data are those of the new cluster".to_owned(),
         ));
@@ -45,7 +45,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             .hint("stop it by hand; two clusters at one address destroy each other's data")
             .hint(work.advice()));
         }
-        work.go_on()?;
+        work.check_cancelled()?;
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())

@@ -22,7 +22,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let etcd = work.etcd().await?;
     let view = etcd.cluster_view().await?;
-    if let Some(why) = work.unformed(&view) {
+    if let Some(why) = work.why_not_formed(&view) {
         return Err(StepFailure::new(why));
     }
     let healthy = view.members.iter().filter(|seen| seen.healthy());

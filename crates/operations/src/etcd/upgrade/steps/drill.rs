@@ -30,7 +30,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .sentence(format!(
             "check v2 data, repair the stored member list; take a backup and drill it with {version}"
         ))
-        .on(of)
+        .bind_context(of)
 }
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
@@ -120,7 +120,7 @@ async fn check_stored(
         )));
     }
     let is_agreed =
-        EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.takes(agreed));
+        EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.can_start_from(agreed));
     Ok(is_agreed.then_some(()).ok_or_else(|| {
         format!(
             "the cluster's version is still {} on {host}",

@@ -14,7 +14,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .sentence(format!(
             "{host}: restart with the programs and settings from before {version}"
         ))
-        .on(of)
+        .bind_context(of)
 }
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {

@@ -16,7 +16,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .sentence(
             "set etcd.local.imageTag in kubeadm-config: kubeadm keeps to this version from then on",
         )
-        .on(of)
+        .bind_context(of)
 }
 
 /// As it should be; none: it is so.

@@ -58,7 +58,7 @@ impl ReleaseStep {
     }
 
     /// The version of its member now; none unless that is healthy.
-    async fn running(&self) -> Option<EtcdVersion> {
+    async fn running_version(&self) -> Option<EtcdVersion> {
         running_version(
             self.work
                 .etcd
@@ -89,7 +89,7 @@ impl ReleaseStep {
             late,
         )
         .await?;
-        members::hand_over(etcd, &view, id).await
+        members::move_leader_away(etcd, &view, id).await
     }
 
     /// Puts the programs of a directory below `KEPT` in place, and restarts. A pod restarts with its manifest.
@@ -113,7 +113,7 @@ systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.s
         let (host, limit) = (&self.member().host, self.work.limit);
         let look = || async {
             Ok(self
-                .running()
+                .running_version()
                 .await
                 .filter(|now| is_wanted(*now))
                 .map(drop)
@@ -179,7 +179,7 @@ pub(super) fn forward(
     steps
 }
 
-pub(super) fn back(
+pub(super) fn rollback_steps(
     work: &Arc<EtcdUpgrade>,
     oldest: EtcdVersion,
 ) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {

@@ -17,16 +17,22 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .sentence(format!(
             "bring {version} to all hosts; nothing is changed yet"
         ))
-        .on(of)
+        .bind_context(of)
 }
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
-    try_join_all(of.work.members.iter().map(|member| bring(of, &member.host))).await?;
+    try_join_all(
+        of.work
+            .members
+            .iter()
+            .map(|member| stage_release(of, &member.host)),
+    )
+    .await?;
     of.outcome.get_or_init(|| "it is there".to_owned());
     Ok(())
 }
 
-async fn bring(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let (release, remote) = (&of.work.releases[&of.version], &host.remote);
     if let Some(image) = release.image.as_ref().filter(|_| host.service.pod) {
         let pull = r#"if command -v crictl; then crictl inspecti "$i" || crictl pull "$i"; else ctr -n k8s.io images ls -q | grep -xF "$i" || ctr -n k8s.io images pull "$i"; fi >/dev/null"#;

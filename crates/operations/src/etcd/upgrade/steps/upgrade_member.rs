@@ -20,11 +20,11 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         ))
         .undo(undo)
         .undo_only_if(|of| of.outcome.get().is_some())
-        .on(of)
+        .bind_context(of)
 }
 
 async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
-    match of.running().await >= Some(of.version)
+    match of.running_version().await >= Some(of.version)
         && (!of.member().serves_api
             || api::answers(&of.work.site, &of.member().host.remote.name).await)
     {
@@ -38,7 +38,7 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     of.prepare_restart().await?;
     // A run that goes on mustn't pass what stopped the one before it.
-    if of.running().await.is_some() {
+    if of.running_version().await.is_some() {
         verify::equal_hashes(of).await?;
     }
     let (host, version) = (&of.member().host, of.version);
@@ -54,7 +54,7 @@ p={}; [ -z "$p" ] || {{ cp "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ 
         of.outcome.get_or_init(|| why.message.clone());
     })?;
     if of.member().serves_api {
-        api::serves(
+        api::wait_for_apiserver(
             &of.work.site,
             &host.remote.name,
             of.work.limit,
@@ -85,7 +85,7 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
 }
 
 async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
-    if of.running().await >= Some(of.version) {
+    if of.running_version().await >= Some(of.version) {
         return Ok("it is healthy by now, and stays".to_owned());
     }
     if go_back::restore(of).await.is_err() {

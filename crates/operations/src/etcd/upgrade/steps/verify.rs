@@ -15,7 +15,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .sentence(
             "all members healthy with one version and equal hashes; remove the copies of programs",
         )
-        .on(of)
+        .bind_context(of)
 }
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {

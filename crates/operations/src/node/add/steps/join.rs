@@ -34,7 +34,7 @@ pub(super) fn step(id: &str, nodes: JoiningNodes) -> Box<dyn OperationStep> {
             "{how}; labels and taints; wait until it is fit for work"
         ))
         .undo(undo)
-        .on(&Arc::new(nodes))
+        .bind_context(&Arc::new(nodes))
 }
 
 async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
@@ -82,9 +82,9 @@ impl JoinContext {
     }
 
     async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        self.enlist(new_node).await?;
+        self.register_node(new_node).await?;
         if self.plane {
-            api::serves(&self.site, &new_node.host, self.patience, &self.stop).await?;
+            api::wait_for_apiserver(&self.site, &new_node.host, self.patience, &self.stop).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
@@ -109,7 +109,9 @@ impl JoinContext {
                 kube: &self.kube,
                 stop: &self.stop,
             };
-            probe.prove(&new_node.host, self.patience, None).await?;
+            probe
+                .verify_node(&new_node.host, self.patience, None)
+                .await?;
             maintenance_cordon::release(&self.kube, name).await?;
             // A pod that every node needs may have come late.
             let Some(why) = self.unmet_condition(new_node).await? else {

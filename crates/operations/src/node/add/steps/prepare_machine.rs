@@ -6,7 +6,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::add::credentials;
 use crate::node::add::join_context::{JoinContext, NewNode};
-use crate::node::add::node_files::{NodeFile, shares};
+use crate::node::add::node_files::{NodeFile, files_to_copy};
 use crate::node::add::template_node::NodeProgram;
 use crate::node::copy_binary;
 use crate::node::provisioner::NodeProvisioner;
@@ -35,18 +35,18 @@ pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
         names(&work.new_nodes)
     ))
     .sentence(sentence)
-    .on(work)
+    .bind_context(work)
 }
 
 impl JoinContext {
     /// The files that the machine gets from the peer. kubeadm writes its own.
-    fn shares(&self, new_node: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
+    fn files_to_copy(&self, new_node: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
         let hosts = self.site.inventory.hosts();
         let others = hosts.iter().map(ToString::to_string);
         let others: Vec<String> = others
             .filter(|host| *host != new_node.host && *host != self.peer.remote.name)
             .collect();
-        let all = shares(&self.peer.files, &self.adoption(new_node), &others);
+        let all = files_to_copy(&self.peer.files, &self.adoption(new_node), &others);
         let mut all =
             all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
         if self.provisioner == NodeProvisioner::Kubeadm {
@@ -64,8 +64,8 @@ impl JoinContext {
                 continue;
             }
             let adoption = self.adoption(new_node);
-            let shares = self.shares(new_node)?;
-            if !credentials::missing(&shares, &new_node.remote, &adoption)
+            let shares = self.files_to_copy(new_node)?;
+            if !credentials::missing_files(&shares, &new_node.remote, &adoption)
                 .await?
                 .is_empty()
                 || !self.lacks_programs(new_node).await?.is_empty()
@@ -92,10 +92,10 @@ impl JoinContext {
         if self.is_node(new_node).await? {
             return Ok(());
         }
-        let shares = self.shares(new_node)?;
+        let shares = self.files_to_copy(new_node)?;
         let mut programs = Vec::new();
         for program in self.lacks_programs(new_node).await? {
-            let local = self.bring(program).await?;
+            let local = self.fetch_binary(program).await?;
             programs.push(json!({ "src": local, "dest": program.path }));
         }
         let owners = |index: usize| {
@@ -145,7 +145,7 @@ impl JoinContext {
     }
 
     /// A program of the peer on this controller, with the content that was compared with other nodes'.
-    async fn bring(&self, program: &NodeProgram) -> Result<PathBuf, StepFailure> {
+    async fn fetch_binary(&self, program: &NodeProgram) -> Result<PathBuf, StepFailure> {
         let path = &program.path;
         let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
         let _one = self.bringing.lock().await;

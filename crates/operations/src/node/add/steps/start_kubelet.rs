@@ -40,7 +40,7 @@ pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
     .title(format!("Start the kubelet of {}", names(&work.new_nodes)))
     .sentence(sentence)
     .undo(JoinContext::undo_enlist)
-    .on(work)
+    .bind_context(work)
 }
 
 impl JoinContext {
@@ -59,12 +59,15 @@ impl JoinContext {
     }
 
     async fn enlist_all(&self) -> Result<(), StepFailure> {
-        let each = self.new_nodes.iter().map(|new_node| self.enlist(new_node));
+        let each = self
+            .new_nodes
+            .iter()
+            .map(|new_node| self.register_node(new_node));
         futures::future::try_join_all(each).await.map(drop)
     }
 
     /// The machine is a node that takes no pods yet.
-    pub(super) async fn enlist(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn register_node(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let registered = self.register(new_node).await;
         registered.and(self.remove_token(new_node).await)
     }

@@ -4,7 +4,7 @@ use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
-use crate::node::remove::remove_context::{PAUSE, already_gone, must_be_silent};
+use crate::node::remove::remove_context::{PAUSE, already_gone, require_unreachable};
 use std::time::Duration;
 
 pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
@@ -19,10 +19,12 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.node().await? {
         None => already_gone(),
         // From the request on it can go at any moment, so it must never take pods again.
-        Some(node) if node.metadata.deletion_timestamp.is_some() => StepCheck::Blocked(waits(
-            work,
-            &node.metadata.finalizers.unwrap_or_default().join(", "),
-        )),
+        Some(node) if node.metadata.deletion_timestamp.is_some() => {
+            StepCheck::Blocked(finalizer_failure(
+                work,
+                &node.metadata.finalizers.unwrap_or_default().join(", "),
+            ))
+        }
         Some(_) => StepCheck::Needed,
     })
 }
@@ -30,7 +32,7 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
 /// Looked at again at the last moment: a kubelet that speaks would bring the node back at once.
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     if work.remote.is_none() {
-        must_be_silent(work).await?;
+        require_unreachable(work).await?;
     } else if super::stop_kubelet::check(work).await? == StepCheck::Needed {
         return Err(StepFailure::new(format!(
             "the kubelet of {} runs again",
@@ -38,7 +40,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         )));
     } else {
         // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
-        work.shape("end").await?;
+        work.run_playbook_tag("end").await?;
     }
     work.kube.delete_node(&work.node).await?;
     let look = async || {
@@ -48,12 +50,12 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     };
     let limit = Duration::from_secs(work.options.drain.timeout);
     poll_until(look, (PAUSE, limit), &work.stop, |finalizers| {
-        waits(work, &finalizers)
+        finalizer_failure(work, &finalizers)
     })
     .await
 }
 
-fn waits(work: &RemoveContext, finalizers: &str) -> StepFailure {
+fn finalizer_failure(work: &RemoveContext, finalizers: &str) -> StepFailure {
     let node = &work.node;
     StepFailure::new(format!("the deletion of {node} can't be taken back, and waits for the finalizers {finalizers}"))
 .hint("see the log of the controller that owns them")

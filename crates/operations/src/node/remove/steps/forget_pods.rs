@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::node::remove::RemoveContext;
-use crate::node::remove::remove_context::must_be_silent;
+use crate::node::remove::remove_context::require_unreachable;
 
 pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence =
@@ -14,7 +14,7 @@ pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    must_be_silent(work).await?;
+    require_unreachable(work).await?;
     let survey = work.options.drain.survey(&work.kube, &work.node).await?;
     for pod in &survey.evict {
         work.kube.forget(pod).await?;

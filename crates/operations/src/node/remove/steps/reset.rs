@@ -27,5 +27,5 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    work.shape("reset").await
+    work.run_playbook_tag("reset").await
 }

@@ -33,10 +33,10 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    work.shape("stop").await
+    work.run_playbook_tag("stop").await
 }
 
 async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
-    work.shape("start").await?;
+    work.run_playbook_tag("start").await?;
     Ok("the kubelet runs again".to_owned())
 }

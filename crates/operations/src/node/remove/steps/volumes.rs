@@ -5,7 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::PAUSE;
-use kopsrun_cluster::kube::is_silent;
+use kopsrun_cluster::kube::is_unreachable;
 use std::time::Duration;
 
 pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
@@ -16,12 +16,12 @@ pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let attached = work.kube.attached(&work.node).await?;
+    let attached = work.kube.attached_volumes(&work.node).await?;
     if attached.is_empty() {
         return Ok(StepCheck::Done("no volume is attached to it".to_owned()));
     }
     // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
-    if work.node().await?.is_none_or(|node| is_silent(&node)) {
+    if work.node().await?.is_none_or(|node| is_unreachable(&node)) {
         return Ok(StepCheck::Done(format!(
             "its kubelet is silent: Kubernetes frees {} some minutes after the node has gone",
             attached.join(", ")
@@ -32,7 +32,7 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     let look = async || {
-        let attached = work.kube.attached(&work.node).await?;
+        let attached = work.kube.attached_volumes(&work.node).await?;
         Ok(match attached.is_empty() {
             true => Ok(()),
             false => Err(attached.join(", ")),

@@ -23,7 +23,7 @@ pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
 
 async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     for sample in 0..SAMPLES {
-        match behind(work).await {
+        match entries_behind(work).await {
             Ok(None) => return Ok(StepCheck::Done("it is a voter".to_owned())),
             Ok(Some(lag)) if lag <= LEVEL => {}
             // Not level, or not answering yet: waiting for it is what the step is for.
@@ -46,7 +46,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
             return Ok(());
         }
         work.check_cancelled()?;
-        let result = behind(work).await;
+        let result = entries_behind(work).await;
         if let Ok(Some(lag)) = result {
             let first = *first.get_or_insert(lag);
             if lag < least {
@@ -75,7 +75,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// Entries by which the newcomer is behind the leader; none: it is a voter already.
-async fn behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
+async fn entries_behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
     let new_node = work
         .new_member()
         .await?

@@ -31,7 +31,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
             &work.home,
         )
         .await?;
-        let missing = credentials::missing(&shares, &work.remote, &adoption).await?;
+        let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
         return Ok(match missing.is_empty() {
             true => StepCheck::Done(format!("signed on {}", work.template_member.host)),
             false => StepCheck::Needed,
@@ -50,8 +50,8 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     let Some(set) = &work.set else {
         return Ok(StepCheck::Done("they are on the machine".to_owned()));
     };
-    let (_opened, archive) = set.verified(&work.home.host, &work.site.backup_keys)?;
-    for entry in kopsrun_backup::chosen(archive, &directories(work).await?) {
+    let (_opened, archive) = set.read_verified_archive(&work.home.host, &work.site.backup_keys)?;
+    for entry in kopsrun_backup::select_entries(archive, &directories(work).await?) {
         if entry.sha256.is_empty() {
             continue;
         }

@@ -31,5 +31,5 @@ pub(super) async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailur
 }
 
 async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
-    work.shape(&work.home.host, "fence", &[]).await
+    work.run_playbook_tag(&work.home.host, "fence", &[]).await
 }

@@ -18,7 +18,7 @@ pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
 }
 
 async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
-    Ok(match work.unprepared().await? {
+    Ok(match work.missing_prerequisite().await? {
         None => StepCheck::Done("program, settings and service are in place".to_owned()),
         Some(_) => StepCheck::Needed,
     })
@@ -30,14 +30,15 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
     if work.lacks_program(&look) {
         // The operator may name a program with -e etcd_binary=PATH.
         if !work.site.request.extra_vars.contains_key("etcd_binary") {
-            more.push(("etcd_binary", bring_program(work).await?));
+            more.push(("etcd_binary", install_binaries(work).await?));
         }
     }
-    work.shape(&work.home.host, "prepare", &more).await
+    work.run_playbook_tag(&work.home.host, "prepare", &more)
+        .await
 }
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
-async fn bring_program(work: &ReplaceContext) -> Result<String, StepFailure> {
+async fn install_binaries(work: &ReplaceContext) -> Result<String, StepFailure> {
     let text = format!("bringing etcd from {}", work.template_member.host);
     work.progress("prepare", text, None, None);
     let (remote, program) = (&work.template_remote, &work.template_member.program);

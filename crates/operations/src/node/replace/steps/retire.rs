@@ -55,5 +55,5 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
         work.branch == ReplaceStrategy::LearnerFirst,
         "only a member elsewhere is retired"
     );
-    work.shape(&work.node.host, "fence", &[]).await
+    work.run_playbook_tag(&work.node.host, "fence", &[]).await
 }

@@ -30,7 +30,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
             "the new member is not in the list any more",
         )));
     };
-    if !new.started() {
+    if !new.has_started() {
         return Ok(StepCheck::Needed);
     }
     let seen = work.etcd.member_health(new).await;
@@ -50,7 +50,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
             work.home.host
         )));
     }
-    work.shape(&work.home.host, "start", &[]).await?;
+    work.run_playbook_tag(&work.home.host, "start", &[]).await?;
     let (begin, mut said) = (Instant::now(), 0);
     let limit = if work.template_member.service.pod {
         START_POD
@@ -83,7 +83,7 @@ async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
     if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
         return Ok("nothing runs there".to_owned());
     }
-    work.shape(&work.home.host, "fence", &[]).await?;
+    work.run_playbook_tag(&work.home.host, "fence", &[]).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
