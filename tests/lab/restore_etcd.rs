@@ -10,6 +10,7 @@ use crate::cluster_check::ClusterCheck;
 use crate::machines::{FinishedCommand, KillMoment, TestLab, some_of};
 use serde_json::Value;
 use std::fs;
+use std::time::Duration;
 
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
@@ -158,7 +159,22 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
     let (lab, set) = cluster("restore34", "34");
     lab.run(&["kill", "node3"]);
     lose(&lab, "node2");
-    let done = restore(&lab, &set, &["--fenced", "node3"]);
+    // Of a try with another token, during which the power went off.
+    lab.sh(
+        "node2",
+        "cd /var/lib/etcd; mkdir restoring-old; touch restoring-old.db .restoring-old.db.kopsrun-1",
+    );
+    let (done, beside_the_data) = std::thread::scope(|threads| {
+        let restoring = threads.spawn(|| restore(&lab, &set, &["--fenced", "node3"]));
+        // A run that is killed at this moment doesn't come to this step again: the snapshot would stay, with all Secrets.
+        let data = lab.disk("node2").join("var/lib/etcd");
+        while !data.join("member").exists() && !restoring.is_finished() {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        let entries = fs::read_dir(data).expect("a directory").flatten();
+        let names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
+        (restoring.join().expect("it ends"), names)
+    });
     done.says(
         0,
         &[
@@ -167,6 +183,7 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
             "node3 is left out",
         ],
     );
+    assert_eq!(beside_the_data, ["member"]);
     is_restored(&lab, &NODES[..2], "3.4");
 }
 

@@ -72,7 +72,7 @@ fn is_whole(lab: &TestLab, keys: &[&str], when: &str) {
         assert_eq!(found, keys, "{when}: {host}");
         let look = "stat -c '%U %a %n' /var/lib/etcd /etc/kubernetes/manifests/etcd.yaml; \
              find /etc/kubernetes/kopsrun-restore /var/lib/etcd /usr/local/bin /etc -mindepth 1 -maxdepth 1 \
-             \\( -name 'etcd*' -o -name 'restoring*' \\) 2>/dev/null; \
+             \\( -name 'etcd*' -o -name '*restoring*' \\) 2>/dev/null; \
              grep -c -- --name=$(hostname)$ /etc/kubernetes/manifests/etcd.yaml";
         assert_eq!(
             lab.sh(host, look),

@@ -9,7 +9,7 @@ etcd_programs: []
 etcd_aside: "{{ etcd_data_dir }}/member.before"
 # The snapshot on the controller, and where it is unpacked.
 etcd_snapshot: ""
-etcd_restoring: "{{ etcd_data_dir }}/restoring"
+etcd_restoring: "{{ etcd_data_dir }}/restoring-snapshot"
 # What unpacks it: the words of a command.
 etcd_restore_command: []
 # Lines NAME=value of the settings that name the new cluster.

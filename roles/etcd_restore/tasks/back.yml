@@ -1,9 +1,6 @@
 ---
-- name: Remove the snapshot, which holds all Secrets
-  file:
-    path: "{{ item }}"
-    state: absent
-  loop: ["{{ etcd_restoring }}.db", "{{ etcd_restoring }}"]
+- name: Remove the snapshot
+  import_tasks: leftovers.yml
 
 - name: Look for the data that were there
   stat:

@@ -1,8 +1,6 @@
 ---
 - name: Remove what an earlier try has left
-  file:
-    path: "{{ etcd_restoring }}"
-    state: absent
+  import_tasks: leftovers.yml
 
 - name: Bring the snapshot
   copy:
@@ -38,10 +36,9 @@
     tasks_from: manifest
   when: etcd_pod
 
-- name: Put the data in place
+- name: Take the data out of their directory
   command:
-    argv: ["mv", "-T", "--", "{{ etcd_restoring }}/member", "{{ etcd_data_dir }}/member"]
-    creates: "{{ etcd_data_dir }}/member"
+    argv: ["mv", "-T", "--", "{{ etcd_restoring }}/member", "{{ etcd_restoring }}.member"]
 
 # A service keeps its programs beside it; a pod has its own.
 - name: Remove what was needed for it
@@ -49,3 +46,9 @@
     path: "{{ item }}"
     state: absent
   loop: "{{ [etcd_restoring ~ '.db', etcd_restoring] + ([etcd_restore_command[0]] if etcd_pod else []) }}"
+
+# Last: once the data are in place, no later run comes here again to remove the snapshot, which holds all Secrets.
+- name: Put the data in place
+  command:
+    argv: ["mv", "-T", "--", "{{ etcd_restoring }}.member", "{{ etcd_data_dir }}/member"]
+    creates: "{{ etcd_data_dir }}/member"

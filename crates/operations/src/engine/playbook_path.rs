@@ -79,6 +79,10 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../roles/etcd_restore/tasks/back.yml"),
     ),
     (
+        "roles/etcd_restore/tasks/leftovers.yml",
+        include_str!("../../../../roles/etcd_restore/tasks/leftovers.yml"),
+    ),
+    (
         "roles/etcd_restore/tasks/restore.yml",
         include_str!("../../../../roles/etcd_restore/tasks/restore.yml"),
     ),

@@ -48,7 +48,7 @@ systemctl cat etcd.service >/dev/null 2>&1 && echo unit
 systemctl cat kubelet.service >/dev/null 2>&1 && echo kubelet
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
 [ -d "$d" ] && echo directory
-if [ -d "$d" ] && [ -n "$(ls -A "$d" | grep -vxE 'lost\+found|(member\.before|restoring)-.*')" ]; then
+if [ -d "$d" ] && [ -n "$(ls -A "$d" | grep -vxE 'lost\+found|(member\.before|\.?restoring)-.*')" ]; then
   w=$(ls "$d"/member/wal/*.wal 2>/dev/null | head -n 1)
   if [ -n "$w" ]; then echo "log $(head -c {} "$w" | base64 | tr -d '\n')"; else echo other; fi
 else echo empty; fi

@@ -20,12 +20,13 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    if work.unrestored_hosts().await?.is_empty() {
+    let hosts = hosts_to_prepare(work).await?;
+    if hosts.is_empty() {
         return Ok(StepCheck::Done(
             "nothing is to be restored there".to_owned(),
         ));
     }
-    for host in &work.hosts {
+    for host in hosts {
         if let Some(what) = missing_prerequisite(host).await? {
             work.note(
                 MessageLevel::Info,
@@ -42,7 +43,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 /// The machine, then what the set holds of it.
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let mut lacking = Vec::new();
-    for host in &work.hosts {
+    for host in hosts_to_prepare(work).await? {
         if missing_prerequisite(host).await?.is_some() {
             lacking.push(host);
         }
@@ -54,6 +55,12 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         }
     }
     work.parts_on(lacking, "prepare").await
+}
+
+/// A host with the new data was prepared before. If it got the program that restores once more, nothing would remove that again.
+async fn hosts_to_prepare(work: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
+    let unrestored = work.unrestored_hosts().await?;
+    Ok(unrestored.into_iter().map(|(host, _)| host).collect())
 }
 
 async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
