@@ -107,7 +107,7 @@ pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, St
         .collect())
 }
 
-fn abbreviate_key(key: &str) -> &str {
+pub(crate) fn abbreviate_key(key: &str) -> &str {
     key.get(..16).unwrap_or(key)
 }
 

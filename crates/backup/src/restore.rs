@@ -5,6 +5,7 @@ use super::backup_set::BackupSet;
 use super::encryption::DecryptionKeys;
 use super::error::BackupError;
 use super::manifest::{EntryKind, FileEntry, NodeArchive};
+use crate::fingerprint::abbreviate_key;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
@@ -41,8 +42,8 @@ pub fn same_authorities(
                 message: format!(
                     "the backup of {} is of another certificate authority: {path} has the key {} there and {} in the cluster",
                     archive.node,
-                    abbreviate_fingerprint(backed_up),
-                    abbreviate_fingerprint(now)
+                    abbreviate_key(backed_up),
+                    abbreviate_key(now)
                 ),
                 hints: vec![
                     "certificates of another authority would cut the node off; take the right set (kopsrun backup list, then --set)".to_owned(),
@@ -52,10 +53,6 @@ pub fn same_authorities(
         }
     }
     Ok(())
-}
-
-fn abbreviate_fingerprint(fingerprint: &str) -> &str {
-    fingerprint.get(..16).unwrap_or(fingerprint)
 }
 
 /// The entries that a restore would write, in the order in which they have to be written.

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_health::prometheus::{SeriesLabels, innermost_reason, query_prometheus};
 use kopsrun_operations::node;
+use kopsrun_operations::node::api_route::url_host;
 use reqwest::{Certificate, Client, redirect};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -158,12 +159,5 @@ impl PrometheusResults {
             true => CheckResult::Bad(format!("Prometheus has a series for it: {query}")),
             false => CheckResult::Fine,
         }
-    }
-}
-
-fn url_host(ip: &str) -> String {
-    match ip.contains(':') {
-        true => format!("[{ip}]"),
-        false => ip.to_owned(),
     }
 }

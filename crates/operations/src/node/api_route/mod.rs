@@ -57,7 +57,8 @@ pub(crate) fn is_local(url: &str) -> bool {
     host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
 }
 
-pub(crate) fn url_host(host: &str) -> String {
+/// A name or an address as it stands in a URL: IPv6 in brackets.
+pub fn url_host(host: &str) -> String {
     match host.contains(':') {
         true => format!("[{host}]"),
         false => host.to_owned(),
