@@ -236,7 +236,7 @@ fn tests_of_one_crate_use_the_libraries_of_the_workspace() {
         let others: Vec<_> = own.difference(&workspace).collect();
         assert!(
             others.is_empty(),
-            "{} needs kopsrun-workspace-hack as a dev-dependency, and that all features of these: {others:#?}",
+            "{} needs kopsrun-workspace-hack as a dev-dependency. If it has that, add these libraries to crates/workspace-hack: {others:#?}",
             path.display()
         );
     }
