@@ -265,7 +265,7 @@ impl OperationArgs {
         request
     }
 
-    /// The cluster is named by its inventory: two runs on the same one exclude each other.
+    /// What names the cluster where its hosts can't: the paths of its inventory.
     fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
         Ok(operations::checks::cluster_identity::inventory_key(
             &context.sources(&self.hosts)?,

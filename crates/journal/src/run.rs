@@ -59,11 +59,6 @@ impl RunMeta {
         self.options.get("plan_only").and_then(Value::as_bool) == Some(true)
     }
 
-    /// One of these commands for the inventory of `this`: a run goes on with what its own cluster needs, and no other's.
-    pub fn is_try(&self, commands: &[&str], this: &Self) -> bool {
-        commands.contains(&self.command.as_str()) && self.inventory == this.inventory
-    }
-
     /// It is run again rather than gone on with: a task whose goal is reached changes nothing.
     pub fn is_repeated(&self) -> bool {
         ["play", "exec", "facts"].contains(&self.command.as_str())

@@ -35,7 +35,11 @@ pub async fn run<O>(
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
 ) -> std::io::Result<OperationReport> {
-    let report = engine::report::record(operation(site, options, run, stop).await, run)?;
+    let ended = match checks::run_identity::record(site, run).await {
+        Ok(()) => operation(site, options, run, stop).await,
+        Err(why) => Err(why.into()),
+    };
+    let report = engine::report::record(ended, run)?;
     match report.end {
         RunEnd::Done => node::copy_binary::clear(site, run),
         // Nothing was begun that could be gone on with.

@@ -1,6 +1,7 @@
 //! `kopsrun recover`: looks at all machines and disks, and chooses the operations that lose least. Changes nothing; each of those
 //! operations checks its own preconditions again.
 
+use crate::checks::run_identity::RunIdentity;
 use crate::checks::{cluster_identity, recent_backup};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -63,6 +64,7 @@ struct DisasterFacts<'a> {
     remotes: Vec<RemoteHost>,
     data: Vec<(RestoreHost, WalIdentity)>,
     known: Option<KnownCluster>,
+    identity: RunIdentity,
 }
 
 /// `fenced`: hosts that are off for certain.
@@ -103,6 +105,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         remotes,
         data,
         known,
+        identity: RunIdentity::read_from_hosts(site).await,
     };
     if let Some(action) = facts
         .find_interrupted_restore(
@@ -137,7 +140,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
 impl DisasterFacts<'_> {
     /// The newest such run of the last day, if it was begun and has come to no end.
     fn find_unfinished_run(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
-        let mut runs = cluster_identity::cluster_runs(self.site, None)
+        let mut runs = cluster_identity::cluster_runs(self.site, None, &self.identity)
             .into_iter()
             .rev();
         let newest = runs.find(|run| {

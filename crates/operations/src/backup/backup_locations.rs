@@ -152,7 +152,7 @@ pub async fn fetch(
 ) -> Result<(), StepFailure> {
     let places = &site.places();
     let Some(name) = name else {
-        let ours = cluster_identity::sets_of_this_cluster(site)?;
+        let ours = cluster_identity::sets_of_this_cluster(site).await?;
         let wanted = |set: &BackupSet| set.manifest.node(node).is_some() && ours(set);
         return newest(places, &wanted, sink).await.map(drop);
     };

@@ -56,7 +56,7 @@ pub async fn check(
     let (host_access, from): (Box<dyn HostAccess>, String) = match remote {
         Some(remote) => (Box::new(remote), "the node itself".to_owned()),
         None => {
-            let set = newest(site, node, set)?;
+            let set = newest(site, node, set).await?;
             let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
             let archived = ArchivedHost {
                 node: node.to_owned(),
@@ -156,7 +156,7 @@ pub async fn diff(
     let first = hosts
         .first()
         .ok_or_else(|| StepFailure::new("no host is chosen"))?;
-    let set = newest(site, first, set)?;
+    let set = newest(site, first, set).await?;
     let mut compared = BackupComparison {
         set: set.manifest.set.clone(),
         differences: Vec::new(),

@@ -1,12 +1,14 @@
 //! Which cluster it is: its fingerprint now, and when it was seen last.
 
+use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
+use kopsrun_safe_types::foreign::JoinName;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::{status, stored_data};
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::fingerprint::AUTHORITIES;
+use kopsrun_backup::fingerprint::{self, AUTHORITIES};
 use kopsrun_backup::snapshot::SnapshotMember;
 use kopsrun_backup::{
     self, BackupSet, ClusterFingerprint, FingerprintMatch, KnownCluster, KnownClusters,
@@ -149,20 +151,26 @@ pub(crate) fn last_seen(
     Ok(fitting.map(|(_, seen)| seen).max_by_key(|seen| seen.at))
 }
 
-/// Runs through this inventory, or through another by which the same cluster was seen; the oldest first.
-pub(crate) fn cluster_runs(site: &ClusterSite, meant: Option<&KnownCluster>) -> Vec<RunSummary> {
+/// Runs on this cluster, through whichever inventory; the oldest first.
+pub(crate) fn cluster_runs(
+    site: &ClusterSite,
+    meant: Option<&KnownCluster>,
+    identity: &RunIdentity,
+) -> Vec<RunSummary> {
     let known = KnownClusters::read(&site.backups).unwrap_or_default();
     let mut runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
     runs.retain(|run| {
         let inventory = inventory_key(&run.meta.inventory);
         // A run that another controller began has none.
-        inventory.is_empty()
+        let leads_here = inventory.is_empty()
             || inventory == site.cluster
             || known
                 .0
                 .get(&inventory)
                 .zip(meant)
-                .is_some_and(|(seen, meant)| meant.matches_fingerprint(&seen.fingerprint))
+                .is_some_and(|(seen, meant)| meant.matches_fingerprint(&seen.fingerprint));
+        let recorded = RunIdentity::from_record(&site.runs.entry(&run.meta.id));
+        identity.is_same_cluster(&recorded, leads_here)
     });
     runs
 }
@@ -180,11 +188,23 @@ pub fn inventory_key(sources: &[PathBuf]) -> String {
 
 /// Tells sets that may be of this site's cluster from those that are known to be another's: sets of all clusters lie side by
 /// side, and their nodes may have the same names.
-pub(crate) fn sets_of_this_cluster(
+pub(crate) async fn sets_of_this_cluster(
     site: &ClusterSite,
 ) -> Result<impl Fn(&BackupSet) -> bool + Sync + use<>, StepFailure> {
+    let hosts = RunIdentity::read_from_hosts(site).await;
+    let is_other = move |print: &ClusterFingerprint| {
+        hosts.is_other_cluster(&RunIdentity::from_fingerprint(print))
+    };
     let meant = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
-    Ok(move |set: &BackupSet| meant.as_ref().is_none_or(|meant| may_be(set, meant)))
+    // The inventory may have led to another cluster then.
+    let meant = meant.filter(|meant| !is_other(&meant.fingerprint));
+    Ok(move |set: &BackupSet| {
+        let archived = ClusterFingerprint {
+            authorities: fingerprint::authorities(&set.manifest.nodes).unwrap_or_default(),
+            ..ClusterFingerprint::default()
+        };
+        !is_other(&archived) && meant.as_ref().is_none_or(|meant| may_be(set, meant))
+    })
 }
 
 fn may_be(set: &BackupSet, meant: &KnownCluster) -> bool {
@@ -194,13 +214,16 @@ fn may_be(set: &BackupSet, meant: &KnownCluster) -> bool {
 }
 
 /// The newest set that has this node and may be of this cluster, or the one that is named.
-pub(crate) fn newest(
+pub(crate) async fn newest(
     site: &ClusterSite,
     node: &str,
     set: Option<&str>,
 ) -> Result<BackupSet, StepFailure> {
-    let ours = sets_of_this_cluster(site)?;
-    let wanted = |found: &BackupSet| set.is_some() || ours(found);
+    let ours = match set {
+        Some(_) => None,
+        None => Some(sets_of_this_cluster(site).await?),
+    };
+    let wanted = |found: &BackupSet| ours.as_ref().is_none_or(|ours| ours(found));
     Ok(kopsrun_backup::newest_of(
         &site.backups,
         node,

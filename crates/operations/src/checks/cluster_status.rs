@@ -1,6 +1,7 @@
 //! The whole cluster at a glance: nodes, etcd, certificates, backups, and who works on it. What can't be seen is said, and
 //! hides nothing else.
 
+use crate::checks::run_identity::RunIdentity;
 use crate::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
@@ -127,7 +128,9 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
             None
         }
     };
-    let runs = cluster_identity::cluster_runs(site, meant.ok().flatten().as_ref());
+    let meant = meant.ok().flatten();
+    let identity = meant.as_ref().map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint));
+    let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity.unwrap_or_default());
     let overview = ClusterOverview {
         certificate: listing
             .certificates
@@ -148,7 +151,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
 }
 
 /// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.
-fn servers(site: &ClusterSite) -> Vec<String> {
+pub(super) fn servers(site: &ClusterSite) -> Vec<String> {
     let mut hosts = node::planes(site);
     for host in site.inventory.group_hosts(GROUP).unwrap_or_default() {
         if !hosts.iter().any(|known| known == host.as_ref()) {

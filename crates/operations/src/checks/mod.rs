@@ -6,3 +6,4 @@ pub mod concurrent_maintenance;
 pub mod discover;
 pub mod doctor;
 pub mod recent_backup;
+pub(crate) mod run_identity;

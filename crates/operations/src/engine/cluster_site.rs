@@ -44,7 +44,7 @@ pub struct ClusterSite {
     pub kubeconfig: Option<PathBuf>,
     /// What opens encrypted sets.
     pub backup_keys: DecryptionKeys,
-    /// What names the cluster for the lock on this controller.
+    /// The inventory's paths. They name the cluster on this controller where its hosts can't (`checks::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
 }

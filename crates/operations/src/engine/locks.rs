@@ -1,5 +1,6 @@
 //! The two locks of an operation: a file here, which the kernel frees with the process, and a leased key in the cluster.
 
+use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
@@ -9,17 +10,21 @@ use kopsrun_journal::{
 };
 use std::sync::Arc;
 
-/// The lock on this controller. None for a plan, which changes nothing and so waits for nobody.
+/// The locks on this controller: of the inventory, and of each machine, to which another inventory may lead. None for a plan, which
+/// changes nothing and so waits for nobody.
 pub(crate) fn lock_controller(
     site: &ClusterSite,
     run: &RecordedRun,
     plan_only: bool,
-) -> Result<Option<FileLock>, OperationStop> {
+) -> Result<Vec<FileLock>, OperationStop> {
     if plan_only {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let holder = LockHolder::from_run(run.meta());
-    let lock = FileLock::take(&site.locks, &site.cluster, &holder).map_err(|error| {
+    let machines = RunIdentity::from_record(run.dir()).machines;
+    let names = std::iter::once(&site.cluster).chain(&machines);
+    let locks = names.map(|name| FileLock::take(&site.locks, name, &holder));
+    let locks: Vec<FileLock> = locks.collect::<Result<_, _>>().map_err(|error| {
         let failure = StepFailure::new(error.to_string());
         OperationStop::Locked(match error {
             LockError::Held { .. } => {
@@ -28,14 +33,14 @@ pub(crate) fn lock_controller(
             LockError::Io { .. } => failure,
         })
     })?;
-    if let Some(dead) = &lock.left_by {
+    if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
             text: format!("took over the lock of {dead}, which ended without letting go"),
             host: None,
         });
     }
-    Ok(Some(lock))
+    Ok(locks)
 }
 
 /// What the key in the cluster holds while this run has it. Made once a run: it says since when.

@@ -1,5 +1,6 @@
 //! Programs of a healthy node, brought to this controller: what gets them then is the same to the byte.
 
+use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use jiff::{SignedDuration, Timestamp};
@@ -27,7 +28,7 @@ pub(crate) fn clear(site: &ClusterSite, run: &RecordedRun) {
     let tries = kopsrun_journal::list_since(&site.runs, lately).unwrap_or_default();
     let tries = tries
         .iter()
-        .filter(|one| one.state != RunState::Running && one.meta.is_try(&[&this.command], this));
+        .filter(|one| one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], run));
     let tries = tries.map(|one| site.runs.entry(&one.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(run)]) {
         // Most runs had none.

@@ -4,6 +4,7 @@ use super::facts::{
     CertificateLocation, LeafCertificate, RenewIntent, RenewOptions, SigningAuthority,
 };
 use super::{COMMAND, INTENT};
+use crate::checks::run_identity;
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -164,7 +165,7 @@ pub(super) fn intent(
     };
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let mine = |other: &&kopsrun_journal::RunSummary| {
-        other.meta.is_try(&[COMMAND], run.meta())
+        run_identity::is_try(&other.meta, &[COMMAND], run)
             && site.runs.entry(&other.meta.id).join(INTENT).exists()
     };
     if let Some(other) = runs.iter().rev().find(mine)

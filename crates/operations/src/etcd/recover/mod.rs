@@ -7,6 +7,7 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
+use crate::checks::run_identity;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
@@ -185,7 +186,7 @@ fn find_earlier_rescue(
     let mine = runs
         .into_iter()
         .rev()
-        .filter(|other| other.meta.is_try(&[COMMAND], run.meta()) && !other.meta.only_plans());
+        .filter(|other| run_identity::is_try(&other.meta, &[COMMAND], run) && !other.meta.only_plans());
     let open = mine.take_while(|other| {
         other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done)
     });

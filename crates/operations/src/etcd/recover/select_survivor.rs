@@ -168,9 +168,9 @@ pub(super) async fn is_all(
         // Those of the cluster that was made of the set: once it was verified, others may write to it. While it serves, what
         // is left to do is done; when it is lost in its turn, its own data count.
         Some((_, identity)) => {
-            let known = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
             let id = format!("{:x}", identity.cluster);
-            known.is_none_or(|seen| seen.fingerprint.etcd_cluster_id != id)
+            let mut known = KnownClusters::read(&site.backups)?.0.into_values();
+            known.all(|seen| seen.fingerprint.etcd_cluster_id != id)
                 || majority(&status::remotes(site).await)
                     .await
                     .quorum

@@ -5,6 +5,7 @@ use super::detect_quorum::{LiveMember, MemberCensus, majority};
 use super::facts::{RestoreFacts, RestoreIntent, RestoreMachine};
 use super::member_host::{self, RestoreHost};
 use super::{COMMAND, INTENT, plan};
+use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
@@ -482,7 +483,7 @@ pub(crate) fn find_earlier_intent(
 ) -> Result<Option<RestoreIntent>, StepFailure> {
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let newest = runs.into_iter().rev().find(|other| {
-        other.meta.is_try(&[COMMAND, recover::COMMAND], run.meta())
+        run_identity::is_try(&other.meta, &[COMMAND, recover::COMMAND], run)
             && site.runs.entry(&other.meta.id).join(INTENT).exists()
     });
     let unfinished = newest.filter(|other| other.state != RunState::Ended(RunEnd::Done));

@@ -14,6 +14,7 @@ mod steps;
 mod template_node;
 mod undo;
 
+use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
@@ -472,7 +473,7 @@ pub(crate) fn state_before_replacement(
     let mine = runs
         .iter()
         .rev()
-        .filter(|other| other.meta.is_try(&[command], run.meta()));
+        .filter(|other| run_identity::is_try(&other.meta, &[command], run));
     let earlier = mine
         .filter_map(|other| {
             let file = site.runs.entry(&other.meta.id).join(BEFORE);

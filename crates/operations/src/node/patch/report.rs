@@ -2,6 +2,7 @@
 
 use super::advisory::FixState;
 use super::packages::PackageUpdate;
+use crate::checks::run_identity;
 use crate::engine::cluster_site::ClusterSite;
 use jiff::SignedDuration;
 use jiff::Timestamp;
@@ -49,7 +50,7 @@ pub(super) fn find_unfinished_report(
     let mut tries = runs
         .iter()
         .rev()
-        .filter(|other| other.meta.is_try(&[super::COMMAND], run.meta()));
+        .filter(|other| run_identity::is_try(&other.meta, &[super::COMMAND], run));
     let (last, text) = tries.find_map(|other| {
         Some((
             other,

@@ -9,6 +9,7 @@ use super::issue_certificates;
 use super::member_settings::{self, address};
 use super::plan::quorum_lost;
 use super::replace_context::TemplateMember;
+use crate::checks::run_identity;
 use crate::certs::etcd_member_certs;
 use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
@@ -481,7 +482,7 @@ impl ClusterAccess {
                 why => there = why,
             }
         }
-        let why = match from_backup(site, &home.host) {
+        let why = match from_backup(site, &home.host).await {
             Ok((set, archived)) => match gate.find_problem(&archived).await? {
                 None => {
                     return Ok((
@@ -575,8 +576,8 @@ async fn information(
 }
 
 /// The newest set that has this node, and what it has of it.
-fn from_backup(site: &ClusterSite, node: &str) -> Result<(BackupSet, ArchivedHost), StepFailure> {
-    let set = cluster_identity::newest(site, node, None)?;
+async fn from_backup(site: &ClusterSite, node: &str) -> Result<(BackupSet, ArchivedHost), StepFailure> {
+    let set = cluster_identity::newest(site, node, None).await?;
     let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
     let node = node.to_owned();
     Ok((set, ArchivedHost { node, tar }))
@@ -612,7 +613,7 @@ fn find_earlier_intent(
     let intents = runs
         .iter()
         .rev()
-        .filter(|r| r.meta.is_try(&[super::COMMAND, add::COMMAND], me.meta()))
+        .filter(|r| run_identity::is_try(&r.meta, &[super::COMMAND, add::COMMAND], me))
         .filter_map(|r| {
             let text = std::fs::read(root.entry(&r.meta.id).join(super::INTENT)).ok()?;
             Some((r, serde_json::from_slice::<ReplaceIntent>(&text).ok()?))

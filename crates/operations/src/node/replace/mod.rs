@@ -26,6 +26,7 @@ pub use facts::{
 pub(crate) use kubernetes_steps::lacks_node;
 pub use plan::{ReplaceAction, ReplaceOverrides, ReplacePlan, ReplacePlanStep, plan};
 
+use crate::checks::run_identity;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
@@ -131,7 +132,7 @@ fn replaced_lately(
         let meta = &run.meta;
         run.state == RunState::Ended(RunEnd::Done)
             && now.duration_since(run.last) < SignedDuration::from_hours(1)
-            && meta.is_try(&[COMMAND], this.meta())
+            && run_identity::is_try(meta, &[COMMAND], this)
             && meta.options["node"] == options.node
             && !meta.only_plans()
     })?;

@@ -1,0 +1,152 @@
+//! Which cluster a run worked on, read from its hosts. Locks and interrupted runs follow it, whatever the inventory is called.
+//!
+//! It needs neither a quorum nor an API server, and stays the same over a restore.
+
+use crate::certs::list_certs;
+use crate::checks::cluster_status;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use kopsrun_backup::ClusterFingerprint;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_backup::fingerprint::AUTHORITIES;
+use kopsrun_journal::{RecordedRun, RunMeta};
+use kopsrun_safe_types::foreign::JoinName;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+const FILE: &str = "cluster.json";
+const MACHINE_ID: &str = "/etc/machine-id";
+/// How long the other hosts are waited for once one has answered.
+const STRAGGLERS: Duration = Duration::from_millis(500);
+
+/// Empty: unknown, as for new machines and for records of older versions. Then the inventory's path counts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RunIdentity {
+    /// Hashes of the CAs' public keys.
+    authorities: BTreeSet<String>,
+    /// A hash of machine id and CA for each host. Clones share machine ids, and a restored copy shares the CA, but neither both.
+    pub(crate) machines: BTreeSet<String>,
+}
+
+impl RunIdentity {
+    /// From the etcd and control-plane hosts that answer.
+    pub(crate) async fn read_from_hosts(site: &ClusterSite) -> Self {
+        let read = |host| tokio::spawn(Self::read_from_host(site.clone(), host));
+        let mut hosts: FuturesUnordered<_> =
+            cluster_status::servers(site).into_iter().map(read).collect();
+        let (mut all, mut patience) = (Self::default(), Duration::MAX);
+        while let Ok(Some(one)) = tokio::time::timeout(patience, hosts.next()).await {
+            if let Ok(Some(one)) = one {
+                all.authorities.extend(one.authorities);
+                all.machines.extend(one.machines);
+                patience = STRAGGLERS;
+            }
+        }
+        all
+    }
+
+    async fn read_from_host(site: ClusterSite, host: String) -> Option<Self> {
+        let remote = site.host(&host).await.ok()?;
+        let files = list_certs::files(&remote, &[AUTHORITIES, &[MACHINE_ID]].concat()).await;
+        let files = files.ok()?;
+        let keys: Vec<String> = AUTHORITIES
+            .iter()
+            .filter_map(|path| CertificateInfo::read(files.get(*path)?.bytes.expose()))
+            .map(|certificate| certificate.spki_sha256)
+            .collect();
+        let machine = Sha256::new()
+            .chain_update(keys.first()?)
+            .chain_update(files.get(MACHINE_ID)?.bytes.expose());
+        Some(Self {
+            machines: [hex::encode(&machine.finalize()[..16])].into(),
+            authorities: keys.into_iter().collect(),
+        })
+    }
+
+    pub(crate) fn from_fingerprint(print: &ClusterFingerprint) -> Self {
+        Self {
+            authorities: print.authorities.values().cloned().collect(),
+            machines: BTreeSet::new(),
+        }
+    }
+
+    /// What the run of this directory has noted.
+    pub(crate) fn from_record(dir: &Path) -> Self {
+        let text = std::fs::read(dir.join(FILE)).unwrap_or_default();
+        serde_json::from_slice(&text).unwrap_or_default()
+    }
+
+    /// Both have CAs, and none in common.
+    pub(crate) fn is_other_cluster(&self, other: &Self) -> bool {
+        !self.authorities.is_empty()
+            && !other.authorities.is_empty()
+            && self.authorities.is_disjoint(&other.authorities)
+    }
+
+    /// `same_inventory` decides where the hosts don't.
+    pub(crate) fn is_same_cluster(&self, other: &Self, same_inventory: bool) -> bool {
+        !self.machines.is_disjoint(&other.machines)
+            || same_inventory && !self.is_other_cluster(other)
+    }
+}
+
+/// Notes in the run which cluster it works on.
+///
+/// # Errors
+/// The run is resumed, and its inventory now leads to another cluster.
+pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), StepFailure> {
+    let mut now = RunIdentity::read_from_hosts(site).await;
+    let before = RunIdentity::from_record(run.dir());
+    if now.is_other_cluster(&before) {
+        return Err(StepFailure::new(format!(
+            "run {} was begun on another cluster: the hosts have other CAs now",
+            run.id()
+        ))
+        .hint("if this cluster needs the same, type the command again"));
+    }
+    now.authorities.extend(before.authorities);
+    now.machines.extend(before.machines);
+    run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
+        .map_err(|error| StepFailure::new(format!("the record can't be written: {error}")))
+}
+
+/// `other` is a run of one of these commands on the cluster of `this`: a run goes on with what its own cluster needs, and no other's.
+pub(crate) fn is_try(other: &RunMeta, commands: &[&str], this: &RecordedRun) -> bool {
+    commands.contains(&other.command.as_str())
+        && this.dir().parent().is_some_and(|runs| {
+            RunIdentity::from_record(this.dir()).is_same_cluster(
+                &RunIdentity::from_record(&runs.entry(&other.id)),
+                other.inventory == this.meta().inventory,
+            )
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn identity(authority: &str, machines: &[&str]) -> RunIdentity {
+        RunIdentity {
+            authorities: [authority.to_owned()].into(),
+            machines: machines.iter().map(|one| format!("{authority}{one}")).collect(),
+        }
+    }
+
+    #[test]
+    fn hosts_decide_and_the_inventory_only_where_they_cant() {
+        let ours = identity("ca", &["1", "2", "3"]);
+        let (survivor, copy) = (identity("ca", &["3"]), identity("ca", &["7"]));
+        assert!(ours.is_same_cluster(&survivor, false));
+        assert!(!ours.is_same_cluster(&copy, false));
+        assert!(ours.is_same_cluster(&copy, true), "all machines are new");
+        assert!(!ours.is_same_cluster(&identity("rebuilt", &["1"]), true));
+        assert!(ours.is_same_cluster(&RunIdentity::default(), true));
+        assert!(!ours.is_same_cluster(&RunIdentity::default(), false));
+    }
+}
