@@ -40,6 +40,11 @@ impl FailoverDialer {
         host_access.map_or_else(String::new, |host_access| host_access.host().to_owned())
     }
 
+    /// Changes whenever another host is turned to.
+    pub(crate) fn turn_number(&self) -> usize {
+        self.now.load(Ordering::Relaxed)
+    }
+
     /// The next connection begins with the next host.
     pub(crate) fn advance(&self) {
         self.now.fetch_add(1, Ordering::Relaxed);

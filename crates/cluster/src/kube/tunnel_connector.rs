@@ -17,13 +17,26 @@ use tower::{BoxError, Service, ServiceBuilder};
 pub(super) fn client(dialer: &FailoverDialer, config: &Config) -> Result<Client, kube::Error> {
     let https = config.rustls_https_connector_with_connector(TunnelConnector(dialer.clone()))?;
     let http: legacy::Client<_, Body> = legacy::Client::builder(TokioExecutor::new()).build(https);
+    let dialer = dialer.clone();
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
+        .map_request(move |request| with_pool_of_turn(request, dialer.turn_number()))
         .option_layer(config.auth_layer()?)
         .map_response(super::answer_limit::limit_body)
         .map_err(BoxError::from)
         .service(http);
     Ok(Client::new(service, config.default_namespace.clone()))
+}
+
+/// hyper keeps idle connections by the port of the URL, which the dialer doesn't look at. With one port, a request that is repeated
+/// would take the next idle connection to the API server that has just failed.
+fn with_pool_of_turn(mut request: http::Request<Body>, turn: usize) -> http::Request<Body> {
+    let mut parts = request.uri().clone().into_parts();
+    parts.authority = format!("127.0.0.1:{}", 1024 + turn % 60_000).parse().ok();
+    if let Ok(uri) = http::Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+    request
 }
 
 #[derive(Clone)]
