@@ -33,3 +33,13 @@
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/manifests/etcd.yaml", "{{ etcd_manifests_aside }}/etcd.yaml"]
   when: etcd_manifest_there.stat.exists
+
+# But a kubelet that has seen no API server since it started ends no pod, and then starts no successor of it ("skipping delete because
+# sources aren't ready yet", kubernetes pkg/kubelet/kubelet.go). After a power loss without a quorum, that is every kubelet.
+- name: End the pod, and let the kubelet forget it
+  shell: |
+    systemctl try-restart kubelet
+    pkill --ns 1 --nslist net -x etcd
+    exit 0
+  args:
+    removes: "{{ etcd_manifests_aside }}/etcd.yaml"
