@@ -25,4 +25,4 @@ pub use probes::IGNORE;
 pub use remediation::SpawnCommand;
 pub use reporter::describe;
 pub use restart_control_plane::restart_api_servers;
-pub use startup::{HealerDependencies, StartError, StartedHealer, start};
+pub use startup::{HealerDependencies, StartError, StartedHealer, start, start_notifier};

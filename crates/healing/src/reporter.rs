@@ -1,10 +1,7 @@
 //! Tells what healing does: metrics, the audit file, events on the nodes, alerts and messages.
 
 use super::environment::HealingEvent;
-use super::notify::{
-    AlertmanagerClient, AuditLog, CheckHealth, FleetMetrics, HealingMetrics, NodeAlert,
-    NodeMetrics, WebhookNotice, WebhookReceiver,
-};
+use super::notify::{AuditLog, CheckHealth, FleetMetrics, HealingMetrics, NodeMetrics, Notifier};
 use super::policy::{
     ActionResult, CheckResult, Diagnosis, Evaluation, HealingAction, IncidentPhase, NextAction,
     NodeIncident, NodeObservation,
@@ -12,53 +9,24 @@ use super::policy::{
 use super::replay::NodeSnapshot;
 use super::settings::{HealSettings, NotifyOccasion, StepKind};
 use kopsrun_cluster::kube::{EventRecorder, Node, NodeEvent};
-use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-/// An API server that restarts is silent for less.
-const OUTAGE: Duration = Duration::from_secs(30);
 
 /// Finds a node's object as it was read last, for events.
 type NodeObjectLookup<'a> = dyn Fn(&str) -> Option<Node> + 'a;
-
-/// Somebody who is told about some things.
-pub struct Subscription {
-    pub about: Vec<NotifyOccasion>,
-    pub to: ReportChannel,
-}
-
-pub enum ReportChannel {
-    Alertmanager(AlertmanagerClient),
-    Webhook(WebhookReceiver),
-}
-
-impl ReportChannel {
-    fn last_error(&self) -> Option<String> {
-        match self {
-            Self::Alertmanager(to) => to.last_error(),
-            Self::Webhook(to) => to.last_error(),
-        }
-    }
-}
 
 pub struct Reporter {
     pub settings: Arc<HealSettings>,
     pub metrics: Arc<HealingMetrics>,
     pub audit: Option<Mutex<AuditLog>>,
     pub event_recorder: Arc<EventRecorder>,
-    pub subscriptions: Vec<Subscription>,
+    notifier: Arc<Notifier>,
     /// A plan is shown to who asked for it, and to nobody else.
     quiet: bool,
     /// What was said of each node last: only changes are told.
     said: Mutex<BTreeMap<String, String>>,
     seen: Mutex<BTreeMap<String, NodeSnapshot>>,
-    /// Alerts that are firing: of what, about whom.
-    firing: Mutex<BTreeSet<(NotifyOccasion, String)>>,
-    /// When this daemon last saw the cluster, if it led then. Without an API server nobody leads.
-    led: Mutex<Option<Instant>>,
 }
 
 impl Reporter {
@@ -67,7 +35,7 @@ impl Reporter {
         metrics: Arc<HealingMetrics>,
         audit: Option<AuditLog>,
         event_recorder: EventRecorder,
-        subscriptions: Vec<Subscription>,
+        notifier: Arc<Notifier>,
         quiet: bool,
     ) -> Self {
         Self {
@@ -75,12 +43,10 @@ impl Reporter {
             metrics,
             audit: audit.map(Mutex::new),
             event_recorder: Arc::new(event_recorder),
-            subscriptions,
+            notifier,
             quiet,
             said: Mutex::default(),
             seen: Mutex::default(),
-            firing: Mutex::default(),
-            led: Mutex::default(),
         }
     }
 
@@ -91,7 +57,7 @@ impl Reporter {
         match news {
             HealingEvent::Blind(why) => {
                 self.record_if_new("", &format!("nothing can be seen: {why}"), true);
-                self.announce_outage();
+                self.notifier.note_outage();
             }
             HealingEvent::Round {
                 round,
@@ -100,20 +66,16 @@ impl Reporter {
                 leads,
             } => {
                 self.record_if_new("", "", false);
-                *self.led.lock().unwrap_or_else(PoisonError::into_inner) = leads.then(Instant::now);
-                let trouble = self
-                    .subscriptions
-                    .iter()
-                    .filter_map(|subscription| subscription.to.last_error());
+                self.notifier.note_sight(*leads);
                 self.metrics.show(FleetMetrics {
-                    untold: trouble.count().try_into().unwrap_or(u32::MAX),
+                    untold: self.notifier.count_failing().try_into().unwrap_or(u32::MAX),
                     ..fleet(round, records, observations, *leads)
                 });
                 self.remember(observations);
                 // Several daemons would say the same, or what isn't true of the one that leads.
                 match *leads {
                     true => self.report_evaluation(round, records, observations, nodes),
-                    false => self.stop_alerting(),
+                    false => self.notifier.stop_alerting(),
                 }
             }
             HealingEvent::Begins { node, record, act } => {
@@ -144,7 +106,7 @@ impl Reporter {
     ) {
         let mut firing = BTreeMap::new();
         if round.storm {
-            let text = "more nodes are sick than the brake allows: nothing is begun";
+            let text = "more nodes are sick than the brake allows: nothing is begun; which ones: kopsrun heal status";
             firing.insert((NotifyOccasion::Storm, "fleet".to_owned()), text.to_owned());
         }
         for decision in &round.decisions {
@@ -163,12 +125,8 @@ impl Reporter {
                 }
                 _ => {}
             }
-            // Who has paused it knows, and a storm has its own message.
-            let is_known = round.storm
-                || decision
-                    .blocked
-                    .iter()
-                    .all(|one| one.guard == super::policy::SafetyGuard::G2);
+            // Who has paused it knows; a storm and a broken network have their own messages.
+            let is_known = round.storm || decision.paused || decision.blocked.is_empty();
             if let Some(why) = decision.held_back().filter(|_| !is_known) {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), why);
             }
@@ -177,6 +135,20 @@ impl Reporter {
                 NextAction::Forget => None,
                 _ => records.get(node),
             };
+            if let Some(text) = record.and_then(|record| self.notify_step_text(record)) {
+                firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
+            }
+            // Where something has to be taken back, the end of that is the news.
+            if let (NextAction::Forget, Diagnosis::Well, Some(record)) =
+                (&decision.course, &decision.verdict, records.get(node))
+            {
+                self.notifier.send_news(
+                    NotifyOccasion::Recovered,
+                    node,
+                    "it is well again",
+                    record.since,
+                );
+            }
             if let Some(IncidentPhase::NeedsHuman { why }) = record.map(|record| &record.phase) {
                 told = format!("{told}; a person is needed: {why}");
                 let because = record.map(|r| r.why.as_str()).unwrap_or_default();
@@ -201,20 +173,27 @@ impl Reporter {
         self.alerts(firing, observations);
     }
 
-    fn announce_outage(&self) {
-        let led = *self.led.lock().unwrap_or_else(PoisonError::into_inner);
-        if led.is_some_and(|at| at.elapsed() > OUTAGE) {
-            self.notify(
-                NotifyOccasion::NeedsHuman,
-                "cluster",
-                "no API server answers: no node is watched or healed",
-                true,
-            );
-            self.firing
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .insert((NotifyOccasion::NeedsHuman, "cluster".to_owned()));
-        }
+    /// From a step `notify` of its rule until the node is well.
+    fn notify_step_text(&self, record: &NodeIncident) -> Option<String> {
+        let done = match record.phase {
+            IncidentPhase::Verifying { step, .. } => step + 1,
+            IncidentPhase::Climbing { next: step } | IncidentPhase::Acting { step } => step,
+            _ => return None,
+        };
+        let rule = self
+            .settings
+            .rules
+            .iter()
+            .find(|rule| rule.name == record.rule)?;
+        let mut steps = rule.steps.iter().take(done);
+        (record.well.is_none() && steps.any(|step| step.remedy.kind() == StepKind::Notify)).then(
+            || {
+                format!(
+                    "the rule {} calls for a person; it is {}",
+                    rule.name, record.why
+                )
+            },
+        )
     }
 
     /// Changes of what is seen, for `heal simulate`.
@@ -239,10 +218,6 @@ impl Reporter {
         now: BTreeMap<(NotifyOccasion, String), String>,
         observations: &[NodeObservation],
     ) {
-        let mut firing = self.firing.lock().unwrap_or_else(PoisonError::into_inner);
-        for ((occasion, node), text) in &now {
-            self.notify(*occasion, node, text, true);
-        }
         // A check that can't be run on a dead machine isn't mended when the node becomes sick too.
         let is_broken = |node: &str| {
             observations
@@ -251,56 +226,9 @@ impl Reporter {
                 .flat_map(|one| &one.findings)
                 .any(|finding| matches!(finding.look, CheckResult::Broken(_)))
         };
-        firing.retain(|key @ (occasion, node)| {
-            let goes_on = now.contains_key(key)
-                || *occasion == NotifyOccasion::CheckBroken && is_broken(node);
-            if !goes_on {
-                self.notify(*occasion, node, "it is over", false);
-            }
-            goes_on
-        });
-        firing.extend(now.into_keys());
-    }
-
-    /// Another daemon leads, and goes on with the alerts.
-    fn stop_alerting(&self) {
-        let mut firing = self.firing.lock().unwrap_or_else(PoisonError::into_inner);
-        firing.clear();
-        for subscription in &self.subscriptions {
-            if let ReportChannel::Alertmanager(to) = &subscription.to {
-                to.stop_alerting();
-            }
-        }
-    }
-
-    fn notify(&self, occasion: NotifyOccasion, node: &str, text: &str, firing: bool) {
-        for subscription in self
-            .subscriptions
-            .iter()
-            .filter(|subscription| subscription.about.contains(&occasion))
-        {
-            let name = name(&occasion);
-            match &subscription.to {
-                ReportChannel::Alertmanager(to) => {
-                    let labels = BTreeMap::from([
-                        ("alertname".to_owned(), format!("kopsrun-heal-{name}")),
-                        ("node".to_owned(), node.to_owned()),
-                    ]);
-                    match firing {
-                        true => to.fire_alert(NodeAlert {
-                            labels,
-                            annotations: BTreeMap::from([("summary".to_owned(), text.to_owned())]),
-                        }),
-                        false => to.resolve(&labels),
-                    }
-                }
-                ReportChannel::Webhook(to) => to.send_notice(WebhookNotice {
-                    about: format!("{name}/{node}"),
-                    text: format!("{node}: {text}"),
-                    details: json!({ "about": name, "node": node, "text": text, "firing": firing }),
-                }),
-            }
-        }
+        let goes_on =
+            |occasion, node: &str| occasion == NotifyOccasion::CheckBroken && is_broken(node);
+        self.notifier.set_alerts(now, goes_on);
     }
 
     fn report_action_end(
@@ -328,24 +256,7 @@ impl Reporter {
             HealingAction::Undo => NotifyOccasion::Recovered,
             _ => NotifyOccasion::Acted,
         };
-        // Things that happen, unlike things that are, go to people and not to alerts that stay.
-        for subscription in self
-            .subscriptions
-            .iter()
-            .filter(|subscription| subscription.about.contains(&occasion))
-        {
-            if let ReportChannel::Webhook(to) = &subscription.to {
-                to.send_notice(WebhookNotice {
-                    about: format!("{}/{node}", name(&occasion)),
-                    // The same words are sent once an hour; another incident is news.
-                    text: format!(
-                        "{node}: {text} (incident of {})",
-                        record.since.strftime("%F %T UTC")
-                    ),
-                    details: json!({ "about": name(&occasion), "node": node, "text": text }),
-                });
-            }
-        }
+        self.notifier.send_news(occasion, node, &text, record.since);
     }
 
     fn kind(&self, record: &NodeIncident, act: HealingAction) -> String {
@@ -424,12 +335,6 @@ pub fn describe(settings: &HealSettings, record: &NodeIncident, act: HealingActi
             .and_then(|rule| rule.steps.get(step))
             .map_or_else(|| format!("step {step}"), |step| step.remedy.to_string()),
     }
-}
-
-/// As settings write it.
-fn name(value: &impl Serialize) -> String {
-    let text = serde_json::to_value(value).unwrap_or_default();
-    text.as_str().unwrap_or_default().to_owned()
 }
 
 fn fleet(

@@ -5,12 +5,13 @@ use super::leader_election::{KubeLease, LeaderStatus, LeaseTiming, PendingElecti
 use super::live_environment::LiveEnvironment;
 use super::notify::{
     AlertmanagerClient, AuditError, AuditLog, FiringAlerts, HealingMetrics, HttpLogin, HttpTarget,
-    StatusServer, TargetError, WebhookFormat, WebhookReceiver,
+    Notifier, ReportChannel, StatusServer, Subscription, TargetError, WebhookFormat,
+    WebhookReceiver,
 };
 use super::probes::NodeProber;
 use super::reconciler::Reconciler;
 use super::remediation::{Remediator, SpawnCommand};
-use super::reporter::{ReportChannel, Reporter, Subscription};
+use super::reporter::Reporter;
 use super::settings::{ElectionBackendKind, HealSettings, NotifySettings, ReceiverSettings};
 use super::state_store::{HealingStateStore, NAME};
 use futures::FutureExt;
@@ -38,6 +39,7 @@ pub struct HealerDependencies {
     pub site: ClusterSite,
     pub kube: KubeClient,
     pub launch: Arc<SpawnCommand>,
+    pub notifier: Arc<Notifier>,
     /// Who this is, for leases and events.
     pub holder: LockHolder,
     /// Tokens of clouds that come from elsewhere than a file.
@@ -84,7 +86,7 @@ impl StartedHealer {
         self.world.leader_status.wait_known().await;
     }
 
-    /// Gives the lease back and tells what is still to be told.
+    /// Gives the lease back.
     pub async fn end(mut self) {
         drop(self.healer);
         self.stop.cancel();
@@ -137,10 +139,6 @@ pub async fn start(
             }
         });
     }
-    let subscriptions = match parts.plan_only {
-        true => Vec::new(),
-        false => subscriptions(&settings.notify, &mut beside, &stop).await?,
-    };
     let audit = match &settings.audit {
         Some(path) if !parts.plan_only => Some(AuditLog::open(path)?),
         _ => None,
@@ -165,7 +163,7 @@ pub async fn start(
             metrics,
             audit,
             event_recorder,
-            subscriptions,
+            parts.notifier,
             parts.plan_only,
         ),
         settings: Arc::clone(&settings),
@@ -249,11 +247,8 @@ async fn clouds(
     Ok(opened)
 }
 
-async fn subscriptions(
-    wanted: &[NotifySettings],
-    beside: &mut JoinSet<()>,
-    stop: &CancellationToken,
-) -> Result<Vec<Subscription>, StartError> {
+/// Once for the life of a daemon, before it looks for the cluster.
+pub async fn start_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, StartError> {
     let mut subscriptions = Vec::new();
     for one in wanted {
         let token = secret(one.token_file.as_deref()).await?;
@@ -262,31 +257,20 @@ async fn subscriptions(
             login: token.map_or(HttpLogin::None, HttpLogin::Bearer),
             authorities: None,
         };
-        let cancel = stop.clone();
-        let webhook = |form| WebhookReceiver::new(&target, form);
+        let webhook = |form| WebhookReceiver::new(&target, form).map(ReportChannel::Webhook);
         let to = match one.to {
             ReceiverSettings::Alertmanager => {
-                let to = AlertmanagerClient::new(&target)?;
-                let sender = to.clone();
-                beside.spawn(async move { sender.run(cancel).await });
-                ReportChannel::Alertmanager(to)
+                ReportChannel::Alertmanager(AlertmanagerClient::new(&target)?)
             }
-            ReceiverSettings::Webhook | ReceiverSettings::Slack => {
-                let to = webhook(match one.to {
-                    ReceiverSettings::Slack => WebhookFormat::Slack,
-                    _ => WebhookFormat::Json,
-                })?;
-                let sender = to.clone();
-                beside.spawn(async move { sender.run(cancel).await });
-                ReportChannel::Webhook(to)
-            }
+            ReceiverSettings::Webhook => webhook(WebhookFormat::Json)?,
+            ReceiverSettings::Slack => webhook(WebhookFormat::Slack)?,
         };
         subscriptions.push(Subscription {
             about: one.about.clone(),
             to,
         });
     }
-    Ok(subscriptions)
+    Ok(Arc::new(Notifier::start(subscriptions)))
 }
 
 /// What a file holds, without the line break at its end.

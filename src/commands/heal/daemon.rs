@@ -9,10 +9,12 @@ use crate::cli::run_record;
 use crate::cli::self_exec;
 use crate::cli::shared_args::OutputFormat;
 use crate::cluster::kube::KubeClient;
+use crate::healing::notify::Notifier;
 use crate::healing::policy::{Diagnosis, Evaluation, NextAction, NodeDecision};
-use crate::healing::settings::{self, HealMode, HealSettings};
+use crate::healing::settings::{self, HealMode, HealSettings, NotifySettings};
 use crate::healing::{
     HealerDependencies, SpawnCommand, StartedHealer, describe, restart_api_servers, start,
+    start_notifier,
 };
 use crate::journal::{LockHolder, RunMeta};
 use crate::operations::engine::cluster_site::ClusterSite;
@@ -130,22 +132,23 @@ async fn heal(
     own: Option<String>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    let mut has_run = false;
+    let (mut has_run, notifier) = (false, open_notifier(&settings.notify).await?);
     loop {
         let (settings, own) = (settings.clone(), own.clone());
-        let mut started = match start_with_retries(settings, site, operation, own, context).await {
-            Ok(Some(started)) => started,
-            Ok(None) => return Ok(()),
-            // What was right once will be again: a port is in use for a moment, or a disk is full.
-            Err(why) if has_run => {
-                let told = why.faults.first().map(|fault| fault.message.clone());
-                tracing::error!("it can't begin anew yet: {}", told.unwrap_or_default());
-                let pause = tokio::time::sleep(AGAIN);
-                context.cancel.run_until_cancelled(pause).await;
-                continue;
-            }
-            Err(why) => return Err(why),
-        };
+        let mut started =
+            match start_with_retries(settings, site, operation, (own, &notifier), context).await {
+                Ok(Some(started)) => started,
+                Ok(None) => return Ok(()),
+                // What was right once will be again: a port is in use for a moment, or a disk is full.
+                Err(why) if has_run => {
+                    let told = why.faults.first().map(|fault| fault.message.clone());
+                    tracing::error!("it can't begin anew yet: {}", told.unwrap_or_default());
+                    let pause = tokio::time::sleep(AGAIN);
+                    context.cancel.run_until_cancelled(pause).await;
+                    continue;
+                }
+                Err(why) => return Err(why),
+            };
         has_run = true;
         started.healer.run(&context.cancel).await;
         started.end().await;
@@ -179,7 +182,7 @@ async fn start_with_retries(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    own: Option<String>,
+    (own, notifier): (Option<String>, &Arc<Notifier>),
     context: &CommandContext,
 ) -> Result<Option<StartedHealer>, CliFailure> {
     if settings.mode == HealMode::Plan {
@@ -192,12 +195,21 @@ async fn start_with_retries(
         };
         match kube {
             Ok(kube) => {
-                let parts = parts(site, kube, operation, own, false, &settings, context)?;
+                let parts = parts(
+                    site,
+                    kube,
+                    operation,
+                    (own, notifier),
+                    false,
+                    &settings,
+                    context,
+                )?;
                 return start_healer(settings, parts).await.map(Some);
             }
             Err(why) => {
                 let told = why.faults.first().map(|fault| fault.message.clone());
                 tracing::warn!("waiting for the cluster: {}", told.unwrap_or_default());
+                notifier.note_outage();
             }
         }
         tokio::select! {
@@ -216,8 +228,22 @@ async fn open(
     context: &CommandContext,
 ) -> Result<StartedHealer, CliFailure> {
     let kube = kube(site).await?;
-    let parts = parts(site, kube, operation, own, plan_only, &settings, context)?;
+    let notifier = open_notifier(if plan_only { &[] } else { &settings.notify }).await?;
+    let parts = parts(
+        site,
+        kube,
+        operation,
+        (own, &notifier),
+        plan_only,
+        &settings,
+        context,
+    )?;
     start_healer(settings, parts).await
+}
+
+async fn open_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, CliFailure> {
+    let started = start_notifier(wanted).await;
+    started.map_err(|error| CliFailure::new(ExitKind::Input, error.to_string()))
 }
 
 async fn start_healer(
@@ -246,7 +272,7 @@ fn parts(
     site: &ClusterSite,
     kube: KubeClient,
     operation: &OperationArgs,
-    own: Option<String>,
+    (own, notifier): (Option<String>, &Arc<Notifier>),
     plan_only: bool,
     settings: &HealSettings,
     context: &CommandContext,
@@ -265,6 +291,7 @@ fn parts(
         site: site.clone(),
         kube,
         launch: launch(operation, context)?,
+        notifier: Arc::clone(notifier),
         holder: LockHolder::from_run(&meta),
         tokens: tokens.collect(),
         own,

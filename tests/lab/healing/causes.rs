@@ -1,6 +1,7 @@
 //! The cause decides what is done, and what isn't done is told.
 
 use super::HealDaemon;
+use super::messages::{MessageInbox, NOTIFY};
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{KubeCluster, ONE_PLANE};
 
@@ -37,7 +38,8 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
         ]
     };
     let before = untouched();
-    let daemon = HealDaemon::start(&cluster, "causes", SETTINGS);
+    let inbox = MessageInbox::start(&cluster);
+    let daemon = HealDaemon::start(&cluster, "causes", &format!("{SETTINGS}{NOTIFY}"));
     daemon.until_said("this daemon leads");
     lab.succeed(&["heal", "now", "node4"]);
     cluster.until("the request for a well node is dropped", || {
@@ -61,6 +63,8 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     lab.succeed(&["heal", "pause", "node4", "-m", "the network is back"]);
     lab.run(&["unpart"]);
     status_says("incidents     none");
+    inbox.wait_for("node4: it lives, and can't reach the API server");
+    inbox.wait_for("node5: it is well again");
 
     // Ready, and no pod gets a network. Its one attempt is used up.
     lab.sh("node6", "mv /opt/cni/bin/host-local /root");
@@ -73,6 +77,7 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
         ]);
     }
     status_says("node6: it is ready, and doesn't do its work; held back by G9");
+    inbox.wait_for("node6: it is ready, and doesn't do its work; held back by G9");
     daemon.kill();
     lab.sh("node6", "mv /root/host-local /opt/cni/bin");
     cluster.kubectl(&["delete", "pod", "a", "b", "--force"]);

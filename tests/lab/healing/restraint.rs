@@ -1,6 +1,7 @@
 //! A full disk, and all that keeps healing from acting on it. The daemons are elected in etcd.
 
 use super::HealDaemon;
+use super::messages::{MessageInbox, NOTIFY};
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::KubeCluster;
 use crate::machines::kubernetes::ONE_PLANE;
@@ -40,11 +41,12 @@ fn a_gate_a_window_and_a_veto_hold_healing_back() {
     first.until_said("Prometheus can't be asked");
     assert!(!cluster.cordoned("node4"));
 
-    let second = HealDaemon::start(&cluster, "second", SETTINGS);
+    let inbox = MessageInbox::start(&cluster);
+    let second = HealDaemon::start(&cluster, "second", &format!("{SETTINGS}{NOTIFY}"));
     first.kill();
     second.until_said("this daemon leads");
     cluster.until("node4 is cordoned", || cluster.cordoned("node4"));
-    second.until_said("window");
+    inbox.wait_for("held back by G2: the window");
     cluster.kubectl(&["uncordon", "node4"]);
     let status = || {
         lab.kopsrun(&["heal", "status", "--output", "json"])

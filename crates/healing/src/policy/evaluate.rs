@@ -44,6 +44,8 @@ pub struct NodeDecision {
     pub course: NextAction,
     /// The guards that forbid the act, in their order. Empty: it may be done.
     pub blocked: Vec<BlockedByGuard>,
+    /// A person has paused its healing.
+    pub paused: bool,
 }
 
 impl NodeDecision {
@@ -149,6 +151,9 @@ pub fn evaluate(
             verdict: verdict.clone(),
             course,
             blocked,
+            paused: fleet_state
+                .pause_of(&observation.node, &rule.name, around.now)
+                .is_some(),
         };
         if decision.allowed_action().is_some() && !flying.iter().any(|s| s.node == observation.node)
         {

@@ -178,10 +178,7 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
     let observations: Vec<&NodeObservation> =
         case.seen.iter().map(|(s, _)| *s).filter(rule).collect();
     // A person has looked, or SSH shows a cause that no check made up.
-    if case.asked
-        || case.observation.api != ApiStatus::Ready
-            && matches!(case.observation.ssh, SshStatus::Open { kubelet: false, .. })
-    {
+    if case.asked || has_stopped_kubelet(case.observation) {
         return None;
     }
     // Where it can't be run, it neither fails nor passes.
@@ -210,6 +207,11 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
             observations.len()
         )
     })
+}
+
+fn has_stopped_kubelet(observation: &NodeObservation) -> bool {
+    observation.api != ApiStatus::Ready
+        && matches!(observation.ssh, SshStatus::Open { kubelet: false, .. })
 }
 
 /// Whether more is sick than may be, and where. Sick is also who isn't well again yet.
@@ -276,6 +278,14 @@ fn too_many(
 }
 
 fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
+    // In a small cluster two stopped kubelets are a storm. A person may have them started, but nothing more.
+    let is_gentle = matches!(
+        case.act.kind(case.rule),
+        Some(StepKind::Isolate | StepKind::RestartService)
+    );
+    if case.asked && is_gentle && has_stopped_kubelet(case.observation) {
+        return None;
+    }
     if let Some(why) = too_many_unhealthy(case.settings, case.seen, case.records) {
         return Some(why);
     }

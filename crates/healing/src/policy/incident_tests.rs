@@ -628,3 +628,37 @@ fn a_clock_that_was_set_back_keeps_nobody_out_of_service_for_hours() {
         other => panic!("{other:?}"),
     }
 }
+
+#[test]
+fn in_a_storm_a_person_may_have_a_stopped_kubelet_started_and_nothing_more() {
+    let mut fleet = TestFleet::new();
+    for worker in 0..5 {
+        fleet.sick(&format!("worker{worker}"));
+    }
+    fleet.asked("worker1", 1);
+    assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
+    fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
+    assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
+    fleet.incident("worker1", IncidentPhase::Climbing { next: 1 });
+    fleet.blocked("worker1", SafetyGuard::G6, "5 of 13");
+    fleet.blocked("worker2", SafetyGuard::G6, "5 of 13");
+}
+
+#[test]
+fn a_host_that_is_off_doesnt_make_the_check_of_the_other_look_broken() {
+    let mut fleet = TestFleet::new();
+    fleet.observations.drain(2..10);
+    fleet.settings.brake.sick = serde_json::from_str("3").expect("a count");
+    let script = |look| {
+        vec![CheckStatus {
+            check: "script".to_owned(),
+            ripe: matches!(look, CheckResult::Bad(_)),
+            look,
+        }]
+    };
+    fleet.observation("worker0").findings = script(CheckResult::Bad("exit code 1".to_owned()));
+    fleet.observation("worker1").findings = script(CheckResult::Broken("no route".to_owned()));
+    assert_eq!(fleet.act("worker0"), Some(HealingAction::Isolate));
+    fleet.observation("worker1").findings = script(CheckResult::Bad("exit code 1".to_owned()));
+    fleet.blocked("worker0", SafetyGuard::G5, "fails on all 2");
+}
