@@ -14,7 +14,8 @@ use std::path::Path;
 /// Prints the `finding` of each rule that is true of the machine.
 const READ: &str = r#"p=$(systemctl show kubelet -p MainPID --value); flags=$(tr '\0' ' ' 2>/dev/null </proc/$p/cmdline)
 settings=$(echo "$flags" | grep -oE -e '--config(-dir)?[= ][^ ]+' | sed 's/.*[= ]//')
-[ -e /sys/fs/cgroup/cgroup.controllers ] || echo "$flags" | grep -qsrE 'failCgroupV1"?: *false|fail-cgroupv1=false' - ${settings:-/var/lib/kubelet/config.yaml} || echo cgroup-v1
+[ -e /sys/fs/cgroup/cgroup.controllers ] || echo allowed-cgroup-v1
+[ -e /sys/fs/cgroup/cgroup.controllers ] || echo "$flags" | grep -qsrE '^[^#]*failCgroupV1"?: *false|fail-cgroupv1=false' - ${settings:-/var/lib/kubelet/config.yaml} || echo cgroup-v1
 case $flags in *--pod-infra-container-image*) grep -qs pod-infra /var/lib/kubelet/kubeadm-flags.env && echo kubeadm-pod-infra || echo pod-infra;; esac
 exit 0"#;
 
@@ -65,6 +66,12 @@ pub(super) async fn check(
     to: EtcdVersion,
 ) -> Result<Vec<String>, StepFailure> {
     let nodes = &kube.nodes().await?;
+    // `kubeadm upgrade` writes the kubelet's settings anew, from here.
+    let shared = kube.config_map("kube-system", "kubelet-config").await?;
+    let shared = shared
+        .and_then(|map| map.data?.remove("kubelet"))
+        .unwrap_or_default();
+    let shared = &shared;
     let read = targets.iter().map(|target| async move {
         let host = target.node.host.as_str();
         let info = node::find(site, nodes, host)
@@ -90,13 +97,28 @@ pub(super) async fn check(
         Ok((
             host,
             match target.provisioner {
-                NodeProvisioner::Kubeadm => found,
+                NodeProvisioner::Kubeadm => {
+                    let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
+                    match kubeadm_allows_cgroup_v1(shared, &ignored.unwrap_or_default()) {
+                        true => found,
+                        false => found.replace("allowed-", ""),
+                    }
+                }
                 NodeProvisioner::Kubespray(_) => found.replace("pod-infra", ""),
                 _ => found.replace("kubeadm-", ""),
             },
         ))
     });
     apply_rules(&try_join_all(read).await?, to)
+}
+
+/// By the cluster's settings for kubelets, and the preflight errors that are ignored.
+fn kubeadm_allows_cgroup_v1(shared: &str, ignored: &str) -> bool {
+    let mut ignored = ignored.split(|c: char| !c.is_ascii_alphanumeric());
+    shared
+        .lines()
+        .any(|line| line.trim_end() == "failCgroupV1: false")
+        && ignored.any(|name| name == "all" || name.eq_ignore_ascii_case("SystemVerification"))
 }
 
 fn apply_rules(found: &[(&str, String)], to: EtcdVersion) -> Result<Vec<String>, StepFailure> {
@@ -143,6 +165,20 @@ fn architecture(program: &Path) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn kubeadm_needs_more_than_the_file_of_a_node() {
+        let shared = "kind: KubeletConfiguration\nfailCgroupV1: false\n";
+        assert!(kubeadm_allows_cgroup_v1(
+            shared,
+            "['Swap', 'SystemVerification']"
+        ));
+        assert!(!kubeadm_allows_cgroup_v1(shared, "['Firewalld']"));
+        assert!(!kubeadm_allows_cgroup_v1(
+            "# failCgroupV1: false\n",
+            "['all']"
+        ));
+    }
 
     #[test]
     fn a_rule_counts_from_its_version_on() {
