@@ -68,6 +68,11 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
         ),
     };
     for line in text.lines() {
+        // The flag stays, and 3.6 refuses this value of it, which is the default of 3.5.
+        if minor >= 6 && read_setting(line) == Some(("v2-deprecation".to_owned(), "not-yet")) {
+            changes.push("v2-deprecation=not-yet is removed".to_owned());
+            continue;
+        }
         let Some((flag, value)) = read_setting(line)
             .filter(|(flag, _)| is_removed(flag, minor) || flag == "feature-gates")
         else {
@@ -126,6 +131,7 @@ mod tests {
             "  - --feature-gates=A=true,InitialCorruptCheck=true\n  - --corrupt-check-time=1h\n";
         assert_eq!(text(flags, 7).as_deref(), Ok(new));
         assert_eq!(text(new, 7).as_deref(), Ok(new));
+        assert_eq!(text("ETCD_V2_DEPRECATION=not-yet", 6).as_deref(), Ok("\n"));
         assert!(text("ETCD_ENABLE_V2=\"true\"", 6).is_err());
         assert!(find_removed("Environment=\"ETCD_PROXY=off\"", 6).is_some());
     }
