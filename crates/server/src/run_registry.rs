@@ -18,7 +18,7 @@ const RECENT: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// Settings of operations that are the cluster's, and hold wherever it is gone on with. What isn't here names files and programs of
 /// one controller, or lets in a machine that only a person can know: whoever can write to etcd would decide it for this one.
-const TRAVEL: [&str; 28] = [
+const TRAVEL: [&str; 31] = [
     "adds",
     "back",
     "backup_age",
@@ -40,9 +40,12 @@ const TRAVEL: [&str; 28] = [
     "paths",
     "plan_only",
     "ready_timeout",
+    "reboot",
+    "security",
     "set",
     "soak",
     "to",
+    "window",
     "wishes",
     "with",
     "within",
@@ -187,6 +190,7 @@ fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(value) => !value,
+        Value::Array(items) => items.is_empty(),
         Value::Object(fields) => fields.values().all(is_unset),
         _ => false,
     }
