@@ -87,12 +87,15 @@ fn commands_in_hints_exist() {
     let mut root = grammar();
     root.build();
     let (mut wrong, mut count) = (Vec::new(), 0);
-    let mut paths = ["operations", "healing", "backup"]
-        .map(|name| {
-            Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("crates")
-                .join(name)
-        })
+    let sources = [
+        "crates/operations",
+        "crates/healing",
+        "crates/backup",
+        "crates/cluster",
+        "src/commands",
+    ];
+    let mut paths = sources
+        .map(|name| Path::new(env!("CARGO_MANIFEST_DIR")).join(name))
         .to_vec();
     while let Some(path) = paths.pop() {
         paths.extend(
@@ -108,7 +111,7 @@ fn commands_in_hints_exist() {
             .filter(|line| line.contains('"') && !line.trim_start().starts_with("//"));
         for hint in code.flat_map(|line| line.split(": kopsrun ").skip(1)) {
             let hint = hint
-                .split(['"', ';', ',', '\'', ')'])
+                .split(['"', ';', ',', '.', '\'', ')', '\\'])
                 .next()
                 .unwrap_or_default();
             let mut command = &root;

@@ -88,7 +88,7 @@ fn show(plan: &RecoveryPlan, context: &CommandContext) -> Result<(), CliFailure>
         (false, _) => format!("To do: {}\n", actions.join(", then ")),
         (true, false) => plan.problems.join("\n"),
         (true, true) => {
-            "Nothing is left to recover on the etcd hosts. To check all nodes: kopsrun doctor"
+            "Nothing is left to recover. To check certificates, disks and backups too: kopsrun doctor"
                 .to_owned()
         }
     };

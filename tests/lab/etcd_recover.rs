@@ -55,7 +55,7 @@ fn members_of_a_stopped_cluster_are_started_together() {
     // Fewer than a majority are not begun with: recover is for them.
     lose(&lab, "node2");
     lab.kopsrun(&["etcd", "coldstart", "--yes"])
-        .says(5, &["1 of 3 hosts", "2 are needed", "kopsrun etcd recover"]);
+        .says(5, &["1 of 3 voters", "2 are needed", "kopsrun recover"]);
 }
 
 /// The survivor's keys are all there, on two members that serve, and old data lie aside.

@@ -5,20 +5,28 @@ use crate::checks::run_identity::RunIdentity;
 use crate::checks::{cluster_identity, recent_backup};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::poll::poll_until;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::restore_etcd::{self, collect_facts, detect_quorum};
-use crate::etcd::{members, recover, status, stored_data};
-use crate::node::control_plane;
+use crate::etcd::stored_data::{self, KnownMembers};
+use crate::etcd::{members, recover, separate_planes, status};
 use crate::node::replace::{self, DataDirState, GROUP};
+use crate::node::{self, control_plane, kubelet};
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::{ClusterView, ObservedMember, RemoteHost};
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
+
+/// Pause and limit for a kubelet to tell an API server that is back that it is ready.
+const READY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 /// One operation on the way back. Shown as the command that does the same.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,6 +164,15 @@ impl DisasterFacts<'_> {
         .then_some(newest)
     }
 
+    fn is_being_replaced(&self, host: &str) -> bool {
+        let run = self.find_unfinished_run(|run| {
+            run.meta.command == replace::COMMAND
+                && run.meta.options["node"] == host
+                && run.meta.options["with"].is_null()
+        });
+        run.is_some()
+    }
+
     /// A restore that has moved data already. What the disks show then is neither the old cluster nor the new one.
     async fn find_interrupted_restore(
         &self,
@@ -199,7 +216,7 @@ impl DisasterFacts<'_> {
         notes: &mut Vec<String>,
     ) -> Result<RecoveryAction, StepFailure> {
         let mut sound = Vec::new();
-        for (host, _) in &self.data {
+        for (host, identity) in &self.data {
             let name = &host.remote.name;
             match stored_data::database(self.site, host).await? {
                 Ok(stored) => {
@@ -207,27 +224,31 @@ impl DisasterFacts<'_> {
                         "{name} has data up to revision {}",
                         stored.revision
                     ));
-                    sound.push((stored.revision, host));
+                    sound.push((stored, host, *identity));
                 }
                 Err(why) => notes.push(format!("the data of {name} are damaged: {why}")),
             }
         }
-        let best = sound.iter().max_by_key(|(revision, _)| *revision);
+        let all_sound = sound.len() == self.data.len();
+        sound.sort_by_key(|(stored, ..)| (stored.revision, stored.applied));
+        let newest = sound.last().map(|(stored, host, _)| (*host, stored));
+        let known = KnownMembers::new(self.site, listed, newest);
+        sound.retain(|(.., identity)| !known.is_learner(identity.member));
+        let best = sound.last();
         if let Some(set) = self
-            .newer_backup(best.map(|(revision, _)| *revision), notes)
+            .newer_backup(best.map(|(stored, ..)| stored.revision), notes)
             .await?
         {
             return Ok(RecoveryAction::Restore(set));
         }
-        let Some((revision, host)) = best else {
-            return Err(StepFailure::new("no member has usable data, and no verified backup of this cluster is on this controller").hint("look for one, also in stores: kopsrun backup list; then: kopsrun restore etcd SET"));
+        let Some((stored, host, _)) = best else {
+            return Err(StepFailure::new("no voter has usable data, and no verified backup of this cluster is on this controller").hint("look for one, also in stores: kopsrun backup list; then: kopsrun restore etcd SET"));
         };
-        let voters = stored_data::voters(self.site, listed, Some(host)).await;
-        let all_sound = sound.len() == self.data.len();
-        if sound.len() >= quorum(voters) && all_sound {
+        let (revision, voters) = (stored.revision, known.voters());
+        let there = known.count_voters(sound.iter().map(|(.., identity)| *identity));
+        if there >= quorum(voters) && all_sound {
             notes.push(format!(
-                "{} of {voters} members have their data: nothing is lost",
-                sound.len()
+                "{there} of {voters} members have their data: nothing is lost"
             ));
             return Ok(RecoveryAction::Coldstart);
         }
@@ -245,7 +266,7 @@ impl DisasterFacts<'_> {
             }
             // Acknowledged writes are in the log before they are in the database.
             let mut furthest = None;
-            for (_, other) in &sound {
+            for (_, other, _) in &sound {
                 let position = Some(recover::select_survivor::position(other).await?);
                 if position > furthest {
                     (furthest, host) = (position, other);
@@ -402,15 +423,14 @@ impl DisasterFacts<'_> {
                 .iter()
                 .find(|(host, _)| host.remote.name == *name)
                 .and_then(|(_, identity)| view.by_id(identity.member));
-            let begun = self.find_unfinished_run(|run| {
-                run.meta.command == replace::COMMAND
-                    && run.meta.options["node"] == **name
-                    && run.meta.options["with"].is_null()
-            });
-            match member {
+            let has_moved = match self.data.iter().find(|(host, _)| host.remote.name == *name) {
+                Some((host, _)) => stored_data::has_moved(self.site, remote, &host.settings).await,
+                None => false,
+            };
+            match member.filter(|_| !has_moved) {
                 Some(seen)
                     if !seen.member.learner
-                        && begun.is_none()
+                        && !self.is_being_replaced(name)
                         && !replace::lacks_node(self.site, name).await =>
                 {
                     stopped |=
@@ -420,7 +440,7 @@ impl DisasterFacts<'_> {
                 Some(_) => missing.insert(0, name.clone()),
                 None => {
                     missing.push(name.clone());
-                    if !detect_quorum::may_run_etcd(remote).await {
+                    if has_moved || !detect_quorum::may_run_etcd(remote).await {
                         lost.push(name.clone());
                     }
                 }
@@ -428,20 +448,15 @@ impl DisasterFacts<'_> {
         }
         plan.actions
             .extend(stopped.then_some(RecoveryAction::Coldstart));
-        // etcd adds no member while a voter is down.
-        let dead = lost
-            .iter()
-            .filter(|host| missing.first().is_some_and(|first| first != *host))
-            .filter_map(|host| members::of_host(self.site, &view, host))
-            .filter(|seen| !seen.healthy());
+        let is_full = view.alarms.iter().any(|alarm| alarm.starts_with("NOSPACE"));
+        // A replacement removes its own dead member. But it needs an etcd without alarms, and no other member may be down.
+        let next = missing.first().filter(|_| !is_full);
+        let in_the_way =
+            self.members_in_the_way(&view, &lost, next, is_full || !missing.is_empty());
         plan.actions
-            .extend(dead.map(|seen| RecoveryAction::RemoveMember(format!("{:x}", seen.member.id))));
-        plan.actions.extend(
-            view.alarms
-                .iter()
-                .any(|alarm| alarm.starts_with("NOSPACE"))
-                .then_some(RecoveryAction::Reclaim),
-        );
+            .extend(in_the_way.map(|id| RecoveryAction::RemoveMember(format!("{id:x}"))));
+        plan.actions
+            .extend(is_full.then_some(RecoveryAction::Reclaim));
         plan.actions
             .extend(missing.into_iter().map(RecoveryAction::ReplaceNode));
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
@@ -456,6 +471,104 @@ impl DisasterFacts<'_> {
                 .iter()
                 .map(|alarm| format!("etcd has the alarm {alarm}")),
         );
+        if plan.actions.is_empty() {
+            self.check_nodes(plan).await?;
+        }
+        Ok(())
+    }
+
+    /// Ids of learners on no host of the inventory; and where something `has_to_change`, of the other learners and of the dead members on
+    /// `lost` hosts. Not that of the host that is replaced `next`.
+    fn members_in_the_way(
+        &self,
+        view: &ClusterView,
+        lost: &[String],
+        next: Option<&String>,
+        has_to_change: bool,
+    ) -> impl Iterator<Item = u64> {
+        let id = |host: &str| members::of_host(self.site, view, host).map(|seen| seen.member.id);
+        let owned: Vec<u64> = self
+            .site
+            .inventory
+            .hosts()
+            .iter()
+            .filter_map(|host| id(host))
+            .collect();
+        let lost: Vec<u64> = lost.iter().filter_map(|host| id(host)).collect();
+        let next = next.and_then(|host| id(host));
+        let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
+        let in_the_way = unhealthy.filter(move |seen| {
+            let (id, learner) = (seen.member.id, seen.member.learner);
+            Some(id) != next
+                && (learner && seen.status.is_none() && !owned.contains(&id)
+                    || has_to_change && (learner || lost.contains(&id)))
+        });
+        in_the_way.map(|seen| seen.member.id)
+    }
+
+    /// Last, so that no broken node holds up etcd: what has stopped is started, nodes that have a new machine are replaced, and the others have to be ready.
+    async fn check_nodes(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
+        let mut stopped = !kubelet::find_stopped(self.site).await.is_empty();
+        for remote in separate_planes::connect(self.site).await.0 {
+            stopped |= control_plane::why_not_serving(&remote).await?.is_some();
+        }
+        if stopped {
+            plan.actions.push(RecoveryAction::Coldstart);
+            return Ok(());
+        }
+        let Some(kube) = node::open_if_there(self.site).await? else {
+            return Ok(());
+        };
+        let nodes = kube.nodes().await?;
+        let mut hosts: BTreeSet<String> = node::planes(self.site)
+            .into_iter()
+            .chain(node::workers(self.site))
+            .collect();
+        hosts.retain(|host| !self.fenced.contains(host));
+        // Its node may be deleted already.
+        if let Some(host) = hosts.iter().find(|host| self.is_being_replaced(host)) {
+            plan.actions.push(RecoveryAction::ReplaceNode(host.clone()));
+            return Ok(());
+        }
+        let strangers = hosts
+            .iter()
+            .filter(|host| node::find(self.site, &nodes, host).is_none());
+        let workers = node::workers(self.site);
+        plan.problems
+            .extend(strangers.filter(|host| workers.contains(host)).map(|host| {
+                format!(
+                    "{host} is no node of the cluster; if it should be one: kopsrun add-node {host}"
+                )
+            }));
+        let known = hosts
+            .iter()
+            .filter_map(|host| Some((host, node::find(self.site, &nodes, host)?)));
+        let kube = &kube;
+        let looks = known.map(|(host, found)| async move {
+            let remote = self.site.host(host).await.map_err(|_| {
+                format!("{host} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {host}")
+            })?;
+            if !node::runs_on_machine(found, &remote).await.map_err(|why| why.message)? {
+                return Ok(Some(host.clone()));
+            }
+            let look = async || Ok(kube.node(node::name(found)).await?.filter(is_ready).ok_or(String::new()));
+            let late = |_| StepFailure::new(format!("{host} isn't ready: kopsrun doctor"));
+            poll_until(look, READY, &self.site.request.cancel, late).await.map_err(|why| why.message)?;
+            Ok::<_, String>(None)
+        });
+        let mut ready = 0;
+        for look in join_all(looks).await {
+            match look {
+                Ok(Some(host)) => plan.actions.push(RecoveryAction::ReplaceNode(host)),
+                Ok(None) => ready += 1,
+                Err(problem) if plan.problems.contains(&problem) => {}
+                Err(problem) => plan.problems.push(problem),
+            }
+        }
+        plan.notes.push(format!(
+            "Kubernetes serves: {ready} of {} nodes are ready",
+            nodes.len()
+        ));
         Ok(())
     }
 }

@@ -16,6 +16,8 @@ etcd_restore_command: []
 etcd_environment: []
 # The same for a static pod: its whole manifest.
 etcd_manifest: ""
+# False on a control-plane node whose etcd is elsewhere: only the parts stop and control-plane run there.
+etcd_is_member: true
 # See the role etcd_service.
 etcd_pod: false
 etcd_manifests_aside: /etc/kubernetes/kopsrun-restore

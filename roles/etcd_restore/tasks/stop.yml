@@ -43,18 +43,14 @@
   import_role:
     name: etcd_service
     tasks_from: stop
+  when: etcd_is_member
 
-# A kubelet that doesn't run stops no pods.
-- name: End static pods that nobody looks after
-  shell: |
-    systemctl is-active -q kubelet && exit 1
-    own=$(readlink /proc/1/ns/net)
-    # Those of other clusters, in pods, have a network of their own.
-    for pid in $(pgrep -x 'etcd|kube-apiserver|kube-controller|kube-scheduler'); do
-      [ "$(readlink "/proc/$pid/ns/net")" = "$own" ] && kill "$pid" && ended=yes
-    done
-    [ -n "$ended" ]
-  register: etcd_orphans
-  changed_when: etcd_orphans.rc == 0
+# A kubelet may not run, or may end no pods (see the role etcd_service). They keep no state, and an API server without etcd waits for its
+# SIGKILL anyway. Those of other clusters, in pods, have a network of their own.
+- name: End the static pods of the control plane
+  command:
+    argv: [pkill, -KILL, --ns, "1", --nslist, net, -x, "kube-apiserver|kube-controller|kube-scheduler"]
+  register: etcd_pods
+  changed_when: etcd_pods.rc == 0
   failed_when: false
   when: etcd_manifests.stat.exists

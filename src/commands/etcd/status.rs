@@ -79,7 +79,7 @@ fn text(status: &EtcdStatus) -> String {
     let spare = voters.tolerance();
     text.push_str(&match spare {
         spare if spare < 0 => format!(
-            "\nQUORUM IS LOST: {} of {} voters serve, {} are needed; no write is possible\n",
+            "\nQUORUM IS LOST: {} of {} voters serve, {} are needed; no write is possible\nthe way back that loses least: kopsrun recover\n",
             voters.healthy,
             voters.total,
             voters.quorum()

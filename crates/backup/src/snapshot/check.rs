@@ -62,11 +62,14 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
 }
 
 /// What a member's own database says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDatabase {
     pub revision: i64,
-    /// Voters and learners.
-    pub members: usize,
+    /// The raft index up to which entries were applied: changes of members raise it, and not the revision.
+    pub applied: Option<u64>,
+    /// Ids of members.
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
 }
 
 /// Reads a copy of `member/snap/db`, which has no checksum.
@@ -79,9 +82,14 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     let size = file.metadata().map_err(reading)?.len();
     let mut reader = KeyspaceReader::default();
     BoltFile::open(file, size)?.walk(&mut reader)?;
+    let ids = reader.cluster.members.iter().map(|member| member.id);
+    let (learners, voters) = ids.partition(|id| reader.learners.contains(id));
+    let summary = reader.finish()?;
     Ok(StoredDatabase {
-        members: reader.members().len(),
-        revision: reader.finish()?.revision,
+        voters,
+        learners,
+        revision: summary.revision,
+        applied: summary.consistent_index,
     })
 }
 

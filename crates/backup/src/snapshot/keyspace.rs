@@ -64,6 +64,8 @@ pub struct KeyspaceReader {
     /// Ids of the members that the file lists, in hexadecimal.
     members: Vec<String>,
     pub(super) cluster: StoredCluster,
+    /// By raft's own state, since etcd 3.5. The member list may call a voter a learner (etcd#19557).
+    pub(super) learners: Vec<u64>,
 }
 
 impl Default for KeyspaceReader {
@@ -77,6 +79,7 @@ impl Default for KeyspaceReader {
             resources: HashMap::new(),
             members: Vec::new(),
             cluster: StoredCluster::default(),
+            learners: Vec::new(),
         }
     }
 }
@@ -96,6 +99,11 @@ impl BoltVisitor for KeyspaceReader {
             META if key == b"consistent_index" => {
                 let index = value.try_into().map(u64::from_be_bytes);
                 self.summary.consistent_index = index.ok();
+                Ok(())
+            }
+            META if key == b"confState" => {
+                let state: serde_json::Value = serde_json::from_slice(value).unwrap_or_default();
+                self.learners = Vec::deserialize(&state["learners"]).unwrap_or_default();
                 Ok(())
             }
             b"cluster" if key == b"clusterVersion" => {

@@ -94,12 +94,12 @@ impl EtcdCluster {
             .map(drop)
     }
 
-    /// Ids that CORRUPT alarms name: also of members that have gone, and 0 where etcd can't tell who is wrong.
-    pub async fn corrupt_members(&self) -> Result<Vec<u64>, EtcdError> {
+    /// Ids that CORRUPT alarms name, or NOSPACE alarms: also of members that have gone, and 0 where etcd can't tell who is wrong.
+    pub async fn alarmed_members(&self, corrupt: bool) -> Result<Vec<u64>, EtcdError> {
         let raised = self
             .call_any_member("read the alarms", CALL, |mut client| async move {
                 client
-                    .alarm(AlarmAction::Get, AlarmType::Corrupt, None)
+                    .alarm(AlarmAction::Get, alarm_type(corrupt), None)
                     .await
             })
             .await?;
@@ -112,16 +112,21 @@ impl EtcdCluster {
 
     /// Take back the alarms of a kind on one member.
     pub async fn disarm(&self, member: u64, corrupt: bool) -> Result<(), EtcdError> {
-        let kind = match corrupt {
-            true => AlarmType::Corrupt,
-            false => AlarmType::Nospace,
-        };
         self.call_any_member("disarm an alarm", CALL, |mut client| async move {
             let mut of = etcd_client::AlarmOptions::new();
             of.with_member(member);
-            client.alarm(AlarmAction::Deactivate, kind, Some(of)).await
+            client
+                .alarm(AlarmAction::Deactivate, alarm_type(corrupt), Some(of))
+                .await
         })
         .await
         .map(drop)
+    }
+}
+
+fn alarm_type(corrupt: bool) -> AlarmType {
+    match corrupt {
+        true => AlarmType::Corrupt,
+        false => AlarmType::Nospace,
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
-use kopsrun_safe_types::foreign::JoinName;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::{status, stored_data};
 use futures::future::join_all;
@@ -17,6 +16,7 @@ use kopsrun_cluster::{ClusterView, RemoteHost, host_access::HostAccess};
 use kopsrun_cluster::{EtcdCluster, etcd::kube_object};
 use kopsrun_journal::RunSummary;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;

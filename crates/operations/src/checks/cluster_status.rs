@@ -1,12 +1,12 @@
 //! The whole cluster at a glance: nodes, etcd, certificates, backups, and who works on it. What can't be seen is said, and
 //! hides nothing else.
 
-use crate::checks::run_identity::RunIdentity;
 use crate::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
 use crate::checks::cluster_identity;
 use crate::checks::recent_backup;
+use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status::{self, EtcdStatus};
@@ -129,7 +129,9 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         }
     };
     let meant = meant.ok().flatten();
-    let identity = meant.as_ref().map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint));
+    let identity = meant
+        .as_ref()
+        .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint));
     let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity.unwrap_or_default());
     let overview = ClusterOverview {
         certificate: listing

@@ -38,8 +38,10 @@ impl RunIdentity {
     /// From the etcd and control-plane hosts that answer.
     pub(crate) async fn read_from_hosts(site: &ClusterSite) -> Self {
         let read = |host| tokio::spawn(Self::read_from_host(site.clone(), host));
-        let mut hosts: FuturesUnordered<_> =
-            cluster_status::servers(site).into_iter().map(read).collect();
+        let mut hosts: FuturesUnordered<_> = cluster_status::servers(site)
+            .into_iter()
+            .map(read)
+            .collect();
         let (mut all, mut patience) = (Self::default(), Duration::MAX);
         while let Ok(Some(one)) = tokio::time::timeout(patience, hosts.next()).await {
             if let Ok(Some(one)) = one {
@@ -134,7 +136,10 @@ mod tests {
     fn identity(authority: &str, machines: &[&str]) -> RunIdentity {
         RunIdentity {
             authorities: [authority.to_owned()].into(),
-            machines: machines.iter().map(|one| format!("{authority}{one}")).collect(),
+            machines: machines
+                .iter()
+                .map(|one| format!("{authority}{one}"))
+                .collect(),
         }
     }
 

@@ -54,7 +54,17 @@ impl StepFailure {
 
 impl From<kopsrun_cluster::EtcdError> for StepFailure {
     fn from(error: kopsrun_cluster::EtcdError) -> Self {
-        Self::new(error.to_string())
+        let failure = Self::new(error.to_string());
+        match error {
+            kopsrun_cluster::EtcdError::Unreachable(_) => {
+                failure.hint("if etcd is down, the way back that loses least: kopsrun recover")
+            }
+            // Under this alarm not even the lock can be taken.
+            _ if failure.message.contains("database space exceeded") => {
+                failure.hint("end the alarm NOSPACE first: kopsrun recover")
+            }
+            _ => failure,
+        }
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) async fn outliers(
     etcd: &EtcdCluster,
     view: &ClusterView,
 ) -> Result<Vec<u64>, StepFailure> {
-    let named = etcd.corrupt_members().await?;
+    let named = etcd.alarmed_members(true).await?;
     let (mut groups, mut outliers) = (BTreeMap::<_, Vec<u64>>::new(), Vec::new());
     for seen in view.members.iter().filter(|seen| !seen.member.learner) {
         let member = &seen.member;
@@ -58,7 +58,7 @@ pub(super) async fn end_alarm(
     view: &ClusterView,
     agreed: &[u64],
 ) -> Result<String, StepFailure> {
-    if etcd.corrupt_members().await?.is_empty() || outliers(etcd, view).await? != agreed {
+    if etcd.alarmed_members(true).await?.is_empty() || outliers(etcd, view).await? != agreed {
         return Err(
             StepFailure::new("the cluster has changed since the plan was made")
                 .hint("look again: kopsrun recover"),
@@ -67,7 +67,7 @@ pub(super) async fn end_alarm(
     for id in agreed {
         members::remove_by_id(etcd, &etcd.cluster_view().await?, *id).await?;
     }
-    for id in etcd.corrupt_members().await? {
+    for id in etcd.alarmed_members(true).await? {
         etcd.disarm(id, true).await?;
     }
     Ok("the members that are left have the same data; the alarm is disarmed".to_owned())

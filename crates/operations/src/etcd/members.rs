@@ -343,7 +343,9 @@ fn defragment<'a>(
         return Err(StepFailure::new(format!(
             "{} is unwell: a member that rewrites its database serves nothing meanwhile, so all others have to be well",
             sick.member.label()
-        )));
+        ))
+        .hint("start or replace it, and end a NOSPACE alarm: kopsrun recover")
+        .hint(format!("if it is lost, and kopsrun can't tell: kopsrun etcd remove {:x}", sick.member.id)));
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
         return Err(StepFailure::new(format!("an alarm is raised: {alarm}")));
@@ -568,13 +570,10 @@ impl CheckedChange {
         if space {
             self.has_room(&self.etcd.cluster_view().await?)?;
         }
-        for seen in &self.view.members {
-            let label = seen.member.label();
-            if self.view.alarms.contains(&format!("NOSPACE on {label}")) {
-                self.etcd.disarm(seen.member.id, false).await?;
-            }
-            if corrupt && self.view.alarms.contains(&format!("CORRUPT on {label}")) {
-                self.etcd.disarm(seen.member.id, true).await?;
+        // An alarm outlives the member that raised it.
+        for kind in [false, true].into_iter().filter(|kind| corrupt || !kind) {
+            for id in self.etcd.alarmed_members(kind).await? {
+                self.etcd.disarm(id, kind).await?;
             }
         }
         let left = self.etcd.cluster_view().await?.alarms;

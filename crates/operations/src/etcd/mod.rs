@@ -5,6 +5,7 @@ pub(crate) mod etcd_service;
 pub mod members;
 pub mod recover;
 pub mod restore_etcd;
+pub(crate) mod separate_planes;
 pub mod snapshot;
 pub mod start_all;
 pub mod status;

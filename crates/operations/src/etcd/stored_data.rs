@@ -4,13 +4,14 @@ use super::etcd_service::EtcdService;
 use super::restore_etcd::member_host::{self, RestoreHost};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::node::api_route::{former_address, host_and_port};
 use crate::node::copy_binary;
-use crate::node::replace::DataDirState;
+use crate::node::replace::{DataDirState, GROUP};
 use kopsrun_backup::UnpackDirectory;
 use kopsrun_backup::snapshot::{self, StoredDatabase};
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::etcd_settings;
+use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_cluster::{ObservedMember, RemoteHost};
 
 /// The host, when etcd is set up there.
 pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
@@ -57,25 +58,75 @@ pub(crate) async fn database(
         .map_err(|damage| damage.to_string()))
 }
 
-/// How many voters the cluster has: as a member lists them, else as this one's data do. The inventory may have been edited since.
-pub(crate) async fn voters(
-    site: &ClusterSite,
-    listed: &[kopsrun_cluster::ObservedMember],
-    host: Option<&RestoreHost>,
-) -> usize {
-    if !listed.is_empty() {
-        return listed.iter().filter(|seen| !seen.member.learner).count();
+/// Who counts for the quorum. The inventory may have been edited since the cluster stopped, so it is asked last.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum KnownMembers {
+    Ids {
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+    /// So many hosts are in the inventory's group.
+    Count(usize),
+}
+
+impl KnownMembers {
+    /// As a member that runs lists them, else as the database of this host does, which should be the newest.
+    pub(crate) fn new(
+        site: &ClusterSite,
+        listed: &[ObservedMember],
+        stored: Option<(&RestoreHost, &StoredDatabase)>,
+    ) -> Self {
+        let ids = |learner| {
+            let members = listed.iter().map(|seen| &seen.member);
+            members
+                .filter(|member| member.learner == learner)
+                .map(|member| member.id)
+                .collect()
+        };
+        // A restore by etcd 3.4 leaves the members of before in the database.
+        let stored = stored.filter(|(host, stored)| {
+            host.version.is_some_and(|version| version.minor >= 5) && !stored.voters.is_empty()
+        });
+        match stored {
+            _ if !listed.is_empty() => Self::Ids {
+                voters: ids(false),
+                learners: ids(true),
+            },
+            Some((_, stored)) => Self::Ids {
+                voters: stored.voters.clone(),
+                learners: stored.learners.clone(),
+            },
+            None => Self::Count(
+                site.inventory
+                    .group_hosts(GROUP)
+                    .map_or(0, |group| group.len()),
+            ),
+        }
     }
-    // A restore by etcd 3.4 leaves the members of before in the database.
-    if let Some(host) = host.filter(|host| host.version.is_some_and(|version| version.minor >= 5))
-        && let Ok(Ok(stored)) = database(site, host).await
-        && stored.members > 0
-    {
-        return stored.members;
+
+    pub(crate) fn voters(&self) -> usize {
+        match self {
+            Self::Ids { voters, .. } => voters.len(),
+            Self::Count(count) => *count,
+        }
     }
-    site.inventory
-        .group_hosts(crate::node::replace::GROUP)
-        .map_or(0, |group| group.len())
+
+    /// The disk of a learner, or of a member that was removed, makes no majority.
+    pub(crate) fn count_voters(&self, disks: impl Iterator<Item = WalIdentity>) -> usize {
+        match self {
+            Self::Ids { voters, .. } => disks.filter(|disk| voters.contains(&disk.member)).count(),
+            Self::Count(_) => disks.count(),
+        }
+    }
+
+    /// etcd can't make a cluster of its own from a learner's data (`--force-new-cluster` removes all voters, and panics).
+    pub(crate) fn is_learner(&self, id: u64) -> bool {
+        matches!(self, Self::Ids { learners, .. } if learners.contains(&id))
+    }
+
+    pub(crate) fn was_removed(&self, id: u64) -> bool {
+        matches!(self, Self::Ids { voters, learners } if !voters.contains(&id) && !learners.contains(&id))
+    }
 }
 
 /// A new machine: no etcd is set up there, none runs, and no data lie at the usual place.
@@ -84,4 +135,23 @@ pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
     matches!(etcd_settings::settings(remote).await, Ok(None))
         && !super::restore_etcd::detect_quorum::may_run_etcd(remote).await
         && remote.script(data).await.is_ok_and(|said| said.is_empty())
+}
+
+/// Its etcd is to listen at an address that the machine has no more, so it can't start.
+pub(crate) async fn has_moved(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+    settings: &EtcdSettings,
+) -> bool {
+    let urls = settings
+        .get("LISTEN_PEER_URLS")
+        .unwrap_or_default()
+        .split(',');
+    let addresses: Vec<String> = urls
+        .filter_map(host_and_port)
+        .map(|(host, _)| host)
+        .collect();
+    !former_address::find(site, remote, addresses)
+        .await
+        .is_empty()
 }

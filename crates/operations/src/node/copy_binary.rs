@@ -14,6 +14,9 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+/// A function of the shell that prints the hash of a file. coreutils' takes six times as long as OpenSSL's, and programs are large.
+pub(crate) const SHA256: &str = r#"sha256() { { openssl sha256 -r "$1" || sha256sum "$1"; } 2>/dev/null | cut -c -64 | grep .; }"#;
+
 const PROGRAMS: &str = "programs";
 
 /// Where a run keeps programs as long as it needs them.
@@ -26,9 +29,9 @@ pub(crate) fn clear(site: &ClusterSite, run: &RecordedRun) {
     let lately = Timestamp::now() - SignedDuration::from_hours(24);
     let this = run.meta();
     let tries = kopsrun_journal::list_since(&site.runs, lately).unwrap_or_default();
-    let tries = tries
-        .iter()
-        .filter(|one| one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], run));
+    let tries = tries.iter().filter(|one| {
+        one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], run)
+    });
     let tries = tries.map(|one| site.runs.entry(&one.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(run)]) {
         // Most runs had none.
@@ -97,6 +100,24 @@ impl EtcdPrograms {
         fs::write(&path, told.to_string())
             .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;
         Ok(Self::from_cache(into))
+    }
+}
+
+/// Programs that are copied from one machine have to run on the other.
+pub(crate) async fn check_same_architecture(
+    from: &RemoteHost,
+    to: &RemoteHost,
+) -> Result<(), StepFailure> {
+    let (has, needs) = tokio::try_join!(from.script("uname -m"), to.script("uname -m"))?;
+    match has == needs {
+        true => Ok(()),
+        false => Err(StepFailure::new(format!(
+            "{} is {}, so the programs of {} ({}) don't run there",
+            to.name,
+            needs.trim(),
+            from.name,
+            has.trim()
+        ))),
     }
 }
 

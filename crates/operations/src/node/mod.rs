@@ -6,6 +6,7 @@ pub(crate) mod control_plane;
 pub(crate) mod copy_binary;
 pub mod disruption_budget;
 pub mod drain;
+pub(crate) mod kubelet;
 pub(crate) mod kubespray;
 pub(crate) mod provisioner;
 pub mod remove;
@@ -152,7 +153,7 @@ pub fn zone(node: &Node) -> String {
 
 /// The address of a host among its peers, as the inventory has it.
 pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
-    let told = ["ip", "access_ip", "ansible_host"];
+    let told = ["ip", "access_ip", "ansible_host", "ip6", "access_ip6"];
     let told = told.iter().filter_map(|name| (site.variable)(host, name));
     let mut told = told.chain([host.to_owned()]);
     told.find(|text| text.parse::<IpAddr>().is_ok())
@@ -208,5 +209,15 @@ pub fn addresses(node: &Node) -> impl Iterator<Item = &str> {
     let status = node.status.iter();
     status
         .flat_map(|s| s.addresses.iter().flatten())
+        .map(|a| a.address.as_str())
+}
+
+/// Those by which the cluster reaches it.
+pub fn internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
+    let all = node
+        .status
+        .iter()
+        .flat_map(|s| s.addresses.iter().flatten());
+    all.filter(|a| a.type_ == "InternalIP")
         .map(|a| a.address.as_str())
 }

@@ -159,7 +159,7 @@ impl NodeEtcd {
              >log 2>&1 </dev/null & echo $! >pid; \
              for i in $(seq 3000); do \
              if {CTL} get health >/dev/null 2>&1; then exit 0; fi; \
-             kill -0 $(cat pid) 2>/dev/null || break; sleep 0.2; done; tail -n 3 log >&2; exit 1"
+             kill -0 $(cat pid) 2>/dev/null || break; sleep 0.2; done; {{ grep -m 1 ^panic log || tail -n 3 log; }} >&2; exit 1"
         );
         self.run_in_directory(&script).await.map(drop)
     }

@@ -9,9 +9,11 @@ use crate::node;
 use crate::node::replace::GROUP;
 use crate::node::upgrade::is_supported_skew;
 use jiff::Timestamp;
-use kopsrun_cluster::MemberHealth;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::{MemberHealth, ObservedMember};
 use kopsrun_language::inventory::HostName;
+
+const RECOVER: &str = "the way back that loses least: kopsrun recover";
 
 fn of_all(what: &'static str, state: FindingState, told: impl Into<String>) -> DoctorFinding {
     DoctorFinding::new(CLUSTER, what, state, told)
@@ -38,7 +40,7 @@ pub(super) fn check_cluster(
                 FindingState::Bad,
                 unavailable_reason(overview, "etcd"),
             )
-            .advise("look closer: kopsrun etcd status"),
+            .advise(RECOVER),
         ),
         None => findings.push(
             of_all(
@@ -130,6 +132,9 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
             ),
         };
         let told = format!("the member {label} {told}");
+        // Without a quorum, or under an alarm, nothing that is done to one member leads out.
+        let is_alone = voters.has_quorum() && view.alarms.is_empty();
+        let advice = if is_alone { &advice } else { RECOVER };
         findings.push(of_all("etcd", FindingState::Bad, told).advise(advice));
     }
     if !voters.has_quorum() {
@@ -139,10 +144,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
             voters.total,
             voters.quorum()
         );
-        findings.push(
-            of_all("etcd", FindingState::Bad, told)
-                .advise("the way back that loses least: kopsrun recover"),
-        );
+        findings.push(of_all("etcd", FindingState::Bad, told).advise(RECOVER));
     } else if voters.total < 3 {
         let told = format!("{} voters bear no failure", voters.total);
         findings.push(
@@ -154,10 +156,19 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
         let told = format!("{all} voters bear no more failures than {fewer}");
         findings.push(of_all("etcd", FindingState::Warning, told).advise("add one, or remove one"));
     }
+    let reclaim = match view.members.iter().all(ObservedMember::healthy) {
+        true => "make room: kopsrun etcd reclaim",
+        false => RECOVER,
+    };
     for alarm in &view.alarms {
         findings.push(
-            of_all("etcd", FindingState::Bad, format!("alarm: {alarm}"))
-                .advise("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun recover"),
+            of_all("etcd", FindingState::Bad, format!("alarm: {alarm}")).advise(
+                if alarm.starts_with("NOSPACE") {
+                    reclaim
+                } else {
+                    RECOVER
+                },
+            ),
         );
     }
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
@@ -168,7 +179,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
             size >> 20,
             etcd.quota >> 20
         );
-        findings.push(of_all("etcd", FindingState::Warning, told).advise("kopsrun etcd reclaim"));
+        findings.push(of_all("etcd", FindingState::Warning, told).advise(reclaim));
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
         let told = format!("there is no way into etcd through it: {why}");

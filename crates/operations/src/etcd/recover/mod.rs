@@ -183,10 +183,9 @@ fn find_earlier_rescue(
     run: &RecordedRun,
 ) -> Result<Option<RescuedSet>, StepFailure> {
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
-    let mine = runs
-        .into_iter()
-        .rev()
-        .filter(|other| run_identity::is_try(&other.meta, &[COMMAND], run) && !other.meta.only_plans());
+    let mine = runs.into_iter().rev().filter(|other| {
+        run_identity::is_try(&other.meta, &[COMMAND], run) && !other.meta.only_plans()
+    });
     let open = mine.take_while(|other| {
         other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done)
     });

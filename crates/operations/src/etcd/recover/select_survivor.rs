@@ -2,18 +2,20 @@
 
 use super::{RecoverOptions, RescuedSet};
 use crate::certs::list_certs;
+use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::restore_etcd::collect_facts;
 use crate::etcd::restore_etcd::detect_quorum::majority;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
-use crate::etcd::stored_data;
+use crate::etcd::stored_data::{self, KnownMembers};
 use crate::node::replace::GROUP;
 use futures::future::join_all;
-use kopsrun_backup::KnownClusters;
+use jiff::Timestamp;
 use kopsrun_backup::manifest::MemberThen;
 use kopsrun_backup::snapshot;
+use kopsrun_backup::{KnownCluster, KnownClusters};
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use kopsrun_cluster::quote;
@@ -69,7 +71,7 @@ pub(super) async fn select_survivor(
             "the cluster has its quorum: {} of {} voters are healthy, so nothing has to be recovered",
             quorum.healthy, quorum.voters
         ))
-        .hint("replace what is broken instead: kopsrun replace-node NODE"));
+        .hint("bring back what is broken instead: kopsrun recover"));
     }
     let mut found = Vec::new();
     for remote in &remotes {
@@ -78,7 +80,7 @@ pub(super) async fn select_survivor(
             found.push((host, identity, position));
         }
     }
-    let notes: Vec<String> = found
+    let mut notes: Vec<String> = found
         .iter()
         .map(|(host, _, at)| {
             format!(
@@ -87,15 +89,30 @@ pub(super) async fn select_survivor(
             )
         })
         .collect();
-    let all: Vec<(String, WalIdentity, WalPosition)> = found
+    let mut all: Vec<(String, WalIdentity, WalPosition)> = found
         .iter()
         .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
         .collect();
-    let index = furthest(&all, options.from.as_deref())?;
-    if options.from.is_none()
-        && all.len()
-            >= quorum(stored_data::voters(site, &roll.members, Some(&found[index].0)).await)
-    {
+    let mut index = furthest(&all, options.from.as_deref())?;
+    let best = &found[index].0;
+    // The copy of a database that is in use may be torn, and etcd itself may be able to start from a damaged one.
+    let mut stored = stored_data::database(site, best).await?.ok();
+    let known = KnownMembers::new(site, &roll.members, Some(best).zip(stored.as_ref()));
+    if known.is_learner(all[index].1.member) {
+        let (learner, ..) = all.remove(index);
+        let why = format!("{learner} is a learner, from whose data etcd can't begin");
+        if options.from.is_some() || all.is_empty() {
+            return Err(
+                StepFailure::new(why).hint("take a voter's data, or a backup: kopsrun recover")
+            );
+        }
+        notes.push(why);
+        found.remove(index);
+        index = furthest(&all, None)?;
+        stored = stored_data::database(site, &found[index].0).await?.ok();
+    }
+    let disks = all.iter().map(|(_, identity, _)| *identity);
+    if options.from.is_none() && known.count_voters(disks) >= quorum(known.voters()) {
         let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
         return Err(StepFailure::new(format!(
             "{} have data of the cluster, and are a majority: started together they lose nothing",
@@ -136,6 +153,8 @@ pub(super) async fn select_survivor(
         "all that is in the log of {} counts as agreed on from then on; what the others may have had beyond it is lost",
         host.remote.name
     ));
+    let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
+    told.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
     let mut hosts = Vec::new();
     for remote in remotes {
         if !stored_data::is_empty(&remote).await {
@@ -151,6 +170,26 @@ pub(super) async fn select_survivor(
         hosts,
     };
     Ok((survivor, told))
+}
+
+/// In numbers, as far as this controller knows them. The log may hold a moment more than the database, hence "up to".
+fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
+    let Some(seen) = seen else {
+        return format!(
+            "its data go to revision {revision}; how far the cluster went isn't known here"
+        );
+    };
+    let minutes = Timestamp::now().duration_since(seen.at).as_mins();
+    match seen.revision - revision {
+        lost @ 1.. => format!(
+            "LOST: up to {lost} changes and all later ones: its data go to revision {revision}, and the cluster was at {} when it was seen from here {minutes} min ago",
+            seen.revision
+        ),
+        _ => format!(
+            "its data go to revision {revision}: they hold all that was seen from here {minutes} min ago (revision {})",
+            seen.revision
+        ),
+    }
 }
 
 /// What was rescued before is still all that there is: the data of that host haven't gone further since, as they would in a
@@ -206,7 +245,7 @@ fn furthest(
     let Some((index, (first, identity, _))) = best else {
         return Err(
             StepFailure::new("no host has data of etcd that can be read")
-                .hint("restore a backup: kopsrun backup list, then kopsrun restore etcd SET"),
+                .hint("restore the newest verified backup: kopsrun recover"),
         );
     };
     let other = all
@@ -314,7 +353,7 @@ mod tests {
         assert_eq!(furthest(&all, None).ok(), Some(1));
         assert_eq!(furthest(&all, Some("c")).ok(), Some(2));
         let none = furthest(&[], None).expect_err("nobody");
-        assert!(none.hints[0].contains("restore etcd"));
+        assert!(none.hints[0].contains("kopsrun recover"));
         let two = [host("a", 1, 3, 900), host("b", 2, 4, 100)];
         let why = furthest(&two, None).expect_err("two clusters");
         assert!(why.message.contains("of the cluster 2") && why.hints[0].contains("--from b"));

@@ -80,7 +80,14 @@ pub(super) async fn gather(
     } = majority(&remotes).await;
     let disks = cluster_identity::on_disks(&remotes).await;
     let known = cluster_identity::last_seen(site, &disks)?;
-    let foreign = foreign(&set, known.as_ref(), disks);
+    let earlier = find_earlier_intent(site, run)?;
+    // A try that has moved the old data aside has left nothing to compare with, and had compared them.
+    let was_compared = earlier.as_ref().is_some_and(|begun| {
+        let own = [String::new(), format!("{:x}", begun.cluster_id())];
+        begun.set == set.manifest.set
+            && disks.iter().all(|disk| own.contains(&disk.etcd_cluster_id))
+    });
+    let foreign = foreign(&set, known.as_ref(), disks).filter(|_| !was_compared);
     let peers = peers(site, &set, &hosts, &closed).await;
     let empty = remotes.iter().map(|remote| remote.name.clone());
     let empty: Vec<String> = empty
@@ -98,7 +105,6 @@ pub(super) async fn gather(
         })
         .map(|m| m.name.clone())
         .collect();
-    let earlier = find_earlier_intent(site, run)?;
     let made = earlier.as_ref().map(RestoreIntent::cluster_id);
     let mut notes = Vec::new();
     for host in &hosts {
@@ -361,7 +367,11 @@ async fn collect_binaries(
             found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
             for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
                 for host in hosts.iter() {
-                    if found.is_none() {
+                    let takers = hosts.iter().filter(|taker| lacks(taker));
+                    let checks = takers.map(|taker| {
+                        copy_binary::check_same_architecture(&host.remote, &taker.remote)
+                    });
+                    if found.is_none() && join_all(checks).await.iter().all(Result::is_ok) {
                         found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
                     }
                 }

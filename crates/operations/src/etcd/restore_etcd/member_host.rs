@@ -46,6 +46,32 @@ pub(crate) struct RunningProcesses {
     pub(crate) manifests: Vec<String>,
 }
 
+impl RunningProcesses {
+    /// The processes themselves, whatever systemd says.
+    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        let script = r#"for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in
+etcd) echo etcd;;
+kube-apiserver|kube-controller|kube-scheduler) echo "part $n";;
+esac; done
+case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading|deactivating) echo etcd;; esac
+for m in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+  [ ! -e /etc/kubernetes/manifests/$m.yaml ] || echo "manifest $m"
+done
+exit 0"#;
+        let text = remote.script(script).await?;
+        let mut running = Self::default();
+        for line in text.lines().map(str::trim) {
+            match line.split_once(' ').unwrap_or((line, "")) {
+                ("etcd", _) => running.etcd = true,
+                ("part", name) => running.control_plane.push(name.to_owned()),
+                ("manifest", name) => running.manifests.push(name.to_owned()),
+                _ => {}
+            }
+        }
+        Ok(running)
+    }
+}
+
 pub(crate) async fn read_member_host(
     remote: &RemoteHost,
     settings: EtcdSettings,
@@ -154,28 +180,8 @@ impl RestoreHost {
         Ok(look.data())
     }
 
-    /// What runs there now: the processes themselves, whatever systemd says.
     pub(crate) async fn running_processes(&self) -> Result<RunningProcesses, StepFailure> {
-        let script = r#"for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in
-etcd) echo etcd;;
-kube-apiserver|kube-controller|kube-scheduler) echo "part $n";;
-esac; done
-case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading|deactivating) echo etcd;; esac
-for m in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  [ ! -e /etc/kubernetes/manifests/$m.yaml ] || echo "manifest $m"
-done
-exit 0"#;
-        let text = self.remote.script(script).await?;
-        let mut running = RunningProcesses::default();
-        for line in text.lines().map(str::trim) {
-            match line.split_once(' ').unwrap_or((line, "")) {
-                ("etcd", _) => running.etcd = true,
-                ("part", name) => running.control_plane.push(name.to_owned()),
-                ("manifest", name) => running.manifests.push(name.to_owned()),
-                _ => {}
-            }
-        }
-        Ok(running)
+        RunningProcesses::read_from_host(&self.remote).await
     }
 
     /// Ports of the member on which somebody still listens, as this host sees it.
@@ -206,18 +212,16 @@ exit 0"#;
 
 /// Done: no part of the control plane is kept from starting, and all that should run do. One that others have set up anew since
 /// isn't kept.
-pub(crate) async fn check_control_plane(hosts: &[RestoreHost]) -> Result<StepCheck, StepFailure> {
+pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
     let script = format!(
         r#"for m in {MANIFESTS_ASIDE}/kube-*.yaml; do
   [ ! -e "$m" ] || [ -e "/etc/kubernetes/manifests/${{m##*/}}" ] || echo "$m"
 done
 for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
     );
-    for host in hosts {
-        if !host.remote.script(&script).await?.trim().is_empty()
-            || control_plane::why_not_serving(&host.remote)
-                .await?
-                .is_some()
+    for remote in remotes {
+        if !remote.script(&script).await?.trim().is_empty()
+            || control_plane::why_not_serving(remote).await?.is_some()
         {
             return Ok(StepCheck::Needed);
         }
@@ -227,13 +231,24 @@ for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
     ))
 }
 
+/// The hosts of members, and the control-plane nodes apart from them.
+pub(crate) fn all_remotes(hosts: &[RestoreHost], planes: &[RemoteHost]) -> Vec<RemoteHost> {
+    hosts
+        .iter()
+        .map(|host| &host.remote)
+        .chain(planes)
+        .cloned()
+        .collect()
+}
+
 /// Start the control planes of all hosts, and wait until they are at work.
 pub(crate) async fn start_control_planes(
-    hosts: &[RestoreHost],
+    remotes: &[RemoteHost],
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
-    let serve = hosts.iter();
-    let serve = serve.map(|host| control_plane::start_and_wait(&host.remote, stop));
+    let serve = remotes
+        .iter()
+        .map(|remote| control_plane::start_and_wait(remote, stop));
     join_all(serve).await.into_iter().collect()
 }
 

@@ -20,6 +20,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::separate_planes;
 use crate::node::replace::GROUP;
 use futures::future::join_all;
 use kopsrun_journal::{FileLock, LockHolder, RecordedRun};
@@ -83,12 +84,14 @@ pub async fn run(
         ))
         .into());
     }
+    let (planes, unreached) = separate_planes::connect(site).await;
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
         run: Arc::clone(run),
         set: ground.set,
         snapshot: ground.snapshot,
         hosts: ground.hosts,
+        planes,
         intent: plan.intent,
         running: plan.running,
         left: plan.left,
@@ -103,8 +106,11 @@ pub async fn run(
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    let part = PlanPart::new([plan.notes, ground.notes].concat(), steps::steps(&work))
-        .with_intent_file(INTENT, &work.intent);
+    let part = PlanPart::new(
+        [plan.notes, ground.notes, unreached].concat(),
+        steps::steps(&work),
+    )
+    .with_intent_file(INTENT, &work.intent);
     let title = format!("Restore etcd from {}", options.set);
     let manner = RunManner {
         plan_only: options.plan_only,

@@ -1,15 +1,17 @@
 //! What all steps share.
 
 use super::facts::RestoreIntent;
-use super::member_host::RestoreHost;
+use super::member_host::{self, RestoreHost, RunningProcesses};
 use crate::backup::drill;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::etcd::separate_planes;
 use crate::node::replace::DataDirState;
 use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
 use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
@@ -28,6 +30,8 @@ pub(super) struct RestoreContext {
     pub(super) set: BackupSet,
     pub(super) snapshot: PlainFile,
     pub(super) hosts: Vec<RestoreHost>,
+    /// Control-plane nodes without a member.
+    pub(super) planes: Vec<RemoteHost>,
     pub(super) intent: RestoreIntent,
     /// The new cluster served already when this run began.
     pub(super) running: bool,
@@ -92,6 +96,19 @@ impl RestoreContext {
         )
         .await;
         all.into_iter().collect()
+    }
+
+    /// One part on all hosts, also on those of the control plane alone.
+    pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
+        let (members, planes) = tokio::join!(
+            self.parts_on(self.hosts.iter().collect(), part),
+            separate_planes::run_part(self.parts(), &self.planes, part)
+        );
+        members.and(planes)
+    }
+
+    pub(super) fn all_remotes(&self) -> Vec<RemoteHost> {
+        member_host::all_remotes(&self.hosts, &self.planes)
     }
 
     /// What the parts are told. Text from hosts: data, never templated.
@@ -189,9 +206,15 @@ impl RestoreContext {
 
     /// Somebody who runs, in words.
     pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
-        let running = try_join_all(self.hosts.iter().map(RestoreHost::running_processes)).await?;
-        for (host, running) in self.hosts.iter().zip(running) {
-            let name = &host.remote.name;
+        let remotes = self.all_remotes();
+        let running = try_join_all(remotes.iter().map(RunningProcesses::read_from_host)).await?;
+        for (index, (remote, mut running)) in remotes.iter().zip(running).enumerate() {
+            let name = &remote.name;
+            // An etcd on a host that has no member is another cluster's.
+            if index >= self.hosts.len() {
+                running.etcd = false;
+                running.manifests.retain(|part| part != "etcd");
+            }
             if running.etcd {
                 return Ok(Some(format!("etcd runs on {name}")));
             }

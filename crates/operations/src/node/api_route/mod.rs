@@ -1,6 +1,7 @@
 //! How each node reaches an API server: read for plans and for `doctor`, changed before an address leaves.
 
 pub(crate) mod balancers;
+pub(crate) mod former_address;
 pub(crate) mod move_endpoint;
 mod virtual_address;
 

@@ -115,7 +115,7 @@ fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
             "etcd has raised an alarm: {}",
             view.alarms.join(", ")
         ))
-        .hint("NOSPACE: kopsrun etcd reclaim; CORRUPT: kopsrun recover")
+        .hint("end the alarm, and replace what is lost: kopsrun recover")
         .hint(
             "members aren't changed while an alarm stands, because a new member copies the trouble",
         ));
@@ -169,8 +169,7 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
             "bring back {missing} of them with its data: power the machine on, or start etcd there (`systemctl start etcd`; \
              a static pod: `systemctl start kubelet`); as soon as {quorum} run, run this command again"
         ))
-        .hint("their disks are lost? replacing members can't help: kopsrun etcd recover takes the data of one that is left, \
-             kopsrun restore etcd SET those of a backup")
+        .hint("their disks are lost? replacing members can't help; the way back that loses least: kopsrun recover")
 }
 
 fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {

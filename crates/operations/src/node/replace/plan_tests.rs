@@ -140,9 +140,7 @@ fn a_lost_quorum_is_refused_with_what_to_do() {
         "{text}"
     );
     assert!(
-        text.contains("bring back 1 of them")
-            && text.contains("kopsrun etcd recover")
-            && text.contains("kopsrun restore etcd"),
+        text.contains("bring back 1 of them") && text.contains("kopsrun recover"),
         "{text}"
     );
 }

@@ -14,11 +14,10 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    member_host::check_control_plane(&work.hosts).await
+    member_host::check_control_plane(&work.all_remotes()).await
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.parts_on(work.hosts.iter().collect(), "control-plane")
-        .await?;
-    member_host::start_control_planes(&work.hosts, &work.stop).await
+    work.run_part_everywhere("control-plane").await?;
+    member_host::start_control_planes(&work.all_remotes(), &work.stop).await
 }

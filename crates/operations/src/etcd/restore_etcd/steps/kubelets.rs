@@ -29,7 +29,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let mut names: BTreeSet<String> = node::planes(&work.site).into_iter().collect();
     names.extend(node::workers(&work.site));
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
-    let script = "systemctl is-active -q kubelet && systemctl restart kubelet && echo yes; exit 0";
+    let script = "systemctl is-active -q kubelet || exit 0; systemctl restart kubelet && echo yes";
     let restart = names.iter().map(async |name| {
         let remote = work.site.host(name).await.map_err(StepFailure::from)?;
         Ok::<_, StepFailure>(remote.script(script).await?.trim() == "yes")
@@ -38,15 +38,45 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     for (name, restarted) in names.iter().zip(join_all(restart).await) {
         match restarted {
             Ok(restarted) => count += usize::from(restarted),
+            // One broken node mustn't keep the cluster from its members and its backup.
             Err(why) => work.note(
                 MessageLevel::Warning,
                 format!(
-                    "the kubelet of {name} has to be restarted when the machine is back (systemctl restart kubelet): {}",
+                    "the kubelet of {name} isn't restarted, and won't see new pods until it is (systemctl restart kubelet): {}",
                     why.message
                 ),
             ),
         }
     }
+    let strangers = nodes_outside_inventory(work).await;
+    if !strangers.is_empty() {
+        work.note(
+            MessageLevel::Warning,
+            format!(
+                "not in the inventory, so restart their kubelets yourself: {}",
+                strangers.join(", ")
+            ),
+        );
+    }
     work.kubelets.get_or_init(|| format!("{count} restarted"));
     Ok(())
+}
+
+/// Such as those of an autoscaler.
+async fn nodes_outside_inventory(work: &RestoreContext) -> Vec<String> {
+    let Ok(Some(kube)) = node::open_if_there(&work.site).await else {
+        return Vec::new();
+    };
+    let nodes = kube.nodes().await.unwrap_or_default();
+    let hosts = node::planes(&work.site)
+        .into_iter()
+        .chain(node::workers(&work.site));
+    let known: BTreeSet<&str> = hosts
+        .filter_map(|host| node::find(&work.site, &nodes, &host))
+        .map(node::name)
+        .collect();
+    let all = nodes.iter().map(node::name);
+    all.filter(|name| !known.contains(name))
+        .map(str::to_owned)
+        .collect()
 }

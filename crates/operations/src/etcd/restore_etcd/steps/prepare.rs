@@ -5,6 +5,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::etcd_service::UNIT;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use crate::node::copy_binary::SHA256;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
 use kopsrun_cluster::host_access::HostAccess;
@@ -92,7 +93,7 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
             .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
         if !host
             .remote
-            .script(&format!("sha256sum {}; exit 0", quote(to)))
+            .script(&format!("{SHA256}; sha256 {}; exit 0", quote(to)))
             .await?
             .starts_with(&sum)
         {

@@ -34,7 +34,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    work.parts_on(work.hosts.iter().collect(), "stop").await?;
+    work.run_part_everywhere("stop").await?;
     let begin = Instant::now();
     while let Some(who) = work.still_running().await? {
         if begin.elapsed() > ENDING {
@@ -67,7 +67,6 @@ async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
     let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
     let told = format!("started as before: {}", names.join(", "));
     work.parts_on(old, "start").await?;
-    work.parts_on(work.hosts.iter().collect(), "control-plane")
-        .await?;
+    work.run_part_everywhere("control-plane").await?;
     Ok(told)
 }

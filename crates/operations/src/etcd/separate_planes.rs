@@ -1,0 +1,45 @@
+//! Control-plane nodes that have no member of etcd. They stop and start with it all the same: their caches are of the cluster of before.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::node::{self, replace};
+use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use serde_json::json;
+
+/// Those that can be entered, and a sentence for the plan about each of the others.
+pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
+    let mut names = node::planes(site);
+    names.retain(|name| !replace::is_member(site, name));
+    let (mut remotes, mut notes) = (Vec::new(), Vec::new());
+    for (name, result) in names
+        .iter()
+        .zip(join_all(names.iter().map(|name| site.host(name))).await)
+    {
+        match result {
+            Ok(remote) => remotes.push(remote),
+            Err(_) => notes.push(format!(
+                "the control-plane node {name} can't be reached: if it runs, power it off now, and on again afterwards"
+            )),
+        }
+    }
+    (remotes, notes)
+}
+
+/// A part of the step file of restores, on all of them at once.
+pub(crate) async fn run_part(
+    file: StepFileRun<'_>,
+    remotes: &[RemoteHost],
+    part: &str,
+) -> Result<(), StepFailure> {
+    let told = vars([
+        ("etcd_is_member", json!(false)),
+        ("etcd_manifests_aside", json!(MANIFESTS_ASIDE)),
+    ]);
+    let all = remotes
+        .iter()
+        .map(|remote| file.run(&remote.name, part, told.clone()));
+    join_all(all).await.into_iter().collect()
+}

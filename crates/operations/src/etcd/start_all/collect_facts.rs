@@ -1,0 +1,144 @@
+//! Which hosts have data to start from, and whether a majority can come of them. Nothing is changed here.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::etcd_service::no_kubelet;
+use crate::etcd::recover::select_survivor;
+use crate::etcd::restore_etcd::detect_quorum;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::stored_data::{self, KnownMembers};
+use crate::node::replace::{DataDirState, GROUP};
+use futures::future::join_all;
+use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_cluster::etcd::wal::WalIdentity;
+
+/// Hosts with data of the cluster, and what a person should know. Refused where a majority can't come of them.
+pub(super) async fn hosts_with_data(
+    site: &ClusterSite,
+) -> Result<(Vec<RestoreHost>, Vec<String>), StepFailure> {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let connected = join_all(group.iter().map(|name| site.host(name))).await;
+    let (mut hosts, mut notes) = (Vec::new(), Vec::new());
+    for (name, result) in group.iter().zip(connected) {
+        let remote = match result {
+            Ok(remote) => remote,
+            Err(why) => {
+                notes.push(format!(
+                    "{name} can't be reached, and is left out: {}",
+                    StepFailure::from(why).message
+                ));
+                continue;
+            }
+        };
+        let Some(host) = stored_data::member_host(&remote).await? else {
+            notes.push(format!("{name} has no settings of etcd, and is left out"));
+            continue;
+        };
+        if stored_data::has_moved(site, &remote, &host.settings).await {
+            notes.push(format!(
+                "{name} has another address than its member, and is left out"
+            ));
+            continue;
+        }
+        match host.data {
+            Some(DataDirState::Of(_)) if !host.machine.can_run => return Err(no_kubelet(name)),
+            Some(DataDirState::Of(identity)) => hosts.push((host, identity)),
+            _ => notes.push(format!(
+                "{name} has no data of etcd: it would begin a cluster of its own, and is left out"
+            )),
+        }
+    }
+    check_one_cluster(&hosts)?;
+    let remotes: Vec<_> = hosts.iter().map(|(host, _)| host.remote.clone()).collect();
+    let census = detect_quorum::majority(&remotes).await;
+    if census.quorum.is_none() {
+        let newest = match census.members.is_empty() {
+            true => furthest_host(&hosts).await,
+            false => None,
+        };
+        let stored = match newest {
+            Some(host) => stored_data::database(site, host).await?.ok(),
+            None => None,
+        };
+        let known = KnownMembers::new(site, &census.members, newest.zip(stored.as_ref()));
+        check_majority(&known, hosts.iter().map(|(_, identity)| *identity))?;
+        hosts.retain(|(host, identity)| {
+            let is_removed = known.was_removed(identity.member);
+            notes.extend(is_removed.then(|| {
+                format!(
+                    "{} has the data of a removed member, and is left out",
+                    host.remote.name
+                )
+            }));
+            !is_removed
+        });
+    }
+    Ok((hosts.into_iter().map(|(host, _)| host).collect(), notes))
+}
+
+/// Its member list is the newest.
+async fn furthest_host(hosts: &[(RestoreHost, WalIdentity)]) -> Option<&RestoreHost> {
+    let positions = join_all(
+        hosts
+            .iter()
+            .map(|(host, _)| select_survivor::position(host)),
+    )
+    .await;
+    let all = hosts.iter().zip(positions.into_iter().map(Result::ok));
+    all.max_by_key(|(_, position)| *position)
+        .map(|((host, _), _)| host)
+}
+
+fn check_one_cluster(hosts: &[(RestoreHost, WalIdentity)]) -> Result<(), StepFailure> {
+    let Some([(a, ours), (b, theirs)]) = hosts
+        .windows(2)
+        .find(|two| two[0].1.cluster != two[1].1.cluster)
+    else {
+        return Ok(());
+    };
+    Err(StepFailure::new(format!(
+        "the data of {} are of the cluster {:x}, those of {} of {:x}: they never form one",
+        a.remote.name, ours.cluster, b.remote.name, theirs.cluster
+    ))
+    .hint("say whose count: kopsrun etcd recover --from NODE"))
+}
+
+fn check_majority(
+    known: &KnownMembers,
+    disks: impl Iterator<Item = WalIdentity>,
+) -> Result<(), StepFailure> {
+    let (there, all) = (known.count_voters(disks), known.voters());
+    match there >= quorum(all) {
+        true => Ok(()),
+        false => Err(StepFailure::new(format!(
+            "{there} of {all} voters have their data and can be reached; {} are needed",
+            quorum(all)
+        ))
+        .hint("bring the others back; or, when they are lost: kopsrun recover")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_disks_of_voters_make_a_majority() {
+        let disks = |ids: [u64; 2]| {
+            ids.map(|member| WalIdentity { member, cluster: 7 })
+                .into_iter()
+        };
+        let known = KnownMembers::Ids {
+            voters: vec![1, 2],
+            learners: vec![3],
+        };
+        assert!(check_majority(&known, disks([1, 2])).is_ok());
+        assert!(check_majority(&known, disks([1, 3])).is_err(), "a learner");
+        assert!(
+            check_majority(&known, disks([1, 4])).is_err(),
+            "a removed member"
+        );
+        let few = check_majority(&KnownMembers::Count(4), disks([1, 2])).expect_err("2 of 4");
+        assert!(few.message.contains("3 are needed") && few.hints[0].contains("recover"));
+    }
+}

@@ -1,0 +1,32 @@
+//! Kubelets that have stopped run again.
+
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::start_all::ColdstartContext;
+use crate::node::kubelet;
+use futures::future::try_join_all;
+
+pub(super) fn step() -> StepDefinition<ColdstartContext> {
+    StepDefinition::new("kubelets", check, run)
+        .title("Start the kubelets")
+        .sentence("on all nodes that can be reached, where one is enabled and doesn't run")
+}
+
+async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let stopped = kubelet::find_stopped(&work.site).await;
+    Ok(StepCheck::done_if(
+        stopped.is_empty(),
+        "they run, where there are any",
+    ))
+}
+
+async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
+    let stopped = kubelet::find_stopped(&work.site).await;
+    try_join_all(
+        stopped
+            .iter()
+            .map(|remote| remote.script("systemctl start kubelet")),
+    )
+    .await?;
+    Ok(())
+}

@@ -1,0 +1,15 @@
+//! One file a step. What was started stays started: it is where it belongs.
+
+mod control_plane;
+mod kubelets;
+mod start;
+
+use super::ColdstartContext;
+use crate::engine::OperationStep;
+use std::sync::Arc;
+
+pub(super) fn steps(work: &Arc<ColdstartContext>) -> Vec<Box<dyn OperationStep>> {
+    [start::step(), control_plane::step(), kubelets::step()]
+        .map(|step| step.point_of_no_return().bind_context(work))
+        .into()
+}

@@ -1,0 +1,87 @@
+//! No member serves before there is a majority, so all start at once.
+
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::restore_etcd::member_host::RestoreHost;
+use crate::etcd::start_all::ColdstartContext;
+use crate::etcd::status;
+use futures::future::try_join_all;
+use kopsrun_journal::{EventSink, RunEvent};
+use std::time::Duration;
+
+/// How long the members may take to find each other.
+const FORMING: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(super) fn step() -> StepDefinition<ColdstartContext> {
+    StepDefinition::new("start", check, run)
+        .title("Start all members together")
+        .sentence("start etcd on all of them, now and at boot, until a majority serves")
+}
+
+/// Why it doesn't serve yet; none: all that were started do.
+async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
+    let view = match status::open(&work.site).await {
+        Ok((etcd, _)) => match etcd.cluster_view().await {
+            Ok(view) => view,
+            Err(error) => return Some(error.to_string()),
+        },
+        Err(why) => return Some(why.message),
+    };
+    let voters = view.voters();
+    if view.stale || view.leader.is_none() || !voters.has_quorum() {
+        return Some(format!(
+            "{} of {} members serve, {} are needed",
+            voters.healthy,
+            voters.total,
+            voters.quorum()
+        ));
+    }
+    let started = |urls: Vec<String>| {
+        let mut seen = view.members.iter();
+        seen.find(|s| s.member.peer_urls.iter().any(|url| urls.contains(url)))
+            .is_none_or(|s| s.healthy() || s.member.learner)
+    };
+    let late = work
+        .hosts
+        .iter()
+        .find(|host| !started(host.settings.peer_urls()))?;
+    Some(format!("{} doesn't serve yet", late.remote.name))
+}
+
+async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+    let running = try_join_all(work.hosts.iter().map(RestoreHost::running_processes)).await?;
+    if running.iter().any(|running| !running.etcd) {
+        return Ok(StepCheck::Needed);
+    }
+    Ok(match why_not_formed(work).await {
+        None => StepCheck::Done(format!("{} members serve", work.hosts.len())),
+        Some(_) => StepCheck::Needed,
+    })
+}
+
+async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
+    work.parts("start").await?;
+    let look = async || {
+        let Some(why) = why_not_formed(work).await else {
+            return Ok(Ok(()));
+        };
+        work.run.emit(RunEvent::Progress {
+            step: Some("start".to_owned()),
+            text: why.clone(),
+            done: None,
+            total: None,
+        });
+        Ok(Err(why))
+    };
+    let late = |why| {
+        StepFailure::new(format!(
+                "the cluster doesn't form within {} s: {why}",
+                FORMING.as_secs()
+            ))
+            .hint(work.hosts.first().map_or("", |host| host.service.advice()))
+            .hint("when members can't start from their data, take those of one that can: kopsrun etcd recover --from NODE")
+    };
+    poll_until(look, (PAUSE, FORMING), &work.stop, late).await
+}
