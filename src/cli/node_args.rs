@@ -94,6 +94,7 @@ impl SafetyArgs {
         HookFiles {
             before: self.before.as_ref().map(file),
             after: self.after.as_ref().map(file),
+            ..HookFiles::default()
         }
     }
 }

@@ -9,7 +9,7 @@ use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
 use crate::backup::{DecryptionKeys, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
-use crate::connection::ConnectionTarget;
+use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::TemplateSettings;
@@ -24,7 +24,7 @@ use clap::Args;
 use serde::Serialize;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// What every operation takes.
@@ -194,7 +194,7 @@ impl OperationArgs {
         let connection = self.connection.connection.clone();
         let variables = Arc::new(RenderedVariables::new(&inventory, connection, context));
         let (of_target, of_become) = (Arc::clone(&variables), Arc::clone(&variables));
-        let target_pool = pool.clone();
+        let (of_value, target_pool) = (Arc::clone(&variables), pool.clone());
         let (default_user, default_become) =
             (self.connection.user.clone(), become_settings.clone());
         let request = self.request(&inventory, become_settings, context);
@@ -205,9 +205,7 @@ impl OperationArgs {
                     format!("a store is on {host}, which isn't in the inventory"),
                 ));
             }
-            let variable = |name: &str| variables.text(host, name);
-            let target = ConnectionTarget::resolve(host, &variable, pool.settings());
-            Ok(pool.lazy_link(&target.map_err(engine::StepFailure::from)?))
+            Ok(pool.lazy_link(&variables.resolve_target(host, &pool)?))
         };
         let stores = match self.stores.is_empty() {
             true => &backup_stores::names(variables.of_all(backup_stores::VARIABLE)),
@@ -215,10 +213,9 @@ impl OperationArgs {
         };
         let stores = backup_stores::open(stores, &reach, context)?;
         Ok(ClusterSite {
-            target: Arc::new(move |host| {
-                let variable = |name: &str| of_target.text(host, name);
-                ConnectionTarget::resolve(host, &variable, target_pool.settings())
-                    .map_err(engine::StepFailure::from)
+            target: Arc::new(move |host| of_target.resolve_target(host, &target_pool)),
+            value: Arc::new(move |host, name| {
+                Ok(of_value.value(host, name)?.map(|value| value.to_json()))
             }),
             variable: Arc::new(move |host, name| variables.text(host, name)),
             escalate: Arc::new(move |host| {
@@ -309,25 +306,57 @@ impl RenderedVariables {
         }
     }
 
+    /// A variable that can't be rendered is an error: without it the way could lead past a bastion, to another machine.
+    fn resolve_target(
+        &self,
+        host: &str,
+        pool: &ConnectionPool,
+    ) -> Result<ConnectionTarget, engine::StepFailure> {
+        let failure = OnceLock::new();
+        let variable = |name: &str| {
+            let text = self.checked_text(host, name);
+            text.map_err(|why| failure.set(why)).ok()?
+        };
+        let target = ConnectionTarget::resolve(host, &variable, pool.settings());
+        failure.into_inner().map_or(Ok(()), Err)?;
+        Ok(target?)
+    }
+
     fn text(&self, host: &str, name: &str) -> Option<String> {
-        match self.render(self.inventory.vars(host), name) {
+        self.checked_text(host, name).ok()?
+    }
+
+    fn checked_text(&self, host: &str, name: &str) -> Result<Option<String>, engine::StepFailure> {
+        Ok(match self.value(host, name)? {
             None if name == "ansible_connection" => self.connection.clone(),
-            value => Some(value?.to_text()),
-        }
+            value => value.map(|value| value.to_text()),
+        })
+    }
+
+    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, engine::StepFailure> {
+        self.render(self.inventory.vars(host), name).map_err(|why| {
+            engine::StepFailure::new(format!(
+                "{host}: the variable {name} can't be rendered: {why}"
+            ))
+            .hint("correct it in the inventory; facts and variables of playbooks aren't known here")
+        })
     }
 
     /// A variable of the group `all`.
     fn of_all(&self, name: &str) -> Option<Value> {
-        self.render(self.inventory.group_vars("all"), name)
+        self.render(self.inventory.group_vars("all"), name).ok()?
     }
 
-    fn render(&self, vars: InventoryVars, name: &str) -> Option<Value> {
+    fn render(&self, vars: InventoryVars, name: &str) -> Result<Option<Value>, String> {
         let scope = InventoryHostVars {
             inventory: Arc::clone(&self.inventory),
             settings: Arc::clone(&self.settings),
             depth: 0,
         };
-        scope.templar(vars).variable(name).ok().flatten()
+        scope
+            .templar(vars)
+            .variable(name)
+            .map_err(|error| error.to_string())
     }
 
     /// How root is reached; none where the login user is root already.

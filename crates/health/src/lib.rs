@@ -3,6 +3,7 @@
 //! A check of a machine is a line of shell, what reads its output, and its limits. Callers join the lines that they need into one
 //! script, so a host is asked once.
 
+pub mod api_server;
 pub mod clock;
 pub mod disk;
 pub mod memory;

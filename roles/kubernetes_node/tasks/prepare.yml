@@ -45,6 +45,12 @@
     state: directory
     mode: "0755"
 
+# Without it, a kubelet logs an error every second.
+- name: Directory of static pods
+  file:
+    path: /etc/kubernetes/manifests
+    state: directory
+
 - name: Packages of Kubernetes
   package:
     name: "{{ kubernetes_packages }}"

@@ -114,7 +114,9 @@ pub async fn restore(
         ),
     };
     let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
-    let set = cluster_identity::newest(site, &what.node, what.set.as_deref()).await.map_err(refused)?;
+    let set = cluster_identity::newest(site, &what.node, what.set.as_deref())
+        .await
+        .map_err(refused)?;
     let name = set.manifest.set.clone();
     // What is damaged is told before anything is connected.
     set.read_verified_archive(&what.node, &site.backup_keys)

@@ -15,6 +15,9 @@ use std::sync::Arc;
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
 /// From a host's name and a variable's to its text.
 pub type HostVariable = dyn Fn(&str, &str) -> Option<String> + Send + Sync;
+/// The same for lists and mappings. An error: its template can't be rendered.
+pub type HostValue =
+    dyn Fn(&str, &str) -> Result<Option<serde_json::Value>, StepFailure> + Send + Sync;
 /// From a host's name to the way to root there; none where the login user is root.
 pub type BecomeOptions = dyn Fn(&str) -> Option<host::BecomeUser> + Send + Sync;
 
@@ -27,6 +30,7 @@ pub struct ClusterSite {
     pub target: Arc<HostRoute>,
     /// A variable of a host in the inventory, rendered, as text.
     pub variable: Arc<HostVariable>,
+    pub value: Arc<HostValue>,
     /// How root is reached where the login user isn't root.
     pub escalate: Arc<BecomeOptions>,
     /// Hands for plays, and a request with what the user asked for (forks, become…).

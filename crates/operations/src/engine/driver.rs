@@ -3,8 +3,9 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepFailure, StepsEnd};
+use crate::engine::{self, OperationStep, StepFailure, StepsEnd, step};
 use crate::etcd::status;
+use crate::node::api_route;
 use kopsrun_cluster::ClusterLock;
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEnd, RunEvent};
 use std::sync::Arc;
@@ -50,6 +51,12 @@ impl PlanPart {
         self.followed_by(Self::new(Vec::new(), step.into_iter().collect()))
     }
 
+    /// For steps on which a point of no return rests that an earlier run has passed: when one fails now, none is undone.
+    pub(crate) fn without_undo(mut self) -> Self {
+        self.steps = self.steps.into_iter().map(step::make_final).collect();
+        self
+    }
+
     /// This part, and then the other.
     pub(crate) fn followed_by(mut self, other: Self) -> Self {
         self.notes.extend(other.notes);
@@ -78,7 +85,7 @@ pub(crate) async fn show_and_confirm(
     let question = format!("{title}?");
     run.emit_synced(RunEvent::Plan {
         title,
-        notes: part.notes.clone(),
+        notes: [part.notes.clone(), api_route::plan_notes(site).await].concat(),
         steps: part.planned.clone(),
     })?;
     if manner.plan_only {

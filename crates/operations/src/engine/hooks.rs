@@ -21,6 +21,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct HookFiles {
     pub before: Option<PathBuf>,
     pub after: Option<PathBuf>,
+    /// Only the tasks that are delegated to other hosts can run.
+    #[serde(skip)]
+    pub machine_is_off: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +76,10 @@ impl HookFiles {
             return Ok(());
         };
         let what = format!("--{}-node", moment.word());
-        tagged_playbook::play(site, run, &request, of.host, &what).await
+        match self.machine_is_off {
+            true => tagged_playbook::play_without_host(site, run, &request, of.host, &what).await,
+            false => tagged_playbook::play(site, run, &request, of.host, &what).await,
+        }
     }
 
     fn request(
@@ -86,7 +92,7 @@ impl HookFiles {
         let Some(file) = self.file(moment) else {
             return Ok(None);
         };
-        let playbook = play_of(file, moment, run).map_err(|error| {
+        let playbook = play_of(file, moment, self.machine_is_off, run).map_err(|error| {
             StepFailure::new(format!("the play of a hook can't be written: {error}"))
         })?;
         let told = tagged_playbook::vars([
@@ -196,14 +202,22 @@ impl HookMoment {
 }
 
 /// A play that imports the file, as the operator would write one: who becomes root says so himself.
-fn play_of(file: &Path, moment: HookMoment, run: &RecordedRun) -> std::io::Result<PathBuf> {
+fn play_of(
+    file: &Path,
+    moment: HookMoment,
+    is_off: bool,
+    run: &RecordedRun,
+) -> std::io::Result<PathBuf> {
     let name = format!("{}-node.yml", moment.word());
     let path = run.dir().entry(&name);
-    let play = json!([{
+    let mut play = json!([{
         "name": format!("--{}-node", moment.word()),
         "hosts": "all",
         "tasks": [{ "import_tasks": file }],
     }]);
+    if is_off {
+        (play[0]["gather_facts"], play[0]["ignore_unreachable"]) = (json!(false), json!(true));
+    }
     let text = play.to_string();
     // Written once: nodes that are worked on together read it at the same time.
     if !fs::read(&path).is_ok_and(|there| there == text.as_bytes()) {

@@ -123,3 +123,19 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         Some(undo.call(&self.1))
     }
 }
+
+/// The same step as a point of no return, without its undo.
+pub(super) fn make_final(step: Box<dyn OperationStep>) -> Box<dyn OperationStep> {
+    type InnerStep = Box<dyn OperationStep>;
+    async fn check(step: &InnerStep) -> Result<StepCheck, StepFailure> {
+        step.check().await
+    }
+    async fn run(step: &InnerStep) -> Result<(), StepFailure> {
+        step.run().await
+    }
+    StepDefinition::new(step.id(), check, run)
+        .title(step.title())
+        .sentence(step.sentence())
+        .point_of_no_return()
+        .bind_context(&Arc::new(step))
+}

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio_util::sync::CancellationToken;
 
 /// A step file and the run that it is for.
@@ -106,14 +106,39 @@ pub(crate) async fn play(
     host: &str,
     what: &str,
 ) -> Result<(), StepFailure> {
+    watch_play(site, run, request, (host, what), false).await
+}
+
+/// The same for a play that ignores its host being unreachable. A host that a task is delegated to has to be reached all the same.
+pub(crate) async fn play_without_host(
+    site: &ClusterSite,
+    run: &Arc<RecordedRun>,
+    request: &kopsrun_runner::PlaybookRequest,
+    host: &str,
+    what: &str,
+) -> Result<(), StepFailure> {
+    watch_play(site, run, request, (host, what), true).await
+}
+
+async fn watch_play(
+    site: &ClusterSite,
+    run: &Arc<RecordedRun>,
+    request: &kopsrun_runner::PlaybookRequest,
+    (host, what): (&str, &str),
+    needs_delegates: bool,
+) -> Result<(), StepFailure> {
     let watch = Arc::new(FailureWatch {
         run: Arc::clone(run),
         failed: Mutex::default(),
+        unreached_delegate: OnceLock::new(),
     });
     let sink: Arc<dyn EventSink> = Arc::clone(&watch) as Arc<dyn EventSink>;
     let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
         .await
         .map_err(|error| faults(&error))?;
+    if let Some(why) = watch.unreached_delegate.get().filter(|_| needs_delegates) {
+        return Err(StepFailure::new(format!("{what}: {why}")));
+    }
     match summary.exit_code {
         0 => Ok(()),
         _ => Err(watch.failure(host, what)),
@@ -141,6 +166,7 @@ fn faults(error: &PlayError) -> StepFailure {
 struct FailureWatch {
     run: Arc<RecordedRun>,
     failed: Mutex<BTreeSet<(String, String)>>,
+    unreached_delegate: OnceLock<String>,
 }
 
 impl FailureWatch {
@@ -157,6 +183,20 @@ impl FailureWatch {
     }
 
     fn notice(&self, event: &RunEvent) {
+        if let RunEvent::HostResult {
+            task,
+            result,
+            message,
+            delegate,
+            ..
+        } = event
+            && result["unreachable"] == true
+            && !delegate.is_none()
+        {
+            let why = message.as_deref().unwrap_or("unreachable");
+            self.unreached_delegate
+                .get_or_init(|| format!("'{task}': {why}"));
+        }
         if let RunEvent::HostResult {
             task,
             status: TaskStatus::Failed | TaskStatus::Unreachable,

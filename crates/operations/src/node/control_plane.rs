@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, pki::port_certificate, quote};
+use kopsrun_health::api_server;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -84,14 +85,8 @@ impl ControlPlane {
             return Some(format!("{name} doesn't run"));
         }
         let (address, port) = self.api.as_ref()?;
-        match port_certificate::status(remote, address, *port, "/readyz").await {
-            // Where nobody may ask without a name, an answer is all there is.
-            Some(200 | 401 | 403) => None,
-            Some(status) => Some(format!(
-                "the API server isn't ready: /readyz gives {status}"
-            )),
-            None => Some(format!("the API server doesn't answer at port {port}")),
-        }
+        let status = port_certificate::status(remote, address, *port, api_server::PATH).await;
+        api_server::why_not_ready(status).map(|why| format!("the API server at port {port} {why}"))
     }
 
     /// The certificate that its API server shows.

@@ -4,8 +4,8 @@ use super::facts::{
     CertificateLocation, LeafCertificate, RenewIntent, RenewOptions, SigningAuthority,
 };
 use super::{COMMAND, INTENT};
-use crate::checks::run_identity;
 use crate::certs::list_certs;
+use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use base64::Engine as _;

@@ -7,6 +7,7 @@ use crate::node::rewrite_settings::HostSubstitution;
 use crate::{certs::list_certs, certs::sign_certs};
 use base64::Engine as _;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{FileRights, HostFile, KeyState, key_of};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -90,7 +91,11 @@ fn is_valid_certificate(
     let Some(issued) = IssuedCertificate::read(certificate) else {
         return false;
     };
-    issued.signed_by(&sibling.authority)
+    let covers =
+        |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
+    // The machine may have had another address.
+    (!covers(&sibling.of.der, &adoption.from.address) || covers(&issued.der, &adoption.to.address))
+        && issued.signed_by(&sibling.authority)
         && issued.subject == adoption.name(&sibling.of.subject)
         && issued.not_after > Timestamp::now() + LEAST
         && key_of(certificate, key) == KeyState::Match

@@ -1,9 +1,9 @@
 //! What people have put on a node, and what a new one in its place gets again.
 
 use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
 use crate::node::{self, maintenance_cordon, parse_labels};
 use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, taints};
-use kopsrun_language::inventory::Inventory;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,6 +22,8 @@ const PLANE: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
+/// What installers call the role of any worker.
+const WORKER: [&str; 2] = ["worker", "node"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct NodeMarks {
@@ -47,11 +49,20 @@ impl NodeMarks {
         }
     }
 
-    /// What a new node of the same kind gets: the role, and what keeps others' pods off it.
+    /// What a new node of the same kind gets: the role, and what keeps pods off a control plane. A special role, such as `ingress`, is
+    /// for the inventory to give.
     pub(super) fn role_of(node: &Node) -> Self {
         let mut marks = Self::from_node(node);
-        marks.labels.retain(|key, _| key.starts_with(ROLE));
-        marks.taints.retain(|taint| taint.key.starts_with(ROLE));
+        let is_general = |key: &str| {
+            PLANE.contains(&key)
+                || key
+                    .strip_prefix(ROLE)
+                    .is_some_and(|role| WORKER.contains(&role))
+        };
+        marks.labels.retain(|key, _| is_general(key));
+        marks
+            .taints
+            .retain(|taint| PLANE.contains(&taint.key.as_str()));
         marks
     }
 
@@ -78,12 +89,11 @@ impl NodeMarks {
     /// With those that the inventory gives the host, as kubespray's do: `node_labels`, `node_taints`.
     pub(super) fn with_inventory(
         mut self,
-        inventory: &Inventory,
+        site: &ClusterSite,
         host: &str,
     ) -> Result<Self, StepFailure> {
-        let vars = inventory.vars(host);
-        let told = |name: &str| vars.get(name).map(|var| var.value.to_json());
-        if let Some(serde_json::Value::Object(labels)) = told("node_labels") {
+        let told = |name| (site.value)(host, name);
+        if let Some(serde_json::Value::Object(labels)) = told("node_labels")? {
             for (key, value) in labels {
                 let value = value
                     .as_str()
@@ -91,7 +101,7 @@ impl NodeMarks {
                 self.labels.insert(key, value);
             }
         }
-        if let Some(serde_json::Value::Array(more)) = told("node_taints") {
+        if let Some(serde_json::Value::Array(more)) = told("node_taints")? {
             let more = more
                 .iter()
                 .filter_map(|taint| taint.as_str().map(str::to_owned));
@@ -150,13 +160,13 @@ mod tests {
     fn only_what_people_put_there_comes_back() {
         let node: Node = serde_json::from_value(json!({
             "metadata": { "name": "a", "labels": {
-                "kubernetes.io/hostname": "a", "disk": "ssd", "node-role.kubernetes.io/control-plane": "",
+                "kubernetes.io/hostname": "a", "node-role.kubernetes.io/ingress": "", "node-role.kubernetes.io/control-plane": "",
                 "node.kubernetes.io/exclude-from-external-load-balancers": "kopsrun",
             } },
             "spec": { "taints": [
                 { "key": "node.kubernetes.io/unreachable", "effect": "NoExecute" },
                 { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" },
-                { "key": "gpu", "value": "1", "effect": "NoSchedule" },
+                { "key": "node-role.kubernetes.io/ingress", "value": "1", "effect": "NoSchedule" },
             ] },
         }))
         .expect("a node");

@@ -23,7 +23,10 @@ use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
-use crate::node::api_route::{self, move_endpoint::EndpointChange};
+use crate::node::api_route::{
+    self, former_address,
+    move_endpoint::{EndpointChange, LeavingPlane},
+};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
 use crate::node::{self, readiness};
@@ -71,6 +74,9 @@ pub(crate) struct ReplacedNode {
     /// The id of its object: one that has another is the new node.
     pub(crate) uid: String,
     marks: NodeMarks,
+    /// Its InternalIPs.
+    #[serde(default)]
+    addresses: Vec<String>,
 }
 
 /// Add the nodes, or go on with a run that was interrupted: both look at the live cluster and do what is missing.
@@ -122,34 +128,27 @@ pub async fn run(
             .machine
             .followed_by(joining.kubelet)
             .followed_by(joining.node);
-        part = match options
-            .nodes
-            .iter()
-            .find(|host| node::planes(site).contains(host))
-        {
-            Some(plane) => {
-                let balancers = UpdateBalancers {
-                    site: site.clone(),
-                    run: Arc::clone(run),
-                    without: None,
-                    with: Some(plane.clone()),
-                };
-                move_endpoint::build_steps(site, &kube, (None, Some(plane)), stop)
-                    .await?
-                    .followed_by(part)
-                    .ends_with(Some(balancers.step()))
-            }
-            None => api_route::notes(site).await.followed_by(part),
-        };
+        let planes = node::planes(site);
+        if let Some(plane) = options.nodes.iter().find(|host| planes.contains(host)) {
+            let balancers = UpdateBalancers {
+                site: site.clone(),
+                run: Arc::clone(run),
+                without: None,
+                with: Some(plane.clone()),
+                later: None,
+                former: BTreeSet::new(),
+            };
+            part = move_endpoint::build_steps(site, &kube, (None, Some(plane)), stop)
+                .await?
+                .followed_by(part)
+                .ends_with(Some(balancers.step()));
+        }
         for host in &options.nodes {
-            let of = (COMMAND, host.as_str());
-            part = part.ends_with(hooks::step(
-                &options.hooks,
-                HookMoment::After,
-                site,
-                run,
-                of,
-            )?);
+            let hook = |moment| hooks::step(&options.hooks, moment, site, run, (COMMAND, host));
+            part = PlanPart::default()
+                .ends_with(hook(HookMoment::Before)?)
+                .followed_by(part)
+                .ends_with(hook(HookMoment::After)?);
         }
         let names = options.nodes.join(", ");
         let manner = RunManner {
@@ -205,12 +204,22 @@ pub(crate) async fn build_steps(
         )
         .hint("name one host, wait until it serves, then the next"));
     }
-    let (mut peer, peer_node, compared) = peer(site, hosts, plane, all).await?;
-    if let Some(replaced) =
-        replaced.filter(|host| planes.contains(host) && **host != peer.remote.name)
-        && let Some(change) = EndpointChange::away_from(site, replaced).await
+    let (mut peer, peer_node, compared) = peer(site, hosts, (plane, replaced), all).await?;
+    if let Some(before) =
+        before.filter(|old| planes.contains(&old.node) && old.node != peer.remote.name)
     {
-        peer.follow(&change, !hosts.contains(replaced));
+        let stays = hosts.contains(&before.node);
+        let former = match stays {
+            true => before.former_addresses(site).await,
+            false => BTreeSet::new(),
+        };
+        let leaving = LeavingPlane {
+            host: &before.node,
+            former: &former,
+        };
+        if let Some(change) = EndpointChange::away_from(site, leaving).await {
+            peer.follow(&change, !stays || !former.is_empty());
+        }
     }
     // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
     if !plane
@@ -237,11 +246,13 @@ pub(crate) async fn build_steps(
             )
         }
     };
-    let looked = join_all(
-        hosts
-            .iter()
-            .map(|host| new_node(site, host, &marks, all, &peer)),
-    );
+    let looked = join_all(hosts.iter().map(|host| async {
+        let new_node = new_node(site, host, &marks, all, &peer).await?;
+        if provisioner == NodeProvisioner::Binaries {
+            node_names::check_hostname(&new_node, &peer).await?;
+        }
+        Ok::<_, StepFailure>(new_node)
+    }));
     let (mut new_nodes, mut wrong) = (Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(looked.await) {
         match result {
@@ -298,16 +309,18 @@ pub(crate) async fn build_steps(
 async fn peer(
     site: &ClusterSite,
     hosts: &[String],
-    plane: bool,
+    (plane, replaced): (bool, Option<&String>),
     all: &[Node],
 ) -> Result<(TemplateNode, Node, Vec<String>), StepFailure> {
     let planes = node::planes(site);
     let inventory = site.inventory.hosts();
     let known = inventory.iter().map(ToString::to_string);
     // A first worker is made as the control plane's kubelets are.
-    let (alike, others): (Vec<String>, Vec<String>) = known
+    let (mut alike, others): (Vec<String>, Vec<String>) = known
         .filter(|host| !hosts.contains(host))
         .partition(|host| planes.contains(host) == plane);
+    // The one that leaves is the last choice: a later run couldn't read it, and would set the new node up again after another.
+    alike.sort_by_key(|host| Some(host) == replaced);
     let others = if plane { Vec::new() } else { others };
     let choose = |read: &[(TemplateNode, Node)]| {
         let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
@@ -457,7 +470,7 @@ async fn new_node(
         who,
         remote,
         id: look.id,
-        marks: marks.clone().with_inventory(&site.inventory, host)?,
+        marks: marks.clone().with_inventory(site, host)?,
     })
 }
 
@@ -493,11 +506,24 @@ pub(crate) fn state_before_replacement(
                 .and_then(|node| node.metadata.uid.clone())
                 .unwrap_or_default(),
             marks: now.map(NodeMarks::from_node).unwrap_or_default(),
+            addresses: now
+                .into_iter()
+                .flat_map(node::internal_addresses)
+                .map(str::to_owned)
+                .collect(),
         },
     }
 }
 
 impl ReplacedNode {
+    /// Those that it had, if the machine that has its name now has others.
+    pub(crate) async fn former_addresses(&self, site: &ClusterSite) -> BTreeSet<String> {
+        match site.host(&self.node).await {
+            Ok(machine) => former_address::find(site, &machine, self.addresses.clone()).await,
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
     /// To be written down before the first change.
     pub(crate) fn as_run_file(&self) -> (&'static str, Vec<u8>) {
         (BEFORE, serde_json::to_vec_pretty(self).unwrap_or_default())

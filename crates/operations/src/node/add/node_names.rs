@@ -1,5 +1,6 @@
 //! What Kubernetes calls a machine, which needn't be what the inventory does.
 
+use super::join_context::NewNode;
 use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -74,6 +75,31 @@ pub(super) async fn of_new_machine(
         address,
         second_address,
     })
+}
+
+/// Where kubelets take the name of their node from the hostname, the settings that are copied can't give another.
+pub(super) async fn check_hostname(
+    new_node: &NewNode,
+    peer: &TemplateNode,
+) -> Result<(), StepFailure> {
+    let overrides =
+        |text: &str| text.contains("hostname-override") || text.contains("hostnameOverride");
+    let mut files = peer.files.values();
+    if files.any(|file| overrides(&String::from_utf8_lossy(file.bytes.expose()))) {
+        return Ok(());
+    }
+    let (own, of_peer) = tokio::try_join!(
+        new_node.remote.script(HOSTNAME),
+        peer.remote.script(HOSTNAME)
+    )?;
+    let name = &new_node.who.name;
+    match of_peer == peer.who.name && own != *name {
+        true => Err(StepFailure::new(format!(
+            "its kubelet would call the node {own:?}, by its hostname, and not {name}"
+        ))
+        .hint(format!("on the machine: hostnamectl set-hostname {name}"))),
+        false => Ok(()),
+    }
 }
 
 /// The machine gets a certificate for it, so it mustn't be another's.

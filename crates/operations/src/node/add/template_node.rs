@@ -4,6 +4,7 @@
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::node::api_route::move_endpoint::EndpointChange;
+use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
@@ -184,7 +185,8 @@ fn cluster_paths(text: &str) -> BTreeSet<String> {
 /// Looks and changes nothing.
 fn script(services: &[&str]) -> String {
     format!(
-        r#"program() {{
+        r#"{SHA256}
+program() {{
   [ ! -L "$1" ] || {{ echo "link $1 $(readlink "$1")"; set -- "$(readlink -f "$1")"; }}
   [ ! -f "$1" ] || echo "program $1"
 }}
@@ -203,7 +205,7 @@ for u in {}; do
 done
 for x in "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; done
 }} | sort -u | while read -r kind a b; do
-  if [ "$kind" = program ]; then h=$(sha256sum "$a") && echo "program $a ${{h%% *}}"; else echo "$kind $a $b"; fi
+  if [ "$kind" = program ]; then h=$(sha256 "$a") && echo "program $a $h"; else echo "$kind $a $b"; fi
 done
 for f in /etc/kubernetes/manifests/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
 [ ! -L /etc/kubernetes/pki ] || echo "link /etc/kubernetes/pki $(readlink /etc/kubernetes/pki)"

@@ -23,8 +23,8 @@ impl JoinContext {
         for new_node in new_nodes {
             let host = &new_node.host;
             let is_member = replace::is_member(&self.site, host);
-            // A voter that is taken away half-way would cost more than it does as it is.
-            told.push(match is_member && self.peer.etcd_pod {
+            // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
+            told.push(match (is_member || self.plane) && self.peer.etcd_pod {
                 true => format!(
                     "the kubelet of {host} goes on, which runs its member of etcd (kopsrun remove-node {host} removes both)"
                 ),

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 /// <https://github.com/kubernetes-sigs/kubespray/tree/master/roles/kubernetes/node/templates/loadbalancer>
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 /// Variables of the inventory by which balancers may know a host, as kubespray chooses them.
-pub(super) const KINDS: [&str; 3] = ["access_ip", "ip", "ansible_host"];
+pub(super) const KINDS: [&str; 5] = ["access_ip", "ip", "access_ip6", "ip6", "ansible_host"];
 /// Gives `$file` the content of `$new`. It stays the same file, because a pod may have it and not its directory. Both balancers read their
 /// settings anew on a signal to their first process, and keep the connections that they have. Of those in containers only the ones
 /// that read this very file are meant.
@@ -42,6 +42,10 @@ pub(crate) struct UpdateBalancers {
     /// A host that is none of the control plane when it is over, and one that has become one.
     pub(crate) without: Option<String>,
     pub(crate) with: Option<String>,
+    /// A host that doesn't serve yet: its line is neither added nor removed.
+    pub(crate) later: Option<String>,
+    /// Addresses that a control-plane node had, and the inventory has no more.
+    pub(crate) former: BTreeSet<String>,
 }
 
 /// A control plane as balancers may know it.
@@ -148,11 +152,28 @@ fn rewrite_upstreams(
 
 impl UpdateBalancers {
     pub(crate) fn step(self) -> Box<dyn OperationStep> {
-        StepDefinition::new("balancers", Self::check_balancers, Self::point)
-            .title("Tell the nodes' balancers where the API servers are")
+        let (id, title) = match (&self.later, &self.without) {
+            (Some(_), Some(host)) => (
+                "balancers-before",
+                format!("Take {host} out of the nodes' balancers"),
+            ),
+            _ => (
+                "balancers",
+                "Tell the nodes' balancers where the API servers are".to_owned(),
+            ),
+        };
+        StepDefinition::new(id, Self::check_balancers, Self::point)
+            .title(title)
             .sentence("nginx or haproxy on each node, where there is one, one node after the other")
             .undo(Self::undo)
+            .undo_only_if(|work| !work.follows_member())
             .bind_context(&Arc::new(self))
+    }
+
+    /// A member of etcd has moved, for good: the API server beside the old one may have ended with it.
+    fn follows_member(&self) -> bool {
+        let moved = self.with.as_ref().and(self.without.as_ref());
+        moved.is_some_and(|old| node::replace::is_member(&self.site, old))
     }
 
     async fn undo(&self) -> Result<String, StepFailure> {
@@ -169,6 +190,7 @@ impl UpdateBalancers {
     fn planes(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
         let mut hosts: BTreeSet<String> = node::planes(&self.site).into_iter().collect();
         hosts.extend(self.with.iter().chain(&self.without).cloned());
+        hosts.retain(|host| Some(host) != self.later.as_ref());
         let address = |host: &String, kind: &str| {
             let told = (self.site.variable)(host, kind);
             let told = told.filter(|text| text.parse::<std::net::IpAddr>().is_ok());
@@ -178,7 +200,17 @@ impl UpdateBalancers {
             name: host.clone(),
             addresses: KINDS.map(|kind| address(host, kind)),
         });
-        let known = known.collect();
+        let former = self.former.iter().map(|address| BackendHost {
+            name: String::new(),
+            addresses: KINDS.map(|kind| {
+                if kind == "ip" {
+                    address.clone()
+                } else {
+                    String::new()
+                }
+            }),
+        });
+        let known = known.chain(former).collect();
         hosts.retain(|host| Some(host) != self.without.as_ref());
         (known, hosts)
     }
@@ -189,7 +221,7 @@ impl UpdateBalancers {
     ) -> (Vec<(RemoteHost, String, HostFile, String)>, Vec<String>) {
         let (known, wanted) = self.planes();
         let mut hosts = node::workers(&self.site);
-        hosts.extend(known.iter().map(|plane| plane.name.clone()));
+        hosts.extend(wanted.iter().cloned());
         hosts.sort();
         hosts.dedup();
         hosts.retain(|host| Some(host) != self.without.as_ref());
@@ -284,7 +316,13 @@ mod tests {
     fn planes(all: &[u8]) -> Vec<BackendHost> {
         let plane = |n: &u8| BackendHost {
             name: format!("cp{n}"),
-            addresses: [String::new(), format!("10.0.0.{n}"), format!("1.1.1.{n}")],
+            addresses: [
+                String::new(),
+                format!("10.0.0.{n}"),
+                String::new(),
+                format!("fd00::{n}"),
+                format!("1.1.1.{n}"),
+            ],
         };
         all.iter().map(plane).collect()
     }
@@ -317,6 +355,11 @@ mod tests {
         assert_eq!(
             rewrite_upstreams(public, &planes(&[1, 3]), &names(&[3])).as_deref(),
             Some("  server 1.1.1.3:6443;\n")
+        );
+        assert_eq!(
+            rewrite_upstreams("server [fd00::1]:6443;\n", &planes(&[1, 3]), &names(&[3]))
+                .as_deref(),
+            Some("server [fd00::3]:6443;\n")
         );
         for name in ["cp1", "master1", "10.0.0.1"] {
             let haproxy = format!("backend api\n  server {name} 10.0.0.1:6443 check verify none\n");

@@ -2,17 +2,18 @@
 
 pub(crate) mod balancers;
 pub(crate) mod former_address;
+pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;
 mod virtual_address;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
 use crate::node;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, PORT};
 use kopsrun_cluster::pki::port_certificate;
+use kopsrun_health::api_server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,10 +22,13 @@ use std::time::Duration;
 const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
 for f in /etc/kubernetes/*.conf; do echo "server $(server "$f")"; done
 s=$(server /etc/kubernetes/kubelet.conf); echo "kubelet $s"; s=${s#*://}
-getent ahosts "${s%:*}" | sed 's/ .*//; s/^/resolves /'
+s=${s%:*}; s=${s#\[}; getent ahosts "${s%]}" | sed 's/ .*//; s/^/resolves /'
 sed -nE 's/^\s*server\s+(\S+\s+)?(\S+:[0-9]+).*/backend \2/p' /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg 2>/dev/null
 [ ! -e /run/kopsrun-endpoint ] || echo "restart due"
 exit 0"#;
+
+/// For a host to connect, and again to answer, where its route is only shown.
+const PATIENCE: Duration = Duration::from_secs(4);
 
 /// What one node knows.
 pub(crate) struct NodeRoute {
@@ -78,12 +82,10 @@ fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Through TLS: a balancer takes every connection. Where nobody may ask without a name, a refusal is an answer.
+/// Through TLS: a balancer takes every connection.
 pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
-    matches!(
-        port_certificate::status(from, host, port, "/readyz").await,
-        Some(200 | 401 | 403)
-    )
+    let status = port_certificate::status(from, host, port, api_server::PATH).await;
+    api_server::why_not_ready(status).is_none()
 }
 
 impl NodeRoute {
@@ -92,10 +94,12 @@ impl NodeRoute {
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
+        // kubespray's balancers listen at the port of the API servers, whichever that is.
+        let ports = [Some(PORT), kubelet.as_ref().map(|(_, port)| *port)];
         let targets: BTreeSet<String> = match is_local {
             true => all("backend ")
                 .filter_map(host_and_port)
-                .filter(|(_, port)| *port == PORT)
+                .filter(|(_, port)| ports.contains(&Some(*port)))
                 .map(|(host, _)| host)
                 .collect(),
             false => all("resolves ").map(str::to_owned).collect(),
@@ -206,19 +210,23 @@ pub(crate) async fn read_all(
     (read.into_iter().flatten().collect(), closed)
 }
 
-/// How nodes reach the API server, and how their balancers differ from the control plane. Only for people to read, so hosts that
-/// are slow are left out.
-pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let planes = node::planes(site);
-    let hosts: BTreeSet<String> = node::workers(site)
-        .into_iter()
-        .chain(planes.clone())
-        .collect();
+/// Only for people to read, so hosts that are slow are left out.
+async fn read_quickly(site: &ClusterSite) -> Vec<NodeRoute> {
+    let hosts = node::workers(site).into_iter().chain(node::planes(site));
+    let hosts: BTreeSet<String> = hosts.collect();
     let read = hosts.iter().map(|host| async move {
-        let remote = site.host_within(host, Duration::from_secs(4)).await?.ok()?;
-        NodeRoute::read(remote).await.ok()
+        let remote = site.host_within(host, PATIENCE).await?.ok()?;
+        tokio::time::timeout(PATIENCE, NodeRoute::read(remote))
+            .await
+            .ok()?
+            .ok()
     });
-    let routes: Vec<NodeRoute> = join_all(read).await.into_iter().flatten().collect();
+    join_all(read).await.into_iter().flatten().collect()
+}
+
+/// How nodes reach the API server, and how their balancers differ from the control plane.
+pub async fn summary(site: &ClusterSite) -> Vec<String> {
+    let (routes, planes) = (read_quickly(site).await, node::planes(site));
     let mut lines = describe(site, &routes);
     let problems: BTreeMap<String, &String> = routes
         .iter()
@@ -232,9 +240,9 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
     lines
 }
 
-/// For a plan that changes no route.
-pub(crate) async fn notes(site: &ClusterSite) -> PlanPart {
-    PlanPart::new(summary(site).await, Vec::new())
+/// How nodes reach the API server, for every plan.
+pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
+    describe(site, &read_quickly(site).await)
 }
 
 /// A line for each way that nodes take.

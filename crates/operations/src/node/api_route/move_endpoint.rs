@@ -3,7 +3,7 @@
 
 use super::url_host;
 use super::virtual_address;
-use super::{NodeRoute, cluster_endpoint, describe, host_and_port, is_ready, names_of, read_all};
+use super::{NodeRoute, cluster_endpoint, host_and_port, is_ready, names_of, read_all};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::poll::poll_until;
@@ -39,6 +39,31 @@ for part in kubelet kube-proxy kube-controller-manager kube-scheduler; do
   else pkill --ns 1 --nslist net -x "$(printf %.15s $part)" || true; fi; done
 rm -f $due"#;
 
+/// A control-plane node whose address leaves.
+#[derive(Clone, Copy)]
+pub(crate) struct LeavingPlane<'a> {
+    pub(crate) host: &'a str,
+    /// Where the host stays in the inventory with another address: those that it had. Else empty.
+    pub(crate) former: &'a BTreeSet<String>,
+}
+
+impl<'a> LeavingPlane<'a> {
+    pub(crate) fn with_all_addresses(host: &'a str) -> Self {
+        static NONE: BTreeSet<String> = BTreeSet::new();
+        Self {
+            host,
+            former: &NONE,
+        }
+    }
+
+    pub(super) fn names(self, site: &ClusterSite) -> BTreeSet<String> {
+        match self.former.is_empty() {
+            true => names_of(site, self.host),
+            false => self.former.clone(),
+        }
+    }
+}
+
 /// The names of a host that leaves, and the address that takes their place.
 pub(crate) struct EndpointChange {
     old: BTreeSet<String>,
@@ -47,10 +72,10 @@ pub(crate) struct EndpointChange {
 
 impl EndpointChange {
     /// To the first other control-plane node whose API server is ready and has a certificate for its address. None: there is none.
-    pub(crate) async fn away_from(site: &ClusterSite, leaving: &str) -> Option<Self> {
+    pub(crate) async fn away_from(site: &ClusterSite, leaving: LeavingPlane<'_>) -> Option<Self> {
         for host in node::planes(site)
             .into_iter()
-            .filter(|host| host != leaving)
+            .filter(|host| host != leaving.host)
         {
             if let Some(new) = node::address(site, &host)
                 && let Ok(remote) = site.host(&host).await
@@ -62,7 +87,7 @@ impl EndpointChange {
                     .is_some_and(|certificate| certificate.covers_host(&new))
             {
                 return Some(Self {
-                    old: names_of(site, leaving),
+                    old: leaving.names(site),
                     new,
                 });
             }
@@ -120,21 +145,31 @@ struct EndpointMove {
     stop: CancellationToken,
 }
 
-/// What a plan says of the nodes' routes when a control-plane node leaves or comes, and the step that changes them.
+/// What people have to change when a control-plane node leaves or comes, and the steps that change the rest.
 ///
 /// # Errors
 /// A node would lose the last address that it knows.
 pub(crate) async fn build_steps(
     site: &ClusterSite,
     kube: &KubeClient,
-    (leaving, coming): (Option<&str>, Option<&str>),
+    (leaving, coming): (Option<LeavingPlane<'_>>, Option<&str>),
     stop: &CancellationToken,
 ) -> Result<PlanPart, StepFailure> {
-    let (routes, closed) = read_all(site, leaving).await;
-    let mut notes = describe(site, &routes);
+    let (routes, closed) = read_all(site, leaving.map(|plane| plane.host)).await;
+    let mut notes = Vec::new();
     let successor = coming.and_then(|host| node::address(site, host));
-    if routes.iter().any(|route| route.is_external(site)) {
-        let gone = leaving.and_then(|host| node::address(site, host));
+    let old = leaving.map(|plane| plane.names(site)).unwrap_or_default();
+    if routes
+        .iter()
+        .any(|route| route.is_external(site) && !route.targets.is_subset(&old))
+    {
+        let gone = leaving.and_then(|plane| {
+            plane
+                .former
+                .first()
+                .cloned()
+                .or_else(|| node::address(site, plane.host))
+        });
         notes.extend(
             gone.map(|address| format!("kopsrun can't change that balancer: take {address} out of it (a hook can: --before-node)")),
         );
@@ -144,11 +179,11 @@ pub(crate) async fn build_steps(
             )
         }));
     }
-    let Some(leaving) = leaving else {
+    let Some(plane) = leaving else {
         return Ok(PlanPart::new(notes, Vec::new()));
     };
-    let change = EndpointChange::away_from(site, leaving).await;
-    if let Some(why) = cut_off(site, kube, leaving, &routes, change.is_some()).await? {
+    let (leaving, change) = (plane.host, EndpointChange::away_from(site, plane).await);
+    if let Some(why) = cut_off(site, kube, plane, &routes, change.is_some()).await? {
         // With an API server that is dead, nobody has anything left to lose.
         if api::answers(site, leaving).await {
             return Err(why);
@@ -179,7 +214,11 @@ pub(crate) async fn build_steps(
             .sentence(sentence)
             .bind_context(&Arc::new(work))
     });
-    let hand_over = virtual_address::step(site, leaving, routes, stop).await?;
+    let hand_over = match plane.former.is_empty() {
+        true => virtual_address::step(site, leaving, routes, stop).await?,
+        // The machine that has its name is the successor.
+        false => None,
+    };
     Ok(PlanPart::new(notes, Vec::new())
         .ends_with(hand_over)
         .ends_with(step))
@@ -189,11 +228,11 @@ pub(crate) async fn build_steps(
 async fn cut_off(
     site: &ClusterSite,
     kube: &KubeClient,
-    leaving: &str,
+    plane: LeavingPlane<'_>,
     routes: &[NodeRoute],
     can_move: bool,
 ) -> Result<Option<StepFailure>, StepFailure> {
-    let old = names_of(site, leaving);
+    let (leaving, old) = (plane.host, plane.names(site));
     if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
     {
         return Ok(Some(

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 /// kube-vip's manifest lies one folder higher while it is stopped.
 const FIND: &str = "ls /etc/keepalived/keepalived.conf /etc/kubernetes/manifests/kube-vip.y*ml /etc/kubernetes/kube-vip.y*ml.stopped 2>/dev/null; exit 0";
 const RUNS: &str = "ls /etc/kubernetes/manifests/kube-vip.y*ml 2>/dev/null; ! systemctl is-active -q keepalived || echo keepalived; exit 0";
-const STOP: &str = r#"set -e; cd /etc/kubernetes
+pub(super) const STOP: &str = r#"set -e; cd /etc/kubernetes
 ! systemctl is-active -q keepalived || { : >keepalived.stopped; systemctl disable -q --now keepalived; }
 for f in manifests/kube-vip.y*ml; do [ ! -e "$f" ] || mv -T "$f" "${f#*/}.stopped"; done"#;
 const START: &str = r#"set -e; cd /etc/kubernetes

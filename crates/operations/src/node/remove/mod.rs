@@ -17,9 +17,9 @@ use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::node::api_route;
 use crate::node::api_route::balancers::UpdateBalancers;
-use crate::node::api_route::move_endpoint;
+use crate::node::api_route::keepalived_peers;
+use crate::node::api_route::move_endpoint::{self, LeavingPlane};
 use crate::node::drain::{self, capacity};
 use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
 use crate::{checks::concurrent_maintenance, checks::recent_backup, node::replace};
@@ -32,6 +32,7 @@ use kopsrun_cluster::kube::{
 };
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -174,6 +175,11 @@ pub(crate) async fn build_steps(
     if facts.machine_is_gone() {
         // What was on the machine is lost, whoever agrees.
         (options.drain.emptydir, options.drain.unmanaged) = (true, true);
+        // An external balancer still has to forget it. Another machine at its address isn't meant.
+        options.hooks.machine_is_off = true;
+        if facts.other_machine || !facts.in_inventory {
+            options.hooks = HookFiles::default();
+        }
     }
     let node = facts.node.clone();
     let work = Arc::new(RemoveContext {
@@ -203,31 +209,34 @@ pub(crate) async fn build_steps(
         run: Arc::clone(run),
         without: Some(work.options.node.clone()),
         with: None,
+        later: None,
+        former: BTreeSet::new(),
     });
-    // A machine that has gone runs nobody's tasks.
     let (hooks, of) = (&work.options.hooks, (REMOVE, work.options.node.as_str()));
-    let hook = match work.remote {
-        Some(_) => hooks::step(hooks, HookMoment::Before, site, run, of)?,
-        None => None,
-    };
+    let hook = |moment| hooks::step(hooks, moment, site, run, of);
     let steps = plan
         .steps
         .iter()
         .map(|action| steps::step(*action, &node).bind_context(&work));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
-    let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook);
+    let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook(HookMoment::Before)?);
+    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.options.node), None);
     if leaves {
+        peers = keepalived_peers::step(site, leaving, None).await;
         part = part.followed_by(
-            move_endpoint::build_steps(site, kube, (Some(&work.options.node), None), stop).await?,
+            move_endpoint::build_steps(site, kube, (Some(leaving), None), stop).await?,
         );
-    } else if !work.options.replaced && work.options.goal == RemoveGoal::Remove {
-        part = part.followed_by(api_route::notes(site).await);
     }
     let part = part
         .ends_with(balancers)
         .followed_by(PlanPart::new(Vec::new(), steps.collect()));
-    Ok((part.ends_with(servers), node))
+    Ok((
+        part.ends_with(servers)
+            .ends_with(peers)
+            .ends_with(hook(HookMoment::After)?),
+        node,
+    ))
 }
 
 /// Facts, read now. Changes nothing.

@@ -9,12 +9,13 @@ use super::issue_certificates;
 use super::member_settings::{self, address};
 use super::plan::quorum_lost;
 use super::replace_context::TemplateMember;
-use crate::checks::run_identity;
 use crate::certs::etcd_member_certs;
 use crate::checks::cluster_identity;
+use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::stored_data;
 use crate::node;
 use crate::node::add;
 use futures::future::join_all;
@@ -45,6 +46,8 @@ pub(super) struct ClusterAccess {
     pub(super) closed: BTreeMap<String, StepFailure>,
     /// The new machine shows a key that nobody has confirmed.
     new_key: Option<MachineState>,
+    /// The host, if the machine of the new member has settings of etcd for an address that it has no more.
+    pub(super) moved: Option<String>,
 }
 
 /// Connect to all hosts of the group and to the new machine.
@@ -108,7 +111,18 @@ pub(super) async fn connect(
         }
         failure
     })?;
+    let home = options.target_host();
+    let mut moved = None;
+    if let Some((gate, remote)) = etcd
+        .gates()
+        .find(|gate| gate.host_access.host() == home)
+        .zip(remotes.get(home))
+        && stored_data::has_moved(site, remote, &gate.settings).await
+    {
+        moved = Some(home.to_owned());
+    }
     Ok(ClusterAccess {
+        moved,
         etcd: Arc::new(etcd),
         remotes,
         closed,
@@ -324,7 +338,8 @@ impl ClusterAccess {
         host: &str,
         members: &[EtcdMember],
     ) -> Result<MemberHost, StepFailure> {
-        if let Some(gate) = self.etcd.gates().find(|g| g.host_access.host() == host) {
+        let own = self.etcd.gates().find(|g| g.host_access.host() == host);
+        if let Some(gate) = own.filter(|_| self.moved.as_deref() != Some(host)) {
             let s = &gate.settings;
             if let (Some(name), Some(peer), Some(client)) =
                 (s.name(), s.peer_urls().first(), s.client_urls().first())
@@ -337,7 +352,8 @@ impl ClusterAccess {
                 });
             }
         }
-        let name = (site.variable)(host, "etcd_member_name");
+        let name = own.and_then(|gate| gate.settings.name()).map(str::to_owned);
+        let name = name.or_else(|| (site.variable)(host, "etcd_member_name"));
         let inventory = [
             "etcd_access_address",
             "etcd_address",
@@ -444,6 +460,7 @@ impl ClusterAccess {
         home: &MemberHost,
         template_member: &TemplateMember,
         template_remote: &RemoteHost,
+        was_begun: bool,
     ) -> Result<(CertificateSource, Option<BackupSet>), StepFailure> {
         let ca_path = template_member
             .settings
@@ -496,8 +513,9 @@ impl ClusterAccess {
             },
             Err(why) => why,
         };
-        // A backup that doesn't fit counts as none. What somebody has put on the machine isn't overwritten.
-        if there.as_ref().is_none_or(|wrong| wrong.absent)
+        // A backup that doesn't fit counts as none. What somebody has put on the machine isn't overwritten, but for those of its
+        // old address, which an earlier run may have found.
+        if (self.moved.is_some() || was_begun || there.as_ref().is_none_or(|wrong| wrong.absent))
             && issue_certificates::issue(site, template_member, template_remote, home)
                 .await
                 .is_ok()
@@ -576,7 +594,10 @@ async fn information(
 }
 
 /// The newest set that has this node, and what it has of it.
-async fn from_backup(site: &ClusterSite, node: &str) -> Result<(BackupSet, ArchivedHost), StepFailure> {
+async fn from_backup(
+    site: &ClusterSite,
+    node: &str,
+) -> Result<(BackupSet, ArchivedHost), StepFailure> {
     let set = cluster_identity::newest(site, node, None).await?;
     let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
     let node = node.to_owned();
@@ -652,7 +673,7 @@ pub(super) async fn facts(
     let machine = ground.machine(site, options, &template_member).await;
     let hosts = ground.hosts(site, &members);
     let (certificates, set) = ground
-        .certificates(site, &home, &template_member, &remote)
+        .certificates(site, &home, &template_member, &remote, earlier.is_some())
         .await?;
     let facts = ReplaceFacts {
         static_pod: template_member.service.pod,

@@ -1,10 +1,11 @@
 //! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
 //! in its place with its labels and taints.
 
-use super::{COMMAND, ReplaceOptions};
+use super::{COMMAND, ReplaceOptions, api_routes};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
+use crate::engine::hooks::HookFiles;
 use crate::engine::poll::poll_until;
 use crate::node::{self, maintenance_cordon};
 use crate::{node::add, node::remove};
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 const SILENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What has to be done for the node; none: it is well, or never was one.
+/// What has to be done for the node, and for the balancers that lead to it.
 ///
 /// The first part comes before the member of etcd. As long as that is a service, it is about the machine alone, and can fail without the
 /// cluster noticing.
@@ -30,7 +31,14 @@ pub(super) async fn build_steps(
     member: bool,
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
-) -> Result<Option<(PlanPart, PlanPart)>, StepFailure> {
+) -> Result<(PlanPart, PlanPart), StepFailure> {
+    let former = api_routes::former_addresses(site, options, run, kube).await?;
+    let with_balancers = |(machine, node): (PlanPart, PlanPart)| {
+        (
+            machine,
+            node.ends_with(api_routes::balancers_step(site, options, run, &former)),
+        )
+    };
     let mut all = kube.nodes().await?;
     let now = node::find(site, &all, &options.node).cloned();
     let now = now.as_ref();
@@ -40,17 +48,19 @@ pub(super) async fn build_steps(
         let home = [options.node.clone()];
         // A run that was killed may have left it half.
         return match now.is_some_and(|node| is_ready(node) && !maintenance_cordon::is_held(node)) {
-            true => Ok(None),
+            true => Ok(with_balancers(Default::default())),
             false => add::build_steps(site, &home, None, &all, (run, stop), (kube, patience))
                 .await
-                .map(|joining| Some((joining.machine.followed_by(joining.kubelet), joining.node))),
+                .map(|joining| {
+                    with_balancers((joining.machine.followed_by(joining.kubelet), joining.node))
+                }),
         };
     }
     // A control plane may do without kubelets.
     let planes = node::planes(site);
     let mut others = planes.iter().filter(|host| **host != options.node);
     if member && now.is_none() && !others.any(|host| node::find(site, &all, host).is_some()) {
-        return Ok(None);
+        return Ok(with_balancers(Default::default()));
     }
     let before = add::state_before_replacement(site, run, COMMAND, &options.node, now);
     // An earlier run may have brought the new one in already.
@@ -62,7 +72,14 @@ pub(super) async fn build_steps(
         drain: options.drain.clone(),
         fenced: options.fenced,
         despite_others: options.despite_others,
-        hooks: options.hooks.clone(),
+        hooks: HookFiles {
+            before: options
+                .hooks
+                .before
+                .clone()
+                .filter(|_| !api_routes::hook_comes_first(site, options)),
+            ..HookFiles::default()
+        },
         replaced: true,
         ..remove::RemoveOptions::default()
     };
@@ -75,7 +92,8 @@ pub(super) async fn build_steps(
     if home != options.node {
         let joining =
             add::build_steps(site, &[home], Some(&before), &all, course, (kube, patience)).await?;
-        let mut part = joining.node;
+        let (machine, mut part) =
+            with_balancers((joining.machine.followed_by(joining.kubelet), joining.node));
         if leaves {
             part = part.followed_by(
                 remove::build_steps(site, &leaving, run, stop, kube)
@@ -84,15 +102,22 @@ pub(super) async fn build_steps(
             );
         }
         part.keeps.push(before.as_run_file());
-        return Ok(Some((joining.machine.followed_by(joining.kubelet), part)));
+        return Ok((machine, part));
     }
     let same = match old {
         Some(old) => is_the_same(site, options, old).await?,
         None => false,
     };
+    if let Some(address) = former.first().filter(|_| same) {
+        let node = &options.node;
+        return Err(StepFailure::new(format!(
+            "the control plane of {node} is set up for the address {address}, which its machine has no more"
+        ))
+        .hint(format!("give it {address} back; or install its operating system again, then: kopsrun replace-node {node} --accept-new-host-key {node}")));
+    }
     // Its kubelet runs the member, or stands beside it: to begin anew with it would end the new member.
     if same && member {
-        return Ok(None);
+        return Ok(with_balancers(Default::default()));
     }
     if let Some(old) = old {
         if same && is_ready(old) && !options.in_place {
@@ -127,7 +152,7 @@ pub(super) async fn build_steps(
         node,
     } = joining;
     // What the old node leaves on its own machine is of no use for the new one.
-    Ok(Some(match same || options.in_place {
+    Ok(with_balancers(match same || options.in_place {
         true => (
             PlanPart::default(),
             part.followed_by(machine)

@@ -4,6 +4,7 @@
 //! is level, promote it, verify. What can fail without the cluster noticing (the machine, its certificates) is done
 //! before the first member changes.
 
+mod api_routes;
 mod collect_facts;
 mod facts;
 pub(crate) mod inspect_machine;
@@ -27,16 +28,13 @@ pub(crate) use kubernetes_steps::lacks_node;
 pub use plan::{ReplaceAction, ReplaceOverrides, ReplacePlan, ReplacePlanStep, plan};
 
 use crate::checks::run_identity;
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationStep, StepFailure};
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::node::api_route;
-use crate::node::api_route::balancers::UpdateBalancers;
-use crate::node::api_route::move_endpoint;
 use crate::node::{self, readiness};
 use crate::{checks::recent_backup, node::drain};
 use jiff::{SignedDuration, Timestamp};
@@ -190,7 +188,8 @@ async fn without_member(
 ) -> Result<OperationReport, OperationStop> {
     let (run, stop) = course;
     let work = async {
-        let part = kubernetes_steps::build_steps(site, options, false, course, kube).await?;
+        let (machine, part) =
+            kubernetes_steps::build_steps(site, options, false, course, kube).await?;
         let (node, home) = (&options.node, options.target_host());
         let title = match home == node {
             true => format!("Replace {node}"),
@@ -202,12 +201,11 @@ async fn without_member(
         };
         let of = (COMMAND, home);
         let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
-        let (machine, part) = part.unwrap_or_default();
-        let part = part.ends_with(balancers(site, options, run));
-        let routes = api_routes(site, options, kube, stop).await?;
+        let (routes, last) = api_routes::build_steps(site, options, kube, course).await?;
         let part = routes
             .followed_by(machine)
             .followed_by(part)
+            .ends_with(last)
             .ends_with(hook);
         let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
         if ended.end == RunEnd::Done {
@@ -224,55 +222,13 @@ async fn without_member(
     driver::with_cluster_lock(site, run, options.plan_only, work).await
 }
 
-/// Comes first: the API server of a node that leaves ends with its member of etcd.
-async fn api_routes(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    kube: &KubeClient,
-    stop: &CancellationToken,
-) -> Result<PlanPart, StepFailure> {
-    if !node::planes(site).contains(&options.node) {
-        return Ok(api_route::notes(site).await);
-    }
-    let (node, home) = (options.node.as_str(), options.target_host());
-    let moving = (
-        (node != home).then_some(node),
-        (node != home || options.adds).then_some(home),
-    );
-    move_endpoint::build_steps(site, kube, moving, stop).await
-}
-
-/// Where a control plane came or moved, the nodes' balancers follow.
-fn balancers(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    run: &Arc<RecordedRun>,
-) -> Option<Box<dyn OperationStep>> {
-    let planes = node::planes(site);
-    let home = options.target_host();
-    let is_plane = planes
-        .iter()
-        .any(|host| *host == options.node || host == home);
-    let leaves = options.with.as_ref().map(|_| options.node.clone());
-    // One that stays under its name is no newcomer, who would go again when this is undone.
-    let comes = options.adds || options.with.is_some();
-    is_plane.then(|| {
-        UpdateBalancers {
-            site: site.clone(),
-            run: Arc::clone(run),
-            without: leaves,
-            with: comes.then(|| home.to_owned()),
-        }
-        .step()
-    })
-}
-
 /// What has to be done for the node of Kubernetes that the member's host is, before and after its member.
 async fn kubernetes_steps(
     site: &ClusterSite,
     options: &ReplaceOptions,
     course: (&Arc<RecordedRun>, &CancellationToken),
     ground: &collect_facts::ClusterAccess,
+    may_move: bool,
 ) -> Result<(PlanPart, PlanPart), StepFailure> {
     let note = |text: String| (PlanPart::new(vec![text], Vec::new()), PlanPart::default());
     let kube = match node::open_if_there(site).await {
@@ -292,9 +248,9 @@ async fn kubernetes_steps(
             options.target_host()
         )));
     }
-    let node = kubernetes_steps::build_steps(site, options, true, course, &kube).await?;
-    let (machine, mut part) = node.unwrap_or_default();
-    if options.target_host() != options.node || options.adds {
+    let (machine, mut part) =
+        kubernetes_steps::build_steps(site, options, true, course, &kube).await?;
+    if may_move || options.target_host() != options.node || options.adds {
         let leaves = options.with.as_ref().map(|_| options.node.clone());
         let servers = UpdateApiServers {
             site: site.clone(),
@@ -305,11 +261,13 @@ async fn kubernetes_steps(
         };
         part = part.ends_with(Some(servers.step()));
     }
-    part = part.ends_with(balancers(site, options, course.0));
     let (run, of) = (course.0, (COMMAND, options.target_host()));
     let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
-    let routes = api_routes(site, options, &kube, course.1).await?;
-    Ok((routes.followed_by(machine), part.ends_with(hook)))
+    let (routes, last) = api_routes::build_steps(site, options, &kube, course).await?;
+    Ok((
+        routes.followed_by(machine),
+        part.ends_with(last).ends_with(hook),
+    ))
 }
 
 /// With the cluster's lock in hand: look, decide, ask, do.
@@ -324,6 +282,10 @@ async fn run_locked(
     let (facts, template_member, template_remote, set) =
         collect_facts::facts(site, options, run, &ground).await?;
     let mut overrides = options.overrides();
+    // Its own data are of a member that nobody can reach any more. Other data aren't meant.
+    overrides.discard_data |= ground.moved.as_ref() == Some(&options.node)
+        && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
+            if identity.cluster == facts.view.cluster_id);
     // A healthy member stays where only its node is missing.
     let is_healthy = facts
         .view
@@ -344,7 +306,11 @@ async fn run_locked(
         plan.notes
             .push(format!("the backup {set} is proven and fresh"));
     }
-    let (machine, node) = kubernetes_steps(site, options, (run, stop), &ground).await?;
+    // What an earlier run has removed can't be asked for its address.
+    let may_move = plan.old.as_ref().map_or(facts.earlier.is_some(), |old| {
+        !old.peer_urls.contains(&facts.home.peer_url)
+    });
+    let (machine, node) = kubernetes_steps(site, options, (run, stop), &ground, may_move).await?;
     let names = names(&facts, &plan);
     let title = title(options);
     let definitions = || {
@@ -362,10 +328,16 @@ async fn run_locked(
         ..PlanPart::default()
     }
     .with_intent_file(INTENT, &plan.intent(&facts));
+    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
+    let is_voter = plan.new.as_ref().is_some_and(|new| !new.learner);
     let whole = |member| {
+        let first = machine.followed_by(member);
         PlanPart::new(plan.notes.clone(), Vec::new())
-            .followed_by(machine)
-            .followed_by(member)
+            .followed_by(if is_voter {
+                first.without_undo()
+            } else {
+                first
+            })
             .followed_by(node)
     };
     let manner = RunManner {

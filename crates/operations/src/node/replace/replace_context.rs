@@ -144,7 +144,11 @@ impl ReplaceContext {
         if !look.directory {
             return Ok(Some("the data directory"));
         }
-        let wanted = self.environment().await?;
+        let mut wanted = self.environment().await?;
+        // etcd reads it only without data, and the members may be others by now.
+        if is_new(look.data(), self.new_member().await?.as_ref()) {
+            wanted.shift_remove("ETCD_INITIAL_CLUSTER");
+        }
         let there = etcd_settings::settings(&self.remote)
             .await
             .map_err(|e| StepFailure::new(e.to_string()))?;

@@ -17,7 +17,6 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::report::OperationReport;
 use crate::engine::report::OperationStop;
 use crate::engine::step::StepDefinition;
-use crate::node::api_route;
 use crate::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::node::drain;
 use crate::node::readiness;
@@ -159,7 +158,6 @@ impl RollingContext {
             plan_only: self.options.plan_only,
             yes: self.options.yes,
         };
-        let part = part.followed_by(api_route::notes(&self.site).await);
         let ended =
             driver::plan_confirm_run(&self.site, &self.run, title, part, manner, &self.stop)
                 .await?;

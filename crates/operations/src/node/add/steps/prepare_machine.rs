@@ -4,15 +4,16 @@ use super::names;
 use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::add::credentials;
 use crate::node::add::join_context::{JoinContext, NewNode};
 use crate::node::add::node_files::{NodeFile, files_to_copy};
 use crate::node::add::template_node::NodeProgram;
+use crate::node::add::{credentials, kubeconfig};
 use crate::node::copy_binary;
 use crate::node::provisioner::NodeProvisioner;
 use kopsrun_backup::archive::digest;
 use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, RunEvent};
+use kopsrun_safe_types::secret::Secret;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -51,6 +52,19 @@ impl JoinContext {
             all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
         if self.provisioner == NodeProvisioner::Kubeadm {
             all.retain(|share| !is_kubeadms(share.path()));
+        }
+        // A first worker: kube-proxy of a control-plane node asks the API server beside it, and a worker has none.
+        if !self.plane && crate::node::planes(&self.site).contains(&self.peer.remote.name) {
+            let server = self.cluster(new_node)?.server;
+            for file in &mut all {
+                if let NodeFile::File { path, content, .. } = file
+                    && path.starts_with("/etc/kubernetes/")
+                    && let Ok(text) = str::from_utf8(content.expose())
+                    && let Some(own) = kubeconfig::value(text, "server")
+                {
+                    *content = Secret::new(text.replace(&own, &server).into_bytes());
+                }
+            }
         }
         Ok(all)
     }
@@ -130,7 +144,11 @@ impl JoinContext {
             return Ok(Vec::new());
         }
         let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();
-        let script = format!("sha256sum {} 2>/dev/null; exit 0", paths.join(" "));
+        let script = format!(
+            r#"{}; for p in {}; do echo "$(sha256 "$p")  $p"; done"#,
+            copy_binary::SHA256,
+            paths.join(" ")
+        );
         let there = new_node.remote.script(&script).await?;
         let there: BTreeSet<(&str, &str)> = there
             .lines()

@@ -39,6 +39,10 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
 async fn install_binaries(work: &ReplaceContext) -> Result<String, StepFailure> {
+    let fits = copy_binary::check_same_architecture(&work.template_remote, &work.remote).await;
+    fits.map_err(|why| {
+        why.hint("install the same version of etcd there, or name it: -e etcd_binary=PATH")
+    })?;
     let text = format!("bringing etcd from {}", work.template_member.host);
     work.progress("prepare", text, None, None);
     let (remote, program) = (&work.template_remote, &work.template_member.program);
