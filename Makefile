@@ -62,8 +62,8 @@ test: programs lab  ## the tests; those on real machines make labs of their own 
 
 test-long: export KOPSRUN_EVERY_STEP = 1
 test-long: export KOPSRUN_ANSIBLE = ask
-test-long: MORE = --run-ignored all
-test-long: test  ## the same and more: operations are killed at every boundary between two steps (half an hour longer)
+test-long: MORE = --run-ignored all --profile long
+test-long: test  ## the same and more: operations are killed at every boundary between two steps, in both layouts (hours)
 
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::time::{Duration, Instant};
 
 /// A database of 16 MiB, which a test can fill.
-fn small(lab: &TestLab) {
+pub fn small(lab: &TestLab) {
     for host in ["node1", "node2", "node3"] {
         let script = "sed -i 's/^ETCD_QUOTA_BACKEND_BYTES=.*/ETCD_QUOTA_BACKEND_BYTES=16777216/' /etc/etcd.env; systemctl restart etcd";
         lab.run(&["sh", host, "sh", "-c", script]);
@@ -99,11 +99,16 @@ fn members_are_changed_where_the_quorum_bears_it() {
     assert!(!members.contains("etcd3"), "{members}");
 }
 
-fn space_is_won_back(lab: &TestLab) {
+/// Until the alarm NOSPACE.
+pub fn fill_database(lab: &TestLab) {
     let fill = r#"etcdctl() { ETCDCTL_API=3 /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:2379 --cacert=/etc/ssl/etcd/ssl/ca.pem \
         --cert=/etc/ssl/etcd/ssl/admin-node1.pem --key=/etc/ssl/etcd/ssl/admin-node1-key.pem "$@"; }
         for n in $(seq 60); do head -c 700000 /dev/urandom | base64 -w0 | etcdctl put big 2>&1 | grep -q 'space exceeded' && exit 0; done; exit 1"#;
     lab.run(&["sh", "node1", "bash", "-c", fill]);
+}
+
+fn space_is_won_back(lab: &TestLab) {
+    fill_database(lab);
     lab.kopsrun(&["etcd", "alarms"]).says(2, &["NOSPACE"]);
     lab.kopsrun(&["etcd", "alarms", "--disarm", "--yes"])
         .says(2, &["would come back", "kopsrun etcd reclaim"]);
@@ -115,7 +120,7 @@ fn space_is_won_back(lab: &TestLab) {
         .says(0, &["nothing to do"]);
     lab.succeed(&["etcd", "alarms", "--disarm", "--yes"])
         .says(0, &["no alarm is left"]);
-    lab.run(&["sh", "node1", "bash", "-c", fill]);
+    fill_database(lab);
     lab.follow_hint(
         lab.kopsrun(&["doctor"]).says(2, &["quota of 16 MiB"]),
         "etcd reclaim",

@@ -15,6 +15,7 @@ fn backups_follow_the_cluster_and_not_its_inventory() {
     let set = crate::disasters::proven_set(&lab);
     std::fs::copy(lab.inventory(), lab.home().join("other.yml")).expect("copied");
     assert_eq!(proven_set(&lab, "other.yml"), set);
+    let killed = one_run_at_a_time_through_any_inventory(&lab);
 
     // The same addresses and the same cluster id, another CA.
     lab.run(&["down"]);
@@ -22,6 +23,39 @@ fn backups_follow_the_cluster_and_not_its_inventory() {
     lab.write_inventory();
     lab.succeed(&["etcd", "status"]);
     assert_eq!(proven_set(&lab, "inventory.yml"), Value::Null);
+    assert!(!lab.kopsrun(&["status"]).text().contains(&killed));
+    lab.kopsrun(&["resume", &killed, "--yes"])
+        .says(5, &["was begun on another cluster"]);
+}
+
+/// Without a quorum there is no lock in etcd. Gives the id of a run that is killed.
+fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
+    for host in ["node2", "node3"] {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    let mut first = lab.start(&["etcd", "coldstart", "--yes"]);
+    while !lab.recorded("step_started", "start") {
+        assert!(first.try_wait().expect("a child").is_none(), "it has ended");
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    let run = lab.runs().pop().expect("a run");
+    let id = run
+        .file_name()
+        .expect("a name")
+        .to_string_lossy()
+        .into_owned();
+    let stop = std::process::Command::new("kill")
+        .args(["-STOP", &first.id().to_string()])
+        .status();
+    assert!(stop.expect("kill").success());
+    let second = lab.bare(&["etcd", "coldstart", "--yes", "-i", "other.yml"]);
+    first.kill().expect("SIGKILL");
+    first.wait().expect("it ends");
+    assert!(
+        second.code != 0 && second.text().contains("is locked") && second.text().contains(&id),
+        "{second}"
+    );
+    id
 }
 
 #[test]
@@ -32,4 +66,10 @@ fn cluster_commands_render_groups_and_hostvars() {
         "odd: '{{ 2000 + 222 }}'\nansible_port: \"{{ hostvars[groups['all'][0]].odd }}\"",
     );
     lab.kopsrun(&["doctor"]).says(2, &["2222"]);
+    lab.write(
+        "group_vars/all.yml",
+        "ansible_ssh_common_args: '-J {{ bastion }}'",
+    );
+    lab.kopsrun(&["doctor"])
+        .says(2, &["ansible_ssh_common_args can't be rendered"]);
 }

@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 /// The lab's inventory with other groups, and with more variables for some hosts.
-fn arrange(lab: &TestLab, planes: &[&str], workers: &[&str], more: &[(&str, &str)]) {
+pub fn arrange(lab: &TestLab, planes: &[&str], workers: &[&str], more: &[(&str, &str)]) {
     let known = std::fs::read_to_string(lab.known_hosts()).unwrap_or_default();
     lab.write_inventory();
     // Keys of machines that were replaced since are known already.
@@ -418,6 +418,13 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
             println!("{old} by {new}: {:.0?}", ran.took);
             if index == 0 && with_keepalived {
                 assert!(lab.sh("node2", "ip addr").contains("10.99.0.200"));
+                assert_eq!(
+                    lab.sh(
+                        "node2",
+                        r"grep -x '10\.99\.0\.1.' /etc/keepalived/keepalived.conf"
+                    ),
+                    "10.99.0.17\n10.99.0.13"
+                );
                 lab.sh(
                     "node6",
                     "mv /root/kubelet.conf /etc/kubernetes; systemctl restart kubelet",
@@ -433,37 +440,11 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
     });
 }
 
-#[test]
-#[ignore = "the other layout of what these tests do: make test-long"]
-fn operations_on_kubeadm_are_killed_after_each_step() {
-    let mut cluster = KubeCluster::of_kubeadm("podkills");
-    cluster.0.more(&["node5"]);
-    let lab = &cluster.0;
-    let killed = |line: &str, planes: &[&str], workers: &[&str]| {
-        let begin = Instant::now();
-        lab.kill_after_each_step(&line.split(' ').chain(["--yes"]).collect::<Vec<_>>(), ANEW);
-        println!("{:.0?}: {line}", begin.elapsed());
-        arrange(lab, planes, workers, &[]);
-        ClusterCheck::new(&cluster, planes, &[planes, workers].concat())
-            .with_known_fault(STORED_LEARNER)
-            .assert_healthy(line);
-    };
-    let four = ["node1", "node2", "node3", "node5"];
-    arrange(lab, &PLANES, &["node4"], &[]);
-    killed("remove-node node4", &PLANES, &[]);
-    arrange(lab, &PLANES, &["node4"], &[]);
-    killed("add-node node4", &PLANES, &["node4"]);
-    arrange(lab, &four, &["node4"], &[]);
-    killed("add-node node5 --without-backup", &four, &["node4"]);
-    killed("remove-node node1 --without-backup", &four[1..], &["node4"]);
-    killed("certs renew", &four[1..], &["node4"]);
-}
-
 /// node6 asks at an address of keepalived's. Afterwards node2 can take it over from node1.
 fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
-    let keepalived = |host, priority| {
+    let keepalived = |host, peer, priority| {
         let settings = format!(
-            "vrrp_instance api {{\ninterface eth0\nvirtual_router_id 1\npriority {priority}\nvirtual_ipaddress {{\n10.99.0.200/24\n}}\n}}"
+            "vrrp_instance api {{\nunicast_peer {{\n{peer}\n10.99.0.13\n}}\ninterface eth0\nvirtual_router_id 1\npriority {priority}\nvirtual_ipaddress {{\n10.99.0.200/24\n}}\n}}"
         );
         lab.sh(
             host,
@@ -476,7 +457,7 @@ fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
             ),
         );
     };
-    keepalived("node1", 200);
+    keepalived("node1", "10.99.0.12", 200);
     let ask_there = r"cd /etc/kubernetes; cp kubelet.conf /root; sed -i 's|127.0.0.1:6443|10.99.0.200:6443\n    tls-server-name: kubernetes|' kubelet.conf; systemctl restart kubelet";
     lab.sh("node6", ask_there);
     lab.kopsrun(&[
@@ -489,7 +470,7 @@ fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
     ])
     .says(2, &["no node takes the virtual address"]);
     lab.sh("node1", "systemctl is-active keepalived");
-    keepalived("node2", 100);
+    keepalived("node2", "10.99.0.11", 100);
 }
 
 /// The inventory says m4 where Kubernetes says node4; SSH takes another address than the cluster; nodes have IPv6 too.

@@ -103,3 +103,30 @@ fn the_majority_decides_who_is_corrupt() {
     has_keys(&lab, &["a"]);
     assert!(lab.etcdctl("node1", &["get", "a"]).contains("right"));
 }
+
+/// With its data and certificates, as after a new lease from DHCP.
+#[test]
+#[ignore = "one more kind of replacement: make test-long"]
+fn a_member_has_a_new_address() {
+    let lab = TestLab::with_etcd("moved", "35");
+    lab.etcdctl("node1", &["put", "a", "kept"]);
+    lab.sh("node3", "systemctl stop etcd; ip addr del 10.99.0.13/24 dev eth0; ip addr add 10.99.0.99/24 dev eth0");
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write(
+        "inventory.yml",
+        &inventory.replace("10.99.0.13", "10.99.0.99"),
+    );
+    lab.kill_after_each_step(
+        &["recover", "--yes", "--accept-new-host-key=node3"],
+        &["verify"],
+    );
+    let health = lab.attempt(&["etcdctl", "node1", "endpoint", "health", "--cluster"]);
+    assert_eq!(
+        health
+            .says(0, &["10.99.0.99"])
+            .text()
+            .matches("is healthy")
+            .count(),
+        3
+    );
+}

@@ -161,6 +161,11 @@ impl KubeCluster {
         Self(lab, client)
     }
 
+    /// The same of systemd units.
+    pub fn with_one_worker(name: &str) -> Self {
+        Self::on(name, OLD, &NODES[..4])
+    }
+
     pub fn with_one_plane(name: &str) -> Self {
         Self::on(name, NEW, &ONE_PLANE)
     }

@@ -383,20 +383,36 @@ impl TestLab {
                 Err(ran) => break ran,
             };
         };
-        // Killed after its last step, it has nothing left to do, and replace-node then refuses to replace what is healthy.
-        let ended = ran.code == 0 || ran.code == 5 && ran.text().contains("is healthy");
+        // Killed after its last step, it may have come to its end all the same: then there is nothing to replace or restore.
+        let has_finished = |run: &PathBuf| {
+            events(run)
+                .last()
+                .is_some_and(|event| event["end"] == "done")
+        };
+        let ended = ran.code == 0
+            || ran.code == 5
+                && (ran.text().contains("is healthy")
+                    || self.runs().iter().rev().nth(1).is_some_and(has_finished));
         assert!(ended, "killed after each of {after:?}: {ran}");
         let mut did = BTreeSet::new();
-        for event in self.runs()[earlier..].iter().flat_map(|run| events(run)) {
-            let step = event["step"].as_str().unwrap_or_default();
-            if event["outcome"] == "done" && !anew.contains(&step) {
-                assert!(did.insert(step.to_owned()), "{step} did its work twice");
+        for run in &self.runs()[earlier..] {
+            for (step, event) in succeeded_steps(run) {
+                let is_work =
+                    event["outcome"] == "done" && !anew.iter().any(|id| event["step"] == *id);
+                assert!(
+                    !is_work || did.insert(step.clone()),
+                    "{step} did its work twice"
+                );
             }
         }
         let planned = events(&self.runs()[earlier]);
         let planned = planned.iter().find(|event| event["event"] == "plan");
         let steps = planned.map_or(0, |plan| plan["steps"].as_array().map_or(0, Vec::len));
-        assert!(after.len() >= steps.max(2), "only after {after:?}: {ran}");
+        // A step that ends before the signal arrives may take those beside it out of the next plan.
+        assert!(
+            after.len() >= steps.saturating_sub(3).max(2),
+            "only after {after:?}: {ran}"
+        );
         ran
     }
 
@@ -425,22 +441,39 @@ impl TestLab {
         let begin = Instant::now();
         let mut child = self.start(words);
         loop {
-            let run = self.runs().into_iter().nth(earlier);
-            let events = run.map(|run| events(&run)).unwrap_or_default();
-            let mut succeeded = events.iter().filter(|e| e["event"] == "step_succeeded");
-            let step = succeeded.find_map(|e| e["step"].as_str().filter(|s| !known.contains(*s)));
+            let runs = self.runs();
+            let mut succeeded = runs[earlier..].iter().flat_map(|run| succeeded_steps(run));
+            let step = succeeded.find_map(|(step, _)| (!known.contains(&step)).then_some(step));
             if let Some(step) = step {
                 child.kill().expect("SIGKILL");
                 child.wait().expect("it ends");
-                return Ok(step.to_owned());
+                return Ok(step);
             }
             if child.try_wait().expect("a child").is_some() {
                 let output = child.wait_with_output().expect("its output");
                 return Err(FinishedCommand::of(&output, begin.elapsed()));
             }
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(20));
         }
     }
+}
+
+/// With names that tell the runs of one `recover` apart.
+fn succeeded_steps(run: &Path) -> Vec<(String, Value)> {
+    let read = |name| fs::read_to_string(run.join(name)).unwrap_or_default();
+    let meta: Value = serde_json::from_str(&read("meta.json")).unwrap_or_default();
+    let text = read("events.jsonl");
+    let lines = text.lines().filter(|line| line.contains("step_succeeded"));
+    let events = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let name = |event: &Value| {
+        format!(
+            "{} {} {}",
+            meta["command"], meta["options"]["node"], event["step"]
+        )
+    };
+    events
+        .map(|event| (name(&event).replace('"', ""), event))
+        .collect()
 }
 
 /// What a run has recorded so far.

@@ -1,0 +1,155 @@
+//! Whichever command a person types first in a bad night, its hints lead to a plan, never in a circle, and that plan to a healthy etcd.
+//! Needs root and the lab; required, never skipped.
+
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::etcd_members::{fill_database, small};
+use crate::machines::TestLab;
+use std::collections::BTreeMap;
+
+const NODES: [&str; 3] = ["node1", "node2", "node3"];
+const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
+
+/// The first command in these lines that can be typed as it stands.
+fn first_hint(text: &str) -> Option<String> {
+    let hints = text.split(": kopsrun ").skip(1);
+    let mut hints = hints.filter_map(|rest| rest.split(['\n', ';', ',', '"']).next());
+    let has_blank = |hint: &str| {
+        ["NODE", "SET", "HOST"]
+            .iter()
+            .any(|word| hint.contains(word))
+    };
+    hints
+        .find(|hint| !has_blank(hint))
+        .map(|hint| hint.trim().to_owned())
+}
+
+/// What `doctor` advises about etcd: one command.
+#[track_caller]
+fn advice_of_doctor(lab: &TestLab) -> String {
+    let ran = lab.kopsrun(&["doctor", "--output", "json"]);
+    let findings: Vec<serde_json::Value> = serde_json::from_str(&ran.stdout).expect("JSON");
+    let bad = findings
+        .iter()
+        .filter(|one| one["about"] == "cluster" && one["what"] == "etcd" && one["state"] == "bad");
+    let mut commands: Vec<String> = bad
+        .filter_map(|one| first_hint(&one["advice"].to_string()))
+        .collect();
+    commands.dedup();
+    assert_eq!(commands.len(), 1, "{ran}");
+    commands.remove(0)
+}
+
+/// Follows the hints from each command, without `--yes`, until one asks for a confirmation. Then `doctor`'s way is carried out.
+#[track_caller]
+fn walk_hints(lab: &TestLab, first_tries: &[&str]) {
+    let advice = advice_of_doctor(lab);
+    // A refusal changes nothing, so each command is typed once. None: it has a plan.
+    let mut next: BTreeMap<String, Option<String>> = BTreeMap::new();
+    let mut way = Vec::new();
+    for first in first_tries.iter().chain([&advice.as_str()]) {
+        way = vec![(*first).to_owned()];
+        loop {
+            let line = way.last().expect("a command").clone();
+            let hint = next.entry(line.clone()).or_insert_with(|| {
+                let ran = lab.kopsrun(&line.split(' ').collect::<Vec<_>>());
+                let is_refused = !ran.text().contains("not confirmed");
+                is_refused.then(|| {
+                    first_hint(&ran.text()).unwrap_or_else(|| panic!("{way:?} ends: {ran}"))
+                })
+            });
+            let Some(hint) = hint else { break };
+            assert!(!way.contains(hint), "{way:?} leads back to {hint}");
+            way.push(hint.clone());
+        }
+    }
+    lab.succeed(
+        &way[way.len() - 1]
+            .split(' ')
+            .chain(["--yes"])
+            .collect::<Vec<_>>(),
+    );
+    ClusterCheck::of_etcd(lab, &NODES[..lab.names().len()])
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy(&way.join(", "));
+    assert!(lab.etcdctl("node1", &["get", "a"]).contains("kept"));
+}
+
+fn start_etcd(name: &str, hosts: &[&str]) -> TestLab {
+    let lab = TestLab::with(name, "etcd-35", hosts);
+    lab.etcdctl("node1", &["put", "a", "kept"]);
+    lab
+}
+
+/// The alarm forbids the replacement, and the lost member forbids making room.
+#[test]
+fn a_full_database_and_a_lost_member() {
+    let lab = start_etcd("fullandlost", &NODES);
+    small(&lab);
+    fill_database(&lab);
+    lab.sh("node3", LOSE);
+    walk_hints(&lab, &["replace-node node3", "etcd reclaim", "etcd defrag"]);
+}
+
+/// Two of three disks are there, but one is a learner's.
+#[test]
+fn a_voter_is_lost_in_the_middle_of_a_replacement() {
+    let lab = start_etcd("midway", &NODES);
+    lab.sh("node3", LOSE);
+    assert!(lab.kill_at(
+        &["replace-node", "node3", "--yes"],
+        ("step_succeeded", "start", 0)
+    ));
+    lab.sh("node2", LOSE);
+    for host in ["node1", "node3"] {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    lab.kopsrun(&["etcd", "coldstart"])
+        .says(5, &["1 of 2 voters"]);
+    lab.kopsrun(&["etcd", "recover", "--plan"])
+        .says(0, &["its data go to revision"]);
+    walk_hints(&lab, &["etcd coldstart", "etcd recover"]);
+}
+
+#[test]
+#[ignore = "more situations of the same kind: make test-long"]
+fn stopped_members_a_learner_of_nobody_and_lost_disks() {
+    let lab = start_etcd("hints", &NODES);
+    for host in NODES {
+        lab.sh(host, "systemctl stop etcd");
+    }
+    walk_hints(
+        &lab,
+        &["etcd recover", "replace-node node2", "etcd reclaim"],
+    );
+    lab.succeed(&["etcd", "add", "https://10.99.0.14:2380", "--yes"]);
+    walk_hints(&lab, &["recover", "replace-node node2 --in-place"]);
+    lab.succeed(&["etcd", "add", "https://10.99.0.14:2380", "--yes"]);
+    lab.sh("node2", LOSE);
+    lab.succeed(&["recover", "--yes"]);
+    for host in &NODES[1..] {
+        lab.sh(host, LOSE);
+    }
+    walk_hints(
+        &lab,
+        &[
+            "etcd coldstart",
+            "replace-node node2",
+            "etcd status",
+            "etcd remove etcd2",
+        ],
+    );
+}
+
+#[test]
+#[ignore = "more situations of the same kind: make test-long"]
+fn the_only_member_stops_and_then_loses_its_disk() {
+    let lab = start_etcd("single", &NODES[..1]);
+    crate::disasters::proven_set(&lab);
+    lab.sh("node1", "systemctl stop etcd");
+    walk_hints(&lab, &["etcd recover", "replace-node node1"]);
+    lab.sh("node1", LOSE);
+    walk_hints(
+        &lab,
+        &["etcd coldstart", "etcd recover", "replace-node node1"],
+    );
+}

@@ -1,0 +1,434 @@
+//! Every operation in both layouts: on a healthy cluster, beside a dead control-plane node, and killed after each of its steps. Afterwards
+//! the whole cluster has to work. Each cell prints a line `matrix: …` with its time. Needs root and the lab; `make test-long` runs them.
+
+#![allow(clippy::print_stdout, reason = "the times make the table")]
+
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, NEW, PLANES};
+use crate::nodes::arrange;
+use std::time::Instant;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ClusterLayout {
+    Service,
+    Kubeadm,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CellCondition {
+    Healthy,
+    OneDead,
+    Killed,
+}
+
+use CellCondition::{Healthy, Killed, OneDead};
+use ClusterLayout::{Kubeadm, Service};
+
+/// Steps that each run does again: they prove something, or leave no trace to tell by.
+const REPEATED: &[&str] = &[
+    "cordon",
+    "verify",
+    "stage",
+    "kubelets",
+    "backup",
+    "before-node",
+];
+
+/// Three control-plane nodes and the worker node4.
+struct MatrixCell {
+    cluster: KubeCluster,
+    layout: ClusterLayout,
+    condition: CellCondition,
+}
+
+impl MatrixCell {
+    fn start(name: &str, layout: ClusterLayout, condition: CellCondition) -> Self {
+        let name = format!("{name}-{layout:?}-{condition:?}")
+            .to_lowercase()
+            .replace('_', "");
+        let cluster = match layout {
+            Service => KubeCluster::with_one_worker(&name),
+            Kubeadm => KubeCluster::of_kubeadm(&name),
+        };
+        Self {
+            cluster,
+            layout,
+            condition,
+        }
+    }
+
+    fn lab(&self) -> &TestLab {
+        &self.cluster.0
+    }
+
+    /// node7, which is in no group.
+    fn add_machine(&mut self) {
+        self.cluster.0.more(&["node7"]);
+        arrange(self.lab(), &PLANES, &["node4"], &[]);
+    }
+
+    /// The operation, which has to end with this exit code.
+    #[track_caller]
+    fn carry_out(&self, line: &str, code: i32) {
+        let (words, begin): (Vec<&str>, _) =
+            (line.split(' ').chain(["--yes"]).collect(), Instant::now());
+        let earlier = self.lab().runs().len();
+        match self.condition {
+            Killed => drop(self.lab().kill_after_each_step(&words, REPEATED)),
+            _ => drop(self.lab().kopsrun(&words).says(code, &[])),
+        }
+        let (layout, condition, runs) = (
+            self.layout,
+            self.condition,
+            self.lab().runs().len() - earlier,
+        );
+        println!(
+            "matrix: {layout:?}, {condition:?}, {:.0?}, {runs} runs, exit {code}: {line}",
+            begin.elapsed()
+        );
+    }
+
+    /// Power loss, until Kubernetes has noticed.
+    fn power_off(&self, host: &str) {
+        self.lab().run(&["kill", host]);
+        self.cluster.until("the node is silent", || {
+            self.cluster
+                .kubectl(&["get", "node", host, "--no-headers"])
+                .contains("NotReady")
+        });
+    }
+
+    fn power_on(&self, host: &str) {
+        self.lab().run(&["on", host]);
+    }
+
+    #[track_caller]
+    fn assert_whole(&self, planes: &[&str], workers: &[&str]) {
+        ClusterCheck::new(&self.cluster, planes, &[planes, workers].concat())
+            .with_known_fault(STORED_LEARNER)
+            .assert_healthy("the operation");
+    }
+
+    /// The lab's kubectl would still ask there.
+    fn forget_host(&self, host: &str, planes: &[&str], workers: &[&str]) {
+        if self.condition != OneDead {
+            self.lab().sh(host, "rm -f /etc/kubernetes/admin.conf");
+        }
+        arrange(self.lab(), planes, workers, &[]);
+    }
+
+    fn damage_data(&self, host: &str) {
+        let stop = match self.layout {
+            Service => "systemctl stop etcd",
+            Kubeadm => "true",
+        };
+        self.lab().sh(host, &format!("pkill -STOP -x etcd; shred -n 1 /var/lib/etcd/member/snap/db; pkill -KILL -x etcd; {stop}"));
+    }
+}
+
+/// node1 is the cluster's endpoint, and all that the worker's balancer knows.
+fn replace(mut cell: MatrixCell) {
+    cell.add_machine();
+    let lab = cell.lab();
+    if cell.layout == Service {
+        lab.sh("node4", r"sed '/10\.99\.0\.1[23]:/d' /etc/nginx/nginx.conf >/root/one; cat /root/one >/etc/nginx/nginx.conf; pkill -HUP -ox nginx");
+    }
+    // As one that talks to an external balancer would.
+    lab.write(
+        "leave.yml",
+        "- copy: {content: '{{ kopsrun_node }}', dest: /root/left}\n  delegate_to: node2\n",
+    );
+    let line = "replace-node node1 --with node7 --without-backup --before-node leave.yml";
+    if cell.condition == OneDead {
+        cell.power_off("node1");
+        lab.write("nowhere.yml", "- ping:\n  delegate_to: 10.99.0.199\n");
+        let fails = format!("{} --fenced --yes", line.replace("leave", "nowhere"));
+        lab.kopsrun(&fails.split(' ').collect::<Vec<_>>())
+            .says(2, &["10.99.0.199"]);
+        cell.carry_out(&format!("{line} --fenced"), 0);
+    } else {
+        cell.carry_out(line, 0);
+    }
+    assert_eq!(lab.sh("node2", "cat /root/left"), "node1");
+    let record = std::fs::read_to_string(lab.runs().pop().expect("a run").join("events.jsonl"));
+    let record = record.expect("a record");
+    let place = |step: &str| {
+        record
+            .find(&format!(r#""id":"{step}""#))
+            .unwrap_or_else(|| panic!("no {step}: {record}"))
+    };
+    let order = [
+        "before-node",
+        "balancers-before",
+        "remove-member",
+        "balancers",
+        "delete-node",
+    ];
+    assert!(order.map(place).is_sorted(), "{record}");
+    let planes = ["node2", "node3", "node7"];
+    cell.forget_host("node1", &planes, &["node4"]);
+    cell.assert_whole(&planes, &["node4"]);
+}
+
+/// etcd takes no new member beside a dead one, so then a worker comes, and the dead node leaves.
+fn add_and_remove(mut cell: MatrixCell) {
+    cell.add_machine();
+    let lab = cell.lab();
+    lab.write(
+        "host_vars/node7.yml",
+        "racks: {rack: 'r{{ 3 + 4 }}'}\nnode_labels: '{{ racks }}'\n",
+    );
+    let (planes, workers, leaves): (&[&str], &[&str], _) = match cell.condition {
+        OneDead => (&PLANES, &["node4", "node7"], "node3"),
+        _ => (&["node1", "node2", "node3", "node7"], &["node4"], "node1"),
+    };
+    arrange(lab, planes, workers, &[]);
+    if cell.condition == OneDead {
+        cell.power_off("node3");
+    }
+    cell.carry_out("add-node node7 --without-backup", 0);
+    if cell.condition == OneDead {
+        cell.power_on("node3");
+    }
+    cell.assert_whole(planes, workers);
+    assert_eq!(
+        cell.cluster
+            .kubectl(&["get", "nodes", "-l", "rack=r7", "-o", "name"]),
+        "node/node7\n"
+    );
+
+    let line = format!("remove-node {leaves} --without-backup");
+    if cell.condition == OneDead {
+        cell.power_off(leaves);
+        cell.carry_out(&format!("{line} --fenced"), 0);
+    } else {
+        cell.carry_out(&line, 0);
+    }
+    let planes: Vec<&str> = planes
+        .iter()
+        .copied()
+        .filter(|host| *host != leaves)
+        .collect();
+    cell.forget_host(leaves, &planes, workers);
+    cell.assert_whole(&planes, workers);
+}
+
+/// Beside a dead control-plane node it is refused.
+fn upgrade(cell: MatrixCell) {
+    let lab = cell.lab();
+    let variables = match cell.layout {
+        Service => format!(
+            "provisioner: binaries\nkubernetes_programs: {}",
+            lab.run(&["fetch-kubernetes", NEW])
+        ),
+        Kubeadm => "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n".to_owned(),
+    };
+    lab.write("group_vars/all.yml", &variables);
+    let line = format!("upgrade --to {NEW} --soak 0 --without-backup");
+    if cell.condition == OneDead {
+        cell.power_off("node3");
+        cell.carry_out(&line, 5);
+        cell.power_on("node3");
+    } else {
+        for host in lab.names().iter().filter(|_| cell.layout == Kubeadm) {
+            lab.run(&["kubernetes-packages", host]);
+        }
+        cell.carry_out(&line, 0);
+        assert_eq!(
+            cell.cluster
+                .kubectl(&["get", "nodes", "--no-headers"])
+                .matches(NEW)
+                .count(),
+            4
+        );
+    }
+    cell.assert_whole(&PLANES, &["node4"]);
+}
+
+/// The dead node comes back afterwards, with the data of before.
+fn restore(cell: MatrixCell) {
+    let lab = cell.lab();
+    let line = format!("restore etcd {}", crate::disasters::proven_set(lab));
+    cell.cluster.kubectl(&["create", "configmap", "lost"]);
+    cell.damage_data("node2");
+    if cell.condition == OneDead {
+        lab.run(&["kill", "node3"]);
+        cell.carry_out(&format!("{line} --fenced node3"), 0);
+        cell.power_on("node3");
+        lab.follow_hint(
+            lab.kopsrun(&["recover"]).says(5, &["another etcd cluster"]),
+            "replace-node",
+        );
+    } else {
+        cell.damage_data("node3");
+        cell.carry_out(&line, 0);
+    }
+    cell.assert_whole(&PLANES, &["node4"]);
+    assert!(
+        !cell
+            .cluster
+            .kubectl(&["get", "configmaps"])
+            .contains("lost")
+    );
+}
+
+/// Two of three machines are lost, and there is no backup. Where one stays dead at first, the worker is lost too.
+fn recover(cell: MatrixCell) {
+    let lab = cell.lab();
+    cell.cluster.kubectl(&["create", "configmap", "kept"]);
+    lab.etcdctl("node1", &["get", "health"]);
+    let line = "recover --accept-new-host-key=node2 --accept-new-host-key=node3 --accept-new-host-key=node4";
+    if cell.condition == OneDead {
+        lab.run(&["kill", "node3"]);
+        lab.run(&["replace", "node2"]);
+        // It ends with a problem that is left: the dead node.
+        cell.carry_out(&format!("{line} --fenced node3"), 2);
+        lab.run(&["replace", "node3", "node4"]);
+    } else {
+        lab.run(&["replace", "node2", "node3"]);
+    }
+    cell.carry_out(line, 0);
+    cell.assert_whole(&PLANES, &["node4"]);
+    cell.cluster.kubectl(&["get", "configmap", "kept"]);
+}
+
+fn coldstart(cell: MatrixCell) {
+    let lab = cell.lab();
+    let stop = "systemctl stop kubelet; systemctl disable -q etcd; systemctl kill -s KILL etcd; systemctl stop etcd; pkill -KILL -x etcd; true";
+    for host in lab.names() {
+        match (cell.condition, host.as_str()) {
+            (OneDead, "node3") => lab.run(&["kill", host]),
+            _ => lab.sh(host, stop),
+        };
+    }
+    cell.carry_out("etcd coldstart", 0);
+    if cell.condition == OneDead {
+        cell.power_on("node3");
+    }
+    cell.assert_whole(&PLANES, &["node4"]);
+}
+
+/// Beside a dead control-plane node it is refused.
+fn renew(cell: MatrixCell) {
+    if cell.condition == OneDead {
+        cell.power_off("node3");
+        cell.carry_out("certs renew", 5);
+        cell.power_on("node3");
+    } else {
+        cell.carry_out("certs renew", 0);
+    }
+    cell.assert_whole(&PLANES, &["node4"]);
+}
+
+macro_rules! cells {
+    ($($operation:ident),*) => {$(
+        mod $operation {
+            use super::*;
+
+            cells!($operation: service_healthy Service Healthy, service_one_dead Service OneDead, service_killed Service Killed,
+                kubeadm_healthy Kubeadm Healthy, kubeadm_one_dead Kubeadm OneDead, kubeadm_killed Kubeadm Killed);
+        }
+    )*};
+    ($operation:ident: $($name:ident $layout:ident $condition:ident),*) => {$(
+        #[test]
+        #[ignore = "42 clusters: make test-long"]
+        fn $name() {
+            $operation(MatrixCell::start(stringify!($operation), $layout, $condition));
+        }
+    )*};
+}
+
+cells!(
+    replace,
+    add_and_remove,
+    upgrade,
+    restore,
+    recover,
+    coldstart,
+    renew
+);
+
+/// node3 keeps its API server, and loses its member of etcd.
+#[test]
+#[ignore = "a third layout of restores: make test-long"]
+fn a_control_plane_apart_from_etcd_stops_for_a_restore() {
+    let cell = MatrixCell::start("apart", Service, Healthy);
+    let lab = cell.lab();
+    lab.sh(
+        "node3",
+        "systemctl disable -q --now etcd; rm -r /etc/etcd.env /var/lib/etcd",
+    );
+    lab.succeed(&["etcd", "remove", "etcd3", "--yes"]);
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    let (before, members) = inventory.split_once("    etcd:\n").expect("the group");
+    lab.write(
+        "inventory.yml",
+        &format!(
+            "{before}    etcd:\n{}",
+            members.replacen("        node3:\n", "", 1)
+        ),
+    );
+    let restore = [
+        "restore",
+        "etcd",
+        &crate::disasters::proven_set(lab),
+        "--yes",
+    ];
+    cell.damage_data("node2");
+    assert!(lab.kill_at(&restore, ("step_succeeded", "aside", 0)));
+    assert_eq!(lab.sh("node3", "pgrep -c 'kube-(api|con|sch)'; true"), "0");
+    lab.succeed(&restore);
+    assert_eq!(
+        lab.sh(
+            "node3",
+            "systemctl is-enabled kube-scheduler; curl -fsk https://127.0.0.1:6443/readyz"
+        ),
+        "enabled\nok"
+    );
+}
+
+/// The inventory's node1 gets the machine, and so the address, of node7. The checker knows nodes by their addresses only.
+fn a_successor_has_another_address(layout: ClusterLayout) {
+    let mut cell = MatrixCell::start("successor", layout, Killed);
+    cell.add_machine();
+    let lab = cell.lab();
+    cell.power_off("node1");
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    lab.write(
+        "inventory.yml",
+        &inventory
+            .replace("10.99.0.17", "10.99.0.77")
+            .replace("10.99.0.11", "10.99.0.17"),
+    );
+    if layout == Kubeadm {
+        lab.kopsrun(&["replace-node", "node1", "--accept-new-host-key=node1"])
+            .says(5, &["set-hostname node1"]);
+        lab.sh("node7", "hostname node1");
+    }
+    cell.carry_out("replace-node node1 --accept-new-host-key node1", 0);
+    let names_it = r"grep -rlE '(server.*|//)10\.99\.0\.11:(6443|2379)' /etc/kubernetes/*.conf /etc/kubernetes/manifests /etc/nginx /etc/systemd/system; true";
+    for host in ["node2", "node3", "node4", "node7"] {
+        assert_eq!(lab.sh(host, names_it), "", "{host}");
+    }
+    let maps = cell
+        .cluster
+        .kubectl(&["get", "configmaps", "-A", "-o", "yaml"]);
+    assert!(!maps.contains("10.99.0.11"), "{maps}");
+    cell.cluster
+        .kubectl(&["wait", "nodes", "--all", "--for=condition=Ready"]);
+    lab.kopsrun(&["recover"])
+        .says(0, &["3 of 3 voters", "4 of 4 nodes are ready"]);
+}
+
+#[test]
+#[ignore = "one more kind of replacement: make test-long"]
+fn a_successor_of_units_has_another_address() {
+    a_successor_has_another_address(Service);
+}
+
+#[test]
+#[ignore = "one more kind of replacement: make test-long"]
+fn a_successor_of_static_pods_has_another_address() {
+    a_successor_has_another_address(Kubeadm);
+}
