@@ -7,17 +7,21 @@
   loop: "{{ node_leaves_pods }}"
   tags: stop
 
-# One that is stopped earlier leaves them running.
+# One that is stopped earlier leaves them running. So does one that has seen no API server since it started (see the role etcd_service):
+# after their grace period of 30 s they are killed, as it would have done.
 - name: Wait until it has ended them
   shell: |
-    [ -e "/etc/kubernetes/{{ item }}.yaml.left" ] || exit 0
-    for _ in $(seq 300); do
-      systemctl is-active -q kubelet && grep -qsx "$(printf %.15s "{{ item }}")" /proc/[0-9]*/comm || exit 0
+    names=$(for pod in {{ node_leaves_pods | join(' ') }}; do
+      [ ! -e "/etc/kubernetes/$pod.yaml.left" ] || printf '%.15s|' "$pod"
+    done)
+    [ -n "$names" ] || exit 0
+    for try in $(seq 300); do
+      pids=$(systemctl is-active -q kubelet && pgrep --ns 1 --nslist net -x "${names%|}") || exit 0
+      [ "$try" -lt 150 ] || kill -KILL $pids
       sleep 0.2
     done
-    echo "the kubelet doesn't end {{ item }}" >&2
+    echo "these processes of static pods don't end: $(echo $pids)" >&2
     exit 1
-  loop: "{{ node_leaves_pods }}"
   changed_when: false
   tags: stop
 
