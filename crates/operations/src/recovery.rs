@@ -21,7 +21,6 @@ use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::{ClusterView, ObservedMember, RemoteHost};
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -520,10 +519,7 @@ impl DisasterFacts<'_> {
             return Ok(());
         };
         let nodes = kube.nodes().await?;
-        let mut hosts: BTreeSet<String> = node::planes(self.site)
-            .into_iter()
-            .chain(node::workers(self.site))
-            .collect();
+        let mut hosts = node::planes_and_workers(self.site);
         hosts.retain(|host| !self.fenced.contains(host));
         // Its node may be deleted already.
         if let Some(host) = hosts.iter().find(|host| self.is_being_replaced(host)) {

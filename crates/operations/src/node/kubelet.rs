@@ -4,7 +4,6 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::node;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
-use std::collections::BTreeSet;
 
 /// One that is disabled was stopped on purpose; one without a kubeconfig has no cluster yet, or no more.
 const STOPPED: &str = r#"[ -e /etc/kubernetes/kubelet.conf ] && [ "$(systemctl is-enabled kubelet 2>/dev/null)" = enabled ] || exit 0
@@ -12,10 +11,7 @@ case $(systemctl is-active kubelet) in inactive|failed) echo stopped;; esac"#;
 
 /// Among the nodes of the inventory that can be entered.
 pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<RemoteHost> {
-    let hosts: BTreeSet<String> = node::planes(site)
-        .into_iter()
-        .chain(node::workers(site))
-        .collect();
+    let hosts = node::planes_and_workers(site);
     let look = hosts.iter().map(|host| async move {
         let remote = site.host(host).await.ok()?;
         (!remote.script(STOPPED).await.ok()?.is_empty()).then_some(remote)

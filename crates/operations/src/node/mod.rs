@@ -31,6 +31,7 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -57,6 +58,11 @@ pub fn planes(site: &ClusterSite) -> Vec<String> {
 /// Hosts that take pods, as the inventory has them: some may be of the control plane too.
 pub fn workers(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, WORKERS)
+}
+
+/// Hosts that are meant to be nodes of either kind, each once.
+pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
+    planes(site).into_iter().chain(workers(site)).collect()
 }
 
 fn hosts_of(site: &ClusterSite, groups: [&str; 2]) -> Vec<String> {

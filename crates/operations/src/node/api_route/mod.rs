@@ -193,8 +193,8 @@ pub(crate) async fn read_all(
     site: &ClusterSite,
     except: Option<&str>,
 ) -> (Vec<NodeRoute>, Vec<String>) {
-    let hosts = node::planes(site).into_iter().chain(node::workers(site));
-    let hosts: BTreeSet<String> = hosts.filter(|host| Some(host.as_str()) != except).collect();
+    let mut hosts = node::planes_and_workers(site);
+    hosts.retain(|host| Some(host.as_str()) != except);
     let read = join_all(
         hosts
             .iter()
@@ -212,8 +212,7 @@ pub(crate) async fn read_all(
 
 /// Only for people to read, so hosts that are slow are left out.
 async fn read_quickly(site: &ClusterSite) -> Vec<NodeRoute> {
-    let hosts = node::workers(site).into_iter().chain(node::planes(site));
-    let hosts: BTreeSet<String> = hosts.collect();
+    let hosts = node::planes_and_workers(site);
     let read = hosts.iter().map(|host| async move {
         let remote = site.host_within(host, PATIENCE).await?.ok()?;
         tokio::time::timeout(PATIENCE, NodeRoute::read(remote))

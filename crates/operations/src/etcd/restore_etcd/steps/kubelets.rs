@@ -26,8 +26,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 /// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
 /// wait for ever.
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let mut names: BTreeSet<String> = node::planes(&work.site).into_iter().collect();
-    names.extend(node::workers(&work.site));
+    let mut names = node::planes_and_workers(&work.site);
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
     let script = "systemctl is-active -q kubelet || exit 0; systemctl restart kubelet && echo yes";
     let restart = names.iter().map(async |name| {
@@ -68,9 +67,7 @@ async fn nodes_outside_inventory(work: &RestoreContext) -> Vec<String> {
         return Vec::new();
     };
     let nodes = kube.nodes().await.unwrap_or_default();
-    let hosts = node::planes(&work.site)
-        .into_iter()
-        .chain(node::workers(&work.site));
+    let hosts = node::planes_and_workers(&work.site).into_iter();
     let known: BTreeSet<&str> = hosts
         .filter_map(|host| node::find(&work.site, &nodes, &host))
         .map(node::name)
