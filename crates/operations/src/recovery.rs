@@ -97,7 +97,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
                 remotes.push(remote);
             }
             Err(why) => {
-                plan.problems.push(format!("{name} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {name}"));
+                plan.problems.push(describe_unreached(name));
                 if !fenced.iter().any(|host| **host == **name) {
                     closed = Some(why.hint(format!("its data may be the newest; if it is lost or off for certain: --fenced {name}")));
                 }
@@ -142,6 +142,13 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         }
     }
     Ok(plan)
+}
+
+/// One text for members and nodes: a host that is both is listed once.
+fn describe_unreached(host: &str) -> String {
+    format!(
+        "{host} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {host}"
+    )
 }
 
 impl DisasterFacts<'_> {
@@ -417,12 +424,9 @@ impl DisasterFacts<'_> {
         for remote in &self.remotes {
             let name = &remote.name;
             lost.retain(|host| host != name);
-            let member = self
-                .data
-                .iter()
-                .find(|(host, _)| host.remote.name == *name)
-                .and_then(|(_, identity)| view.by_id(identity.member));
-            let has_moved = match self.data.iter().find(|(host, _)| host.remote.name == *name) {
+            let disk = self.data.iter().find(|(host, _)| host.remote.name == *name);
+            let member = disk.and_then(|(_, identity)| view.by_id(identity.member));
+            let has_moved = match disk {
                 Some((host, _)) => stored_data::has_moved(self.site, remote, &host.settings).await,
                 None => false,
             };
@@ -541,15 +545,28 @@ impl DisasterFacts<'_> {
             .filter_map(|host| Some((host, node::find(self.site, &nodes, host)?)));
         let kube = &kube;
         let looks = known.map(|(host, found)| async move {
-            let remote = self.site.host(host).await.map_err(|_| {
-                format!("{host} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {host}")
-            })?;
-            if !node::runs_on_machine(found, &remote).await.map_err(|why| why.message)? {
+            let remote = self
+                .site
+                .host(host)
+                .await
+                .map_err(|_| describe_unreached(host))?;
+            if !node::runs_on_machine(found, &remote)
+                .await
+                .map_err(|why| why.message)?
+            {
                 return Ok(Some(host.clone()));
             }
-            let look = async || Ok(kube.node(node::name(found)).await?.filter(is_ready).ok_or(String::new()));
+            let look = async || {
+                Ok(kube
+                    .node(node::name(found))
+                    .await?
+                    .filter(is_ready)
+                    .ok_or(String::new()))
+            };
             let late = |_| StepFailure::new(format!("{host} isn't ready: kopsrun doctor"));
-            poll_until(look, READY, &self.site.request.cancel, late).await.map_err(|why| why.message)?;
+            poll_until(look, READY, &self.site.request.cancel, late)
+                .await
+                .map_err(|why| why.message)?;
             Ok::<_, String>(None)
         });
         let mut ready = 0;
