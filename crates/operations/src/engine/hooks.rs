@@ -76,10 +76,11 @@ impl HookFiles {
             return Ok(());
         };
         let what = format!("--{}-node", moment.word());
-        match self.machine_is_off {
-            true => tagged_playbook::play_without_host(site, run, &request, of.host, &what).await,
-            false => tagged_playbook::play(site, run, &request, of.host, &what).await,
-        }
+        let unreached = match self.machine_is_off {
+            true => tagged_playbook::UnreachedDelegate::Fails,
+            false => tagged_playbook::UnreachedDelegate::AsThePlaySays,
+        };
+        tagged_playbook::play(site, run, &request, of.host, &what, unreached).await
     }
 
     fn request(

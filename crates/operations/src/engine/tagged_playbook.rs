@@ -33,7 +33,8 @@ impl StepFileRun<'_> {
     ) -> Result<(), StepFailure> {
         let request = self.request(host, part, vars)?;
         let what = format!("the part '{part}' of the step file");
-        play(self.site, self.run, &request, host, &what).await
+        let unreached = UnreachedDelegate::AsThePlaySays;
+        play(self.site, self.run, &request, host, &what, unreached).await
     }
 
     /// Find what is wrong with the step file while nothing has been changed yet.
@@ -98,6 +99,14 @@ pub(crate) fn request(
     request
 }
 
+/// What it means when a task can't reach the host that it is delegated to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnreachedDelegate {
+    AsThePlaySays,
+    /// For a play that ignores unreachable hosts only because its own is off.
+    Fails,
+}
+
 /// Run it inside of the run. `what` is told when it fails without a word.
 pub(crate) async fn play(
     site: &ClusterSite,
@@ -105,27 +114,7 @@ pub(crate) async fn play(
     request: &kopsrun_runner::PlaybookRequest,
     host: &str,
     what: &str,
-) -> Result<(), StepFailure> {
-    watch_play(site, run, request, (host, what), false).await
-}
-
-/// The same for a play that ignores its host being unreachable. A host that a task is delegated to has to be reached all the same.
-pub(crate) async fn play_without_host(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
-    request: &kopsrun_runner::PlaybookRequest,
-    host: &str,
-    what: &str,
-) -> Result<(), StepFailure> {
-    watch_play(site, run, request, (host, what), true).await
-}
-
-async fn watch_play(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
-    request: &kopsrun_runner::PlaybookRequest,
-    (host, what): (&str, &str),
-    needs_delegates: bool,
+    unreached: UnreachedDelegate,
 ) -> Result<(), StepFailure> {
     let watch = Arc::new(FailureWatch {
         run: Arc::clone(run),
@@ -136,7 +125,9 @@ async fn watch_play(
     let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
         .await
         .map_err(|error| faults(&error))?;
-    if let Some(why) = watch.unreached_delegate.get().filter(|_| needs_delegates) {
+    if unreached == UnreachedDelegate::Fails
+        && let Some(why) = watch.unreached_delegate.get()
+    {
         return Err(StepFailure::new(format!("{what}: {why}")));
     }
     match summary.exit_code {

@@ -50,7 +50,8 @@ impl KubesprayCheckout {
         request.roles_path.insert(0, self.0.join("roles"));
         request.library.insert(0, self.0.join("library"));
         request.escalate.enabled = true;
-        tagged_playbook::play(site, run, &request, told, "kubespray").await
+        let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
+        tagged_playbook::play(site, run, &request, told, "kubespray", unreached).await
     }
 }
 
