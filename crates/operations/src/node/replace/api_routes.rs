@@ -42,6 +42,7 @@ pub(super) async fn former_addresses(
 pub(super) async fn build_steps(
     site: &ClusterSite,
     options: &ReplaceOptions,
+    former: &BTreeSet<String>,
     kube: &KubeClient,
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
 ) -> Result<(PlanPart, Option<Box<dyn OperationStep>>), StepFailure> {
@@ -64,12 +65,8 @@ pub(super) async fn build_steps(
         return Ok((part, None));
     }
     let leaves = (node != home).then_some(node);
-    let former = former_addresses(site, options, run, kube).await?;
     let moves = node != home || !former.is_empty();
-    let leaving = moves.then_some(LeavingPlane {
-        host: node,
-        former: &former,
-    });
+    let leaving = moves.then_some(LeavingPlane { host: node, former });
     let comes = (moves || options.adds).then_some(home);
     let balancers = leaves.map(|node| UpdateBalancers {
         site: site.clone(),

@@ -11,6 +11,7 @@ use crate::node::{self, maintenance_cordon};
 use crate::{node::add, node::remove};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -29,14 +30,14 @@ pub(super) async fn build_steps(
     site: &ClusterSite,
     options: &ReplaceOptions,
     member: bool,
+    former: &BTreeSet<String>,
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
 ) -> Result<(PlanPart, PlanPart), StepFailure> {
-    let former = api_routes::former_addresses(site, options, run, kube).await?;
     let with_balancers = |(machine, node): (PlanPart, PlanPart)| {
         (
             machine,
-            node.ends_with(api_routes::balancers_step(site, options, run, &former)),
+            node.ends_with(api_routes::balancers_step(site, options, run, former)),
         )
     };
     let mut all = kube.nodes().await?;

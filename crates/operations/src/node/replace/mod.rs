@@ -188,8 +188,9 @@ async fn without_member(
 ) -> Result<OperationReport, OperationStop> {
     let (run, stop) = course;
     let work = async {
+        let former = api_routes::former_addresses(site, options, run, kube).await?;
         let (machine, part) =
-            kubernetes_steps::build_steps(site, options, false, course, kube).await?;
+            kubernetes_steps::build_steps(site, options, false, &former, course, kube).await?;
         let (node, home) = (&options.node, options.target_host());
         let title = match home == node {
             true => format!("Replace {node}"),
@@ -201,7 +202,7 @@ async fn without_member(
         };
         let of = (COMMAND, home);
         let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
-        let (routes, last) = api_routes::build_steps(site, options, kube, course).await?;
+        let (routes, last) = api_routes::build_steps(site, options, &former, kube, course).await?;
         let part = routes
             .followed_by(machine)
             .followed_by(part)
@@ -248,8 +249,9 @@ async fn kubernetes_steps(
             options.target_host()
         )));
     }
+    let former = api_routes::former_addresses(site, options, course.0, &kube).await?;
     let (machine, mut part) =
-        kubernetes_steps::build_steps(site, options, true, course, &kube).await?;
+        kubernetes_steps::build_steps(site, options, true, &former, course, &kube).await?;
     if may_move || options.target_host() != options.node || options.adds {
         let leaves = options.with.as_ref().map(|_| options.node.clone());
         let servers = UpdateApiServers {
@@ -263,7 +265,7 @@ async fn kubernetes_steps(
     }
     let (run, of) = (course.0, (COMMAND, options.target_host()));
     let hook = hooks::step(&options.hooks, HookMoment::After, site, run, of)?;
-    let (routes, last) = api_routes::build_steps(site, options, &kube, course).await?;
+    let (routes, last) = api_routes::build_steps(site, options, &former, &kube, course).await?;
     Ok((
         routes.followed_by(machine),
         part.ends_with(last).ends_with(hook),
