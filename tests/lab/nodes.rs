@@ -440,6 +440,32 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
     });
 }
 
+#[test]
+#[ignore = "the other layout of what these tests do: make test-long"]
+fn operations_on_kubeadm_are_killed_after_each_step() {
+    let mut cluster = KubeCluster::of_kubeadm("podkills");
+    cluster.0.more(&["node5"]);
+    let lab = &cluster.0;
+    let killed = |line: &str, planes: &[&str], workers: &[&str]| {
+        let begin = Instant::now();
+        lab.kill_after_each_step(&line.split(' ').chain(["--yes"]).collect::<Vec<_>>(), ANEW);
+        println!("{:.0?}: {line}", begin.elapsed());
+        arrange(lab, planes, workers, &[]);
+        ClusterCheck::new(&cluster, planes, &[planes, workers].concat())
+            .with_known_fault(STORED_LEARNER)
+            .assert_healthy(line);
+    };
+    let four = ["node1", "node2", "node3", "node5"];
+    arrange(lab, &PLANES, &["node4"], &[]);
+    killed("remove-node node4", &PLANES, &[]);
+    arrange(lab, &PLANES, &["node4"], &[]);
+    killed("add-node node4", &PLANES, &["node4"]);
+    arrange(lab, &four, &["node4"], &[]);
+    killed("add-node node5 --without-backup", &four, &["node4"]);
+    killed("remove-node node1 --without-backup", &four[1..], &["node4"]);
+    killed("certs renew", &four[1..], &["node4"]);
+}
+
 /// node6 asks at an address of keepalived's. Afterwards node2 can take it over from node1.
 fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
     let keepalived = |host, peer, priority| {

@@ -48,7 +48,10 @@ pub(super) async fn hosts_with_data(
             )),
         }
     }
-    check_one_cluster(&hosts)?;
+    let clusters = hosts
+        .iter()
+        .map(|(host, identity)| (host.remote.name.as_str(), identity.cluster));
+    check_one_cluster(&clusters.collect::<Vec<_>>())?;
     let remotes: Vec<_> = hosts.iter().map(|(host, _)| host.remote.clone()).collect();
     let census = detect_quorum::majority(&remotes).await;
     if census.quorum.is_none() {
@@ -89,16 +92,13 @@ async fn furthest_host(hosts: &[(RestoreHost, WalIdentity)]) -> Option<&RestoreH
         .map(|((host, _), _)| host)
 }
 
-fn check_one_cluster(hosts: &[(RestoreHost, WalIdentity)]) -> Result<(), StepFailure> {
-    let Some([(a, ours), (b, theirs)]) = hosts
-        .windows(2)
-        .find(|two| two[0].1.cluster != two[1].1.cluster)
-    else {
+/// `hosts`: names, with the id of the cluster that their data are of.
+fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
+    let Some([(a, ours), (b, theirs)]) = hosts.windows(2).find(|two| two[0].1 != two[1].1) else {
         return Ok(());
     };
     Err(StepFailure::new(format!(
-        "the data of {} are of the cluster {:x}, those of {} of {:x}: they never form one",
-        a.remote.name, ours.cluster, b.remote.name, theirs.cluster
+        "the data of {a} are of the cluster {ours:x}, those of {b} of {theirs:x}: they never form one"
     ))
     .hint("say whose count: kopsrun etcd recover --from NODE"))
 }
@@ -121,6 +121,14 @@ fn check_majority(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_of_two_clusters_are_not_started() {
+        assert!(check_one_cluster(&[("node1", 7), ("node2", 7)]).is_ok());
+        let two = check_one_cluster(&[("node1", 7), ("node2", 8), ("node3", 7)])
+            .expect_err("two clusters");
+        assert!(two.message.contains("never form one"));
+    }
 
     #[test]
     fn only_the_disks_of_voters_make_a_majority() {

@@ -160,19 +160,20 @@ mod tests {
     fn only_what_people_put_there_comes_back() {
         let node: Node = serde_json::from_value(json!({
             "metadata": { "name": "a", "labels": {
-                "kubernetes.io/hostname": "a", "node-role.kubernetes.io/ingress": "", "node-role.kubernetes.io/control-plane": "",
+                "kubernetes.io/hostname": "a", "disk": "ssd", "node-role.kubernetes.io/ingress": "", "node-role.kubernetes.io/control-plane": "",
                 "node.kubernetes.io/exclude-from-external-load-balancers": "kopsrun",
             } },
             "spec": { "taints": [
                 { "key": "node.kubernetes.io/unreachable", "effect": "NoExecute" },
                 { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" },
+                { "key": "gpu", "value": "1", "effect": "NoSchedule" },
                 { "key": "node-role.kubernetes.io/ingress", "value": "1", "effect": "NoSchedule" },
             ] },
         }))
         .expect("a node");
         let marks = NodeMarks::from_node(&node);
-        assert_eq!(marks.labels.len(), 2);
-        assert_eq!(marks.taints.len(), 2);
+        assert_eq!(marks.labels.len(), 3);
+        assert_eq!(marks.taints.len(), 3);
         assert!(marks.are_on(&node));
         let role = NodeMarks::role_of(&node);
         assert_eq!((role.labels.len(), role.taints.len()), (1, 1));
