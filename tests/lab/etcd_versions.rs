@@ -4,11 +4,10 @@
     reason = "how long each operation took is worth knowing"
 )]
 use crate::cluster_check::ClusterCheck;
-use crate::machines::TestLab;
+use crate::machines::{LOSE, TestLab};
 use std::fs;
 
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
-const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
 
 #[test]
 fn etcd_3_6() {

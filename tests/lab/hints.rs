@@ -3,11 +3,10 @@
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::etcd_members::{fill_database, small};
-use crate::machines::TestLab;
+use crate::machines::{LOSE, TestLab};
 use std::collections::BTreeMap;
 
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
-const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
 
 /// The first command in these lines that can be typed as it stands.
 fn first_hint(text: &str) -> Option<String> {

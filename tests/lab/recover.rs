@@ -1,14 +1,13 @@
 //! `kopsrun recover` chooses what loses least, one disaster after the other. Needs root and the lab; required, never skipped.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::TestLab;
+use crate::machines::{LOSE, TestLab};
 use std::time::Duration;
 use std::time::Instant;
 
 const NODES: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
 const RECOVER: [&str; 2] = ["recover", "--yes"];
 const STOP: &str = "systemctl stop etcd";
-const LOSE: &str = "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
 
 #[track_caller]
 fn has_keys(lab: &TestLab, wanted: &[&str]) {

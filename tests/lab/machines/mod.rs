@@ -19,6 +19,9 @@ use std::time::{Duration, Instant};
 
 /// Password of root, and of the user `opspw`, on all hosts (`LAB_PASSWORD` in lab/lib/image.sh).
 pub const PASSWORD: &str = "kopsrun-lab";
+/// A script: a member of etcd that is a service ends, and loses its data.
+pub const LOSE: &str =
+    "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
 
 /// Hosts of one test, and a directory that is HOME and the working directory of the kopsrun that it runs.
 pub struct TestLab {
