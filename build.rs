@@ -23,6 +23,9 @@ fn main() -> io::Result<()> {
         let agent = env::var(AGENT).map_or_else(|_| agent(&root), Ok)?;
         println!("cargo::rustc-env={AGENT}={agent}");
         println!("cargo::rustc-cfg=embedded_agent");
+    } else if variable("TARGET").ends_with("-linux-gnu") {
+        // At a fixed address, a debug build needn't adjust 400,000 pointers at each start. Tests start it thousands of times.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
     Ok(())
 }

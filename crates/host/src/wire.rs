@@ -217,9 +217,10 @@ fn unpack(kind: u8, packed: &[u8]) -> Result<Vec<u8>, WireError> {
     if length as usize / 256 > packed.len() {
         return Err(malformed("its length can't be true"));
     }
-    let body = lz4_flex::block::decompress(packed, length as usize)
+    let mut body = vec![0; length as usize];
+    let unpacked = lz4_flex::block::decompress_into(packed, &mut body)
         .map_err(|error| malformed(&error.to_string()))?;
-    if body.len() != length as usize {
+    if unpacked != body.len() {
         return Err(malformed("it ended early"));
     }
     Ok(body)

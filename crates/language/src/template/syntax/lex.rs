@@ -112,7 +112,7 @@ impl<'a> Lexer<'a> {
         } else {
             (from, &self.text[from..at])
         };
-        debug_assert!(from <= at);
+        assert!(from <= at);
         for c in skipped.chars() {
             if c == '\n' {
                 span = TemplateSpan {

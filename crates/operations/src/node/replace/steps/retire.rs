@@ -51,7 +51,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
-    debug_assert!(
+    assert!(
         work.branch == ReplaceStrategy::LearnerFirst,
         "only a member elsewhere is retired"
     );
