@@ -22,7 +22,6 @@ use kopsrun_cluster::quote;
 use kopsrun_cluster::{ObservedMember, RemoteHost};
 use kopsrun_journal::RecordedRun;
 use std::collections::BTreeMap;
-use std::io::Read;
 
 /// A host with data of the cluster.
 pub(super) struct SurvivingData {
@@ -276,7 +275,9 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
     );
     let names = host.remote.script(&script).await?;
     let names: Vec<&str> = names.lines().map(str::trim).collect();
-    let tar = list_certs::fetch(&host.remote, &names).await?;
+    // etcd makes each file 64 MB long, mostly zeros: they are read where they arrive.
+    let mut tar = Vec::new();
+    list_certs::fetch_into(&host.remote, &names, &mut tar).await?;
     let unreadable = |error: std::io::Error| {
         StepFailure::new(format!(
             "the log of {} can't be read: {error}",
@@ -284,20 +285,17 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
         ))
     };
     let mut files = Vec::new();
-    for entry in tar::Archive::new(tar.expose().as_slice())
-        .entries()
-        .map_err(unreadable)?
-    {
-        let mut entry = entry.map_err(unreadable)?;
+    let mut archive = tar::Archive::new(std::io::Cursor::new(&tar));
+    for entry in archive.entries_with_seek().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
         // A sparse entry of a few bytes may stand for any number of them.
         if !entry.header().entry_type().is_file() {
             continue;
         }
-        let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes).map_err(unreadable)?;
-        files.push(bytes);
+        let (at, size) = (entry.raw_file_position() as usize, entry.size() as usize);
+        let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
+        files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
     }
-    let files: Vec<&[u8]> = files.iter().map(Vec::as_slice).collect();
     Ok(wal::position(&files))
 }
 
