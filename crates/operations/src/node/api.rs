@@ -19,10 +19,14 @@ pub async fn plane(site: &ClusterSite, host: &str) -> Result<KubeClient, StepFai
 
 /// The API server of the host says that it is ready.
 pub async fn answers(site: &ClusterSite, host: &str) -> bool {
-    match plane(site, host).await {
-        Ok(kube) => kube.readyz().await.is_ok(),
-        Err(_) => false,
-    }
+    readiness(site, host).await.is_ok()
+}
+
+/// The same, or why not.
+pub async fn readiness(site: &ClusterSite, host: &str) -> Result<(), String> {
+    let kube = plane(site, host).await.map_err(|error| error.message)?;
+    let ready = kube.readyz().await;
+    ready.map_err(|error| unready(&error.to_string()))
 }
 
 /// An API server lists everything that it looks at: only what isn't ready counts.
@@ -42,15 +46,7 @@ pub async fn wait_for_apiserver(
     limit: Duration,
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
-    let look = async || {
-        Ok(match plane(site, host).await {
-            Ok(kube) => kube
-                .readyz()
-                .await
-                .map_err(|error| unready(&error.to_string())),
-            Err(error) => Err(error.message),
-        })
-    };
+    let look = async || Ok(readiness(site, host).await);
     let late = |why| {
         StepFailure::new(format!(
             "the API server of {host} isn't ready after {} s: {why}",

@@ -80,7 +80,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let hosts = site.inventory.hosts();
     let machines = join_all(hosts.iter().map(|host| machine(site, host)));
     let planes = node::planes(site);
-    let servers = join_all(planes.iter().map(|host| api::answers(site, host)));
+    let servers = join_all(planes.iter().map(|host| api::readiness(site, host)));
     let (machines, (overview, certificates), servers, (routes, _)) = tokio::join!(
         machines,
         cluster_status::with_certificates(site),
@@ -101,7 +101,10 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let entered = |host: &str| seen.iter().any(|(name, _)| name == host);
     // Where none answers, Kubernetes itself is what is wrong.
     if overview.kubernetes.is_some() {
-        let serving = planes.iter().zip(&servers).filter(|(_, answers)| **answers);
+        let serving = planes
+            .iter()
+            .zip(&servers)
+            .filter(|(_, ready)| ready.is_ok());
         let serving: Vec<String> = serving.map(|(host, _)| host.clone()).collect();
         findings.extend(
             join_all(
@@ -113,12 +116,18 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .into_iter()
             .flatten(),
         );
-        let silent = planes.iter().zip(servers).filter(|(_, answers)| !answers);
-        findings.extend(silent.filter(|(host, _)| entered(host)).map(|(host, _)| {
-            DoctorFinding::new(host, "api", FindingState::Bad, "its API server isn't ready").advise(
+        let servers = planes.iter().zip(servers);
+        let unready = servers.filter_map(|(host, ready)| Some((host, ready.err()?)));
+        findings.extend(
+            unready
+                .filter(|(host, _)| entered(host))
+                .map(|(host, why)| {
+                    let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
+                    DoctorFinding::new(host, "api", FindingState::Bad, told).advise(
                 "see what it says: journalctl -u kube-apiserver there; a static pod: crictl logs",
             )
-        }));
+                }),
+        );
     }
     findings.extend(cluster::check_cluster(
         site,
