@@ -64,7 +64,7 @@ etcdctl() {
   # Whoever has replaced the machine may have brought none.
   [ -x "$(host_dir "$host")/root/usr/local/bin/etcdctl" ] ||
     install -m 755 "$STORE/etcd/$(cat "$STATE/etcd-version")/etcdctl" "$(host_dir "$host")/root/usr/local/bin/"
-  inside "$host" env ETCDCTL_API=3 /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:2379 --cacert=$SSL/ca.pem \
+  inside "$host" env GOGC=off GOMAXPROCS=1 ETCDCTL_API=3 /usr/local/bin/etcdctl --endpoints=https://127.0.0.1:2379 --cacert=$SSL/ca.pem \
     --cert="$SSL/admin-$host.pem" --key="$SSL/admin-$host-key.pem" "$@"
 }
 
@@ -101,7 +101,7 @@ build_etcd() { # release, directory
   go_module "$work"
   (
     cd "$work" && go get -tool go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$1" &&
-      go build -trimpath -ldflags '-s -w' -o bin/ tool && mv bin/server bin/etcd
+      go build -trimpath -gcflags all=-dwarf=false -ldflags '-s -w' -o bin/ tool && mv bin/server bin/etcd
   ) </dev/null >"$STORE/etcd.log" 2>&1 9>&- || die "etcd $1 can't be built; the end of $STORE/etcd.log: $(tail -5 "$STORE/etcd.log")"
   keep_etcd "$work/bin" "$2"
   rm -rf "$work"
@@ -287,7 +287,8 @@ ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=$progress
 TEXT
 }
 
-# A host that loses its power here loses its processes, never what they have written: etcd needn't wait for the disk.
+# A host that loses its power here loses its processes, never what they have written: etcd needn't wait for the disk. It gets the
+# processor before the others on its host, or a starting API server would cost it its leader.
 member_unit() {
   cat <<TEXT
 [Unit]
@@ -299,6 +300,7 @@ Type=notify
 User=root
 EnvironmentFile=/etc/etcd.env
 Environment=ETCD_UNSAFE_NO_FSYNC=true
+Nice=-10
 $(sparing)
 ExecStart=/usr/local/bin/etcd
 NotifyAccess=all

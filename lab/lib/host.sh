@@ -86,8 +86,10 @@ mount_disk() {
   dir=$(host_dir "$1")
   below=$(cat "$STATE/image")
   [ ! -e "$dir/template" ] || below=$(cat "$dir/template"):$below
-  mountpoint -q "$dir/root" ||
-    mount -t overlay "lab-$1" -o "lowerdir=$below,upperdir=$dir/up,workdir=$dir/work" "$dir/root"
+  ! mountpoint -q "$dir/root" || return 0
+  # volatile: nobody waits for the real disk, which all hosts share. A host that loses its power keeps what it has written anyway.
+  rm -rf "$dir/work/work/incompat"
+  mount -t overlay "lab-$1" -o "volatile,lowerdir=$below,upperdir=$dir/up,workdir=$dir/work" "$dir/root"
 }
 
 # What differs from host to host.
@@ -299,6 +301,8 @@ reserve() {
 # Removes the lab, also one that was left half-made.
 down() {
   local host mount ns
+  # All at once: those that are left would work hard to find the others.
+  [ ! -e "$(cgroup_of "")/cgroup.kill" ] || echo 1 >"$(cgroup_of "")/cgroup.kill"
   for host in $(hosts); do remove "$host"; done
   sweep_cgroups
   # Mounts and networks of hosts whose directories are gone.

@@ -37,8 +37,14 @@ made_by_kubeadm() { # host, verb and arguments
 }
 
 kubeadm_first() { # host, token, key of the certificates
-  local at
+  local at keys=RSA-2048 server= member=
   at=$(address "$1")
+  # For tests that try something else: cheap keys, the pace of the other layout, and an API server that ends without waiting for watchers.
+  if [ "${LAB_ETCD:-}" = quick ]; then
+    keys=ECDSA-P256
+    server=', {name: shutdown-send-retry-after, value: "true"}'
+    member=', extraArgs: [{name: election-timeout, value: "2000"}, {name: heartbeat-interval, value: "400"}]'
+  fi
   cat <<TEXT
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -52,8 +58,9 @@ kind: ClusterConfiguration
 kubernetesVersion: $(kubernetes_version)
 controlPlaneEndpoint: $at:6443
 networking: {serviceSubnet: 10.233.0.0/18}
-apiServer: {extraArgs: [{name: enable-priority-and-fairness, value: "false"}]}
-etcd: {local: {imageTag: $(etcd_tag)}}
+encryptionAlgorithm: $keys
+apiServer: {extraArgs: [{name: enable-priority-and-fairness, value: "false"}$server]}
+etcd: {local: {imageTag: $(etcd_tag)$member}}
 controllerManager: {extraArgs: [{name: node-monitor-period, value: 2s}, {name: node-monitor-grace-period, value: 24s}]}
 ---
 $(kubelet_settings)

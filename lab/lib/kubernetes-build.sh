@@ -13,7 +13,7 @@ build_kubernetes() {
     # Its go.mod asks for its own libraries as v0.0.0, which doesn't exist.
     sed -n "s|^\s*\(k8s.io/[^ ]*\) => \./staging.*|-replace=\1=\1@v0.${version#v1.}|p" "$(go list -m -f '{{.GoMod}}' "k8s.io/kubernetes@$version")" | xargs go mod edit &&
       go get -tool k8s.io/kubernetes/cmd/kube{let,-apiserver,-controller-manager,-scheduler,-proxy}@"$version" &&
-      go build -trimpath -ldflags "-s -w -X $said.gitVersion=$version -X $said.gitMajor=1 -X $said.gitMinor=$minor" -o bin/ tool
+      go build -trimpath -gcflags all=-dwarf=false -ldflags "-s -w -X $said.gitVersion=$version -X $said.gitMajor=1 -X $said.gitMinor=$minor" -o bin/ tool
   ) </dev/null >"$STORE/built.log" 2>&1 9>&- || die "Kubernetes $version can't be built; the end of $STORE/built.log: $(tail -5 "$STORE/built.log")"
   mv "$work/bin" "$2"
   rm -rf "$work"
