@@ -1,4 +1,6 @@
 # Prints what is wrong with this host, a line each. `plane` isn't empty on a control-plane node; `planes` has the addresses of all.
+# Else each openssl reads the 140 public CAs of the machine first.
+export SSL_CERT_FILE=/dev/null
 starts() { case $(systemctl is-enabled "$1" 2>/dev/null) in enabled) return;; esac
   [ -e "/etc/kubernetes/manifests/$1.yaml" ] || echo "$1 wouldn't start with the machine"; }
 shows() { [ -e "$2" ] || return 0

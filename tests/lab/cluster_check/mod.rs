@@ -1,5 +1,6 @@
 //! Whether a whole cluster works, asked of the cluster itself with kubectl, etcdctl, openssl and systemctl. Nothing of kopsrun's is used or
 //! believed: an operation may have done all that it meant to, and the cluster is down.
+#![allow(clippy::print_stderr, reason = "a failed test shows what came before")]
 
 mod etcd;
 mod objects;
@@ -59,15 +60,15 @@ impl<'a> ClusterCheck<'a> {
     /// With all that is wrong.
     #[track_caller]
     pub fn assert_healthy(&self, after: &str) {
+        let mut findings = self.findings();
+        // After an outage, kube-proxy and other clients of Go wait up to a minute before they ask again. The minute begins here: on a
+        // busy machine the first look may have taken one itself.
         let begin = Instant::now();
-        // After an operation leaders are elected and caches filled: a minute, and no more.
-        let findings = loop {
-            let findings = self.findings();
-            if findings.is_empty() || begin.elapsed() > Duration::from_secs(60) {
-                break findings;
-            }
+        while !findings.is_empty() && begin.elapsed() < Duration::from_secs(60) {
+            eprintln!("after {after}, not yet: {findings:?}");
             std::thread::sleep(Duration::from_secs(1));
-        };
+            findings = self.findings();
+        }
         assert!(findings.is_empty(), "after {after}: {findings:#?}");
     }
 

@@ -56,7 +56,9 @@ impl ClusterCheck<'_> {
         });
         let list = json!({ "apiVersion": "v1", "kind": "List", "items": pods.chain([service]).collect::<Vec<_>>() });
         let file = self.lab.write("check.json", &list.to_string());
-        self.kubectl(&["apply", "-f", file.to_str().expect("a path")]);
+        let file = file.to_str().expect("a path");
+        // For the validation, an API server would write its OpenAPI description first.
+        self.kubectl(&["apply", "--validate=false", "-f", file]);
         let ready = [
             "kubectl",
             "wait",
@@ -76,7 +78,8 @@ impl ClusterCheck<'_> {
                 let node = pod["metadata"]["labels"]["node"]
                     .as_str()
                     .unwrap_or_default();
-                format!("{node} starts no new pod that works")
+                let phase = &pod["status"]["phase"];
+                format!("{node} starts no new pod that works: it is {phase}")
             }));
         }
         let delete = ["kubectl", "delete", "pod,service", "-l", "app=check"];

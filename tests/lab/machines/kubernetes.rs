@@ -208,7 +208,8 @@ impl KubeCluster {
 
     pub fn apply(&self, text: &str) {
         let file = self.0.write("objects.yml", text);
-        self.kubectl(&["apply", "-f", file.to_str().expect("a path")]);
+        let file = file.to_str().expect("a path");
+        self.kubectl(&["apply", "--validate=false", "-f", file]);
     }
 
     #[track_caller]

@@ -3,6 +3,7 @@
     clippy::disallowed_methods,
     reason = "settings of tests come from the environment"
 )]
+#![allow(clippy::print_stderr, reason = "people read what took long")]
 #![allow(dead_code, reason = "every test file uses a part of it")]
 
 pub mod kubernetes;
@@ -22,6 +23,9 @@ pub const PASSWORD: &str = "kopsrun-lab";
 /// A script: a member of etcd that is a service ends, and loses its data.
 pub const LOSE: &str =
     "systemctl kill -s KILL etcd; systemctl stop etcd; rm -r /var/lib/etcd/member";
+
+/// Commands and steps that take longer are named in the output of their test.
+const SLOW: Duration = Duration::from_secs(3);
 
 /// Hosts of one test, and a directory that is HOME and the working directory of the kopsrun that it runs.
 pub struct TestLab {
@@ -486,8 +490,20 @@ fn events(run: &Path) -> Vec<Value> {
     lines.filter_map(Result::ok).collect()
 }
 
+impl TestLab {
+    fn print_slow_steps(&self) {
+        for event in self.runs().iter().flat_map(|run| events(run)) {
+            let (step, took) = (event["step"].as_str(), event["duration"].as_f64());
+            if let Some((step, took)) = step.zip(took.filter(|took| *took > SLOW.as_secs_f64())) {
+                eprintln!("{took:5.1} s: the step {step}");
+            }
+        }
+    }
+}
+
 impl Drop for TestLab {
     fn drop(&mut self) {
+        self.print_slow_steps();
         if std::thread::panicking() && std::env::var_os("KOPSRUN_KEEP_LABS").is_some() {
             return;
         }
@@ -547,6 +563,13 @@ pub fn mode(path: &Path) -> u32 {
 pub fn finish(command: &mut Command) -> FinishedCommand {
     let began = Instant::now();
     let output = command.stdin(Stdio::null()).output().expect("it starts");
+    if began.elapsed() > SLOW {
+        let words: Vec<_> = command.get_args().map(OsStr::to_string_lossy).collect();
+        let words = words.iter().filter(|word| !word.contains('/'));
+        let words: Vec<&str> = words.map(AsRef::as_ref).collect();
+        let took = began.elapsed().as_secs_f64();
+        eprintln!("{took:5.1} s: {:.100}", words.join(" "));
+    }
     FinishedCommand::of(&output, began.elapsed())
 }
 
