@@ -48,7 +48,7 @@ fn a_cluster_of_kubeadm_grows() {
 
 /// The cluster's endpoint is the address of node1.
 #[test]
-fn a_cluster_of_kubeadm_loses_its_endpoint_and_is_upgraded() {
+fn a_cluster_of_kubeadm_loses_its_endpoint() {
     let mut lab = cluster("kubeadm-repair", &HOSTS);
     lab.more(&["node5"]);
     lab.write_inventory();
@@ -57,7 +57,12 @@ fn a_cluster_of_kubeadm_loses_its_endpoint_and_is_upgraded() {
         lab.patiently(&[&["kubectl", "--server=https://10.99.0.13:6443"], words].concat())
     };
     let proxy = lab.write("proxy.yml", KUBE_PROXY);
-    through(&["apply", "-f", proxy.to_str().expect("a path")]);
+    through(&[
+        "apply",
+        "--validate=false",
+        "-f",
+        proxy.to_str().expect("a path"),
+    ]);
     lab.run(&["kill", "node1"]);
     through(&["wait", "node/node1", "--for=condition=Ready=Unknown"]);
     lab.kopsrun(&["doctor"])
@@ -99,9 +104,20 @@ fn a_cluster_of_kubeadm_loses_its_endpoint_and_is_upgraded() {
     let check = ClusterCheck::of(&lab, &planes, &["node2", "node3", "node4", "node5"])
         .with_known_fault(STORED_LEARNER);
     check.assert_healthy("a replacement");
-    it_is_upgraded_by_kubeadm(&lab);
-    // While the other two wait for their turn.
-    check
+    if every_step() {
+        it_is_upgraded_by_kubeadm(&lab, &["node2", "node3", "node4", "node5"]);
+        check.assert_healthy("an upgrade");
+    }
+}
+
+/// kubeadm takes a minute and a half for a control plane, so one is enough here: `make test-long` upgrades all, after a replacement.
+#[test]
+fn a_control_plane_of_kubeadm_is_upgraded() {
+    let lab = cluster("kubeadm-upgrade", &HOSTS);
+    it_is_upgraded_by_kubeadm(&lab, &["node2"]);
+    ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
+        .with_known_fault(STORED_LEARNER)
+        // While the other two wait for their turn.
         .with_known_fault("its kubelet of v1.34.3 doesn't go with an API server of v1.33.4")
         .assert_healthy("an upgrade");
 }
@@ -135,6 +151,15 @@ fn a_cluster_of_kubeadm_is_restored() {
     lab.kopsrun(&restore).says(0, &["3 members serve the same"]);
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).assert_healthy("a restore");
     lab.has_nothing_to_do(&restore, &[]);
+    if every_step() {
+        two_of_three_machines_are_new_and_empty(&lab);
+    }
+}
+
+#[test]
+fn a_cluster_of_kubeadm_is_recovered_on_empty_machines() {
+    let lab = cluster("kubeadm-recover", &HOSTS);
+    crate::disasters::proven_set(&lab);
     two_of_three_machines_are_new_and_empty(&lab);
 }
 
@@ -204,24 +229,26 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
         .says(0, &["the data of node2", "3 of 3 voters are healthy"]);
     ClusterCheck::of(lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
-        .assert_healthy("a second disaster");
+        .assert_healthy("a recovery");
     lab.run(&["kubectl", "get", "configmap", "in-no-backup"]);
 }
 
-/// kubeadm takes a minute and a half for a control plane: usually one is enough.
-fn it_is_upgraded_by_kubeadm(lab: &TestLab) {
+fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     let variables = "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n";
     lab.write("group_vars/all.yml", variables);
-    let (hosts, limit, count): (&[&str], _, _) = match every_step() {
-        true => (&["node2", "node3", "node4", "node5"], "all", "4 nodes"),
-        false => (&HOSTS[1..2], "node2", "1 node"),
-    };
+    let limit = &hosts.join(",");
     for host in hosts {
         lab.run(&["kubernetes-packages", host]);
     }
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];
     lab.kopsrun(&[&upgrade[..], &["--without-backup", "--limit", limit]].concat())
-        .says(0, &[&format!("v1.34.3 runs on {count}, fit for work")]);
+        .says(
+            0,
+            &[
+                &format!("v1.34.3 runs on {} node", hosts.len()),
+                "fit for work",
+            ],
+        );
     let image = "grep -h image: /etc/kubernetes/manifests/kube-*.yaml";
     let images = lab.sh("node2", image);
     assert_eq!(images.matches(NEW).count(), 3, "{images}");

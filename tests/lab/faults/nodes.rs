@@ -17,6 +17,7 @@ heal:
     healthy_for: 1s
     checks:
     - {kind: script, run: systemctl is-active kubelet, fail_after: 1}
+    - {kind: condition, for: 1s}
     steps:
     - {restart-service: kubelet, wait: 20s}
     attempts: {max: 9, backoff: 1s}
@@ -53,7 +54,11 @@ fn nodes_come_and_go_whatever_happens() {
             1 => {
                 lab.sh(node, "systemctl stop kubelet");
                 under_a_blow("heal --once -c heal.yml", None);
-                // Who isn't ready for less than two minutes may only be restarting.
+                let silent = ["--for=condition=Ready=Unknown", "--timeout=40s"];
+                // It stays Ready where the run above has started its kubelet already.
+                if lab.sh(node, "systemctl is-active kubelet; true") != "active" {
+                    cluster.kubectl(&[&["wait", "node", node], &silent[..]].concat());
+                }
                 until("the kubelet runs", 240, || {
                     let healing = lab.kopsrun(&["heal", "--once", "-c", "heal.yml"]);
                     match lab.sh(node, "systemctl is-active kubelet; true") {
