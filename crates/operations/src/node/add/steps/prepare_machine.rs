@@ -4,6 +4,7 @@ use super::names;
 use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::node::add::choose_template::has_packages;
 use crate::node::add::join_context::{JoinContext, NewNode};
 use crate::node::add::node_files::{NodeFile, files_to_copy};
 use crate::node::add::template_node::NodeProgram;
@@ -140,7 +141,7 @@ impl JoinContext {
 
     /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
     async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
-        if crate::node::add::has_packages(&self.site, &new_node.host) {
+        if has_packages(&self.site, &new_node.host) {
             return Ok(Vec::new());
         }
         let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();

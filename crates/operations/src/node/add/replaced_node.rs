@@ -1,0 +1,82 @@
+//! What a node was like before it was replaced. Its successor gets its labels and taints.
+
+use super::labels_taints::NodeMarks;
+use crate::checks::run_identity;
+use crate::engine::cluster_site::ClusterSite;
+use crate::node::{self, api_route::former_address};
+use kopsrun_cluster::kube::Node;
+use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_safe_types::foreign::JoinName;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The file of a run that has it.
+const BEFORE: &str = "node.json";
+
+/// Written down before the node is deleted, because nothing else remembers it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReplacedNode {
+    pub(crate) node: String,
+    /// The id of its object: one that has another is the new node.
+    pub(crate) uid: String,
+    pub(super) marks: NodeMarks,
+    /// Its InternalIPs.
+    #[serde(default)]
+    addresses: Vec<String>,
+}
+
+/// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
+pub(crate) fn state_before_replacement(
+    site: &ClusterSite,
+    run: &RecordedRun,
+    command: &str,
+    node: &str,
+    now: Option<&Node>,
+) -> ReplacedNode {
+    let runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
+    let mine = runs
+        .iter()
+        .rev()
+        .filter(|other| run_identity::is_try(&other.meta, &[command], run));
+    let earlier = mine
+        .filter_map(|other| {
+            let file = site.runs.entry(&other.meta.id).join(BEFORE);
+            let before: ReplacedNode = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
+            Some((other, before))
+        })
+        .find(|(_, before)| before.node == node);
+    match earlier {
+        Some((other, before))
+            if other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done) =>
+        {
+            before
+        }
+        _ => ReplacedNode {
+            node: node.to_owned(),
+            uid: now
+                .and_then(|node| node.metadata.uid.clone())
+                .unwrap_or_default(),
+            marks: now.map(NodeMarks::from_node).unwrap_or_default(),
+            addresses: now
+                .into_iter()
+                .flat_map(node::internal_addresses)
+                .map(str::to_owned)
+                .collect(),
+        },
+    }
+}
+
+impl ReplacedNode {
+    /// Those that it had, if the machine that has its name now has others.
+    pub(crate) async fn former_addresses(&self, site: &ClusterSite) -> BTreeSet<String> {
+        match site.host(&self.node).await {
+            Ok(machine) => former_address::find(site, &machine, self.addresses.clone()).await,
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
+    /// To be written down before the first change.
+    pub(crate) fn as_run_file(&self) -> (&'static str, Vec<u8>) {
+        (BEFORE, serde_json::to_vec_pretty(self).unwrap_or_default())
+    }
+}
