@@ -8,7 +8,7 @@ mod plan;
 mod remove_context;
 mod steps;
 
-pub use plan::{RemoveFacts, RemoveGoal, RemovePlan, plan};
+pub use plan::{RemoveFacts, RemoveGoal};
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -154,7 +154,7 @@ pub(crate) async fn build_steps(
         options.node = host;
     }
     let (facts, remote, membership) = collect_facts(site, &options, kube, &nodes).await?;
-    let mut plan = plan(&facts, &options)?;
+    let mut plan = plan::plan(&facts, &options)?;
     if facts.membership.is_some()
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
@@ -214,10 +214,7 @@ pub(crate) async fn build_steps(
     });
     let (hooks, of) = (&work.options.hooks, (REMOVE, work.options.node.as_str()));
     let hook = |moment| hooks::step(hooks, moment, site, run, of);
-    let steps = plan
-        .steps
-        .iter()
-        .map(|action| steps::step(*action, &node).bind_context(&work));
+    let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook(HookMoment::Before)?);

@@ -1,9 +1,12 @@
 //! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
 
-use super::RemoveOptions;
-use super::steps::RemoveAction;
+use super::steps::{
+    cordon, delete_node, evict_pods, forget_pods, remove_member, reset, stop_kubelet, volumes,
+};
+use super::{RemoveContext, RemoveOptions};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
 
@@ -61,13 +64,15 @@ impl RemoveFacts {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RemovePlan {
-    pub notes: Vec<String>,
-    pub steps: Vec<RemoveAction>,
+pub(super) struct RemovePlan {
+    pub(super) notes: Vec<String>,
+    pub(super) steps: Vec<StepDefinition<RemoveContext>>,
 }
 
-pub fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<RemovePlan, StepFailure> {
+pub(super) fn plan(
+    facts: &RemoveFacts,
+    options: &RemoveOptions,
+) -> Result<RemovePlan, StepFailure> {
     let node = &facts.node;
     if options.goal == RemoveGoal::Remove {
         may_be_removed(facts, options)?;
@@ -104,24 +109,25 @@ pub fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<RemovePlan, 
     if facts.other_machine {
         notes.push(format!("another machine stands at the address of {node}"));
     }
-    let pods = match facts.machine_is_gone() {
-        true => RemoveAction::Forget,
-        false => RemoveAction::Drain,
-    };
-    let mut steps = vec![RemoveAction::Cordon, pods];
-    if options.goal == RemoveGoal::Remove {
-        steps.push(RemoveAction::Volumes);
-        if facts.membership.is_some() {
-            steps.push(RemoveAction::Unseat);
-        }
-        if facts.in_inventory && !facts.machine_is_gone() {
-            steps.push(RemoveAction::Stop);
-        }
-        steps.push(RemoveAction::Delete);
-        if facts.in_inventory && !facts.machine_is_gone() {
-            steps.push(RemoveAction::Reset);
-        }
-    }
+    let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
+    let leaves_machine = leaves && facts.in_inventory && !is_gone;
+    let steps = [
+        (true, cordon::step(node)),
+        (!is_gone, evict_pods::step(node)),
+        (is_gone, forget_pods::step(node)),
+        (leaves, volumes::step(node)),
+        (
+            leaves && facts.membership.is_some(),
+            remove_member::step(node),
+        ),
+        (leaves_machine, stop_kubelet::step(node)),
+        (leaves, delete_node::step(node)),
+        (leaves_machine, reset::step(node)),
+    ];
+    let steps = steps
+        .into_iter()
+        .filter_map(|(needed, step)| needed.then_some(step));
+    let steps = steps.collect();
     Ok(RemovePlan { notes, steps })
 }
 

@@ -20,16 +20,31 @@ fn remove() -> RemoveOptions {
 }
 
 fn refused(facts: &RemoveFacts, options: &RemoveOptions) -> String {
-    plan(facts, options).expect_err("refused").message
+    plan(facts, options).err().expect("refused").message
+}
+
+fn steps(facts: &RemoveFacts, options: &RemoveOptions) -> Vec<String> {
+    let steps = plan(facts, options).expect("a plan").steps;
+    steps.into_iter().map(|step| step.planned.id).collect()
 }
 
 #[test]
 fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
-    let steps = plan(&worker(), &remove()).expect("a plan").steps;
-    let at = |action| steps.iter().position(|s| *s == action);
-    assert!(at(RemoveAction::Drain) < at(RemoveAction::Volumes));
-    assert!(at(RemoveAction::Volumes) < at(RemoveAction::Stop));
-    assert!(at(RemoveAction::Stop) < at(RemoveAction::Delete));
+    assert_eq!(
+        steps(&worker(), &remove()),
+        [
+            "cordon",
+            "drain",
+            "volumes",
+            "stop-kubelet",
+            "delete-node",
+            "reset"
+        ]
+    );
+    assert_eq!(
+        steps(&worker(), &RemoveOptions::default()),
+        ["cordon", "drain"]
+    );
 
     let dead = RemoveFacts {
         ready: "Unknown".to_owned(),
@@ -41,16 +56,10 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
         fenced: true,
         ..remove()
     };
-    let steps = plan(&dead, &fenced).expect("a plan").steps;
     // No budget guards what is lost already.
     assert_eq!(
-        steps,
-        [
-            RemoveAction::Cordon,
-            RemoveAction::Forget,
-            RemoveAction::Volumes,
-            RemoveAction::Delete
-        ]
+        steps(&dead, &fenced),
+        ["cordon", "forget-pods", "volumes", "delete-node"]
     );
 
     // Whoever says that it is off is wrong: it speaks to the API server.

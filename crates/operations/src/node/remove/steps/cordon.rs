@@ -7,7 +7,7 @@ use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::already_gone;
 use kopsrun_cluster::kube::cordoned_by;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("cordon {node}");
     StepDefinition::new("cordon", check, run)
         .title(format!("Keep new pods off {node}"))

@@ -7,7 +7,7 @@ use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::{PAUSE, already_gone, require_unreachable};
 use std::time::Duration;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("delete the object of the node {node}");
     StepDefinition::new("delete-node", check, run)
         .title(format!("Delete the node {node}"))

@@ -8,7 +8,7 @@ use crate::node::remove::RemoveContext;
 /// Pods that a silent kubelet was told to end count as gone, and again as there once it speaks: its host may just restart.
 const FLAPS: usize = 5;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("evict the pods of {node}, as their budgets allow");
     StepDefinition::new("drain", check, run)
         .title(format!("Move the pods of {node}"))

@@ -5,7 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::require_unreachable;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence =
         format!("delete the pods of {node}, which are lost, so that others start elsewhere");
     StepDefinition::new("forget-pods", super::evict_pods::check, run)

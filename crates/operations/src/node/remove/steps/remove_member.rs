@@ -5,7 +5,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::members;
 use crate::node::remove::RemoveContext;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = "remove its member by its id; a leader hands over first";
     StepDefinition::new("remove-member", check, run)
         .title(format!("Remove {node} from the members of etcd"))

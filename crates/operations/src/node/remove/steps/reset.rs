@@ -7,7 +7,7 @@ use crate::node::remove::RemoveContext;
 /// What opens the API server to a kubelet; without it none comes back.
 const ACCESS: &str = "/etc/kubernetes/kubelet.conf";
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("on {node}: kubeadm reset where kubeadm is, the kubelet's access aside");
     StepDefinition::new("reset", check, run)
         .title(format!(

@@ -4,7 +4,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
         "on {node}: stop and disable the kubelet and what else is of the cluster, so that it can't come back"
     );

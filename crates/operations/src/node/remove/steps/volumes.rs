@@ -8,7 +8,7 @@ use crate::node::remove::remove_context::PAUSE;
 use kopsrun_cluster::kube::is_unreachable;
 use std::time::Duration;
 
-pub(super) fn step(node: &str) -> StepDefinition<RemoveContext> {
+pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = "wait until no volume is attached to it any more";
     StepDefinition::new("volumes", check, run)
         .title(format!("Wait until the volumes of {node} are free"))
