@@ -1,4 +1,4 @@
-//! Kubelets forget the cluster of before.
+//! Kubelets and kube-proxy forget the cluster of before.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -8,8 +8,14 @@ use futures::future::join_all;
 use kopsrun_journal::MessageLevel;
 use std::collections::BTreeSet;
 
+/// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
+/// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
+const RESTART: &str = "systemctl is-active -q kubelet || exit 0
+if systemctl is-active -q kube-proxy; then systemctl restart kube-proxy; else pkill --ns 1 --nslist net -x kube-proxy; fi
+systemctl restart kubelet && echo yes";
+
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "what they know of the cluster is of before the restore; pods go on meanwhile";
+    let sentence = "kube-proxy too: what they know of the cluster is of before the restore; pods go on meanwhile";
     StepDefinition::new("kubelets", check, run)
         .title("Restart the kubelets of all nodes")
         .sentence(sentence)
@@ -28,10 +34,9 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let mut names = node::planes_and_workers(&work.site);
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
-    let script = "systemctl is-active -q kubelet || exit 0; systemctl restart kubelet && echo yes";
     let restart = names.iter().map(async |name| {
         let remote = work.site.host(name).await.map_err(StepFailure::from)?;
-        Ok::<_, StepFailure>(remote.script(script).await?.trim() == "yes")
+        Ok::<_, StepFailure>(remote.script(RESTART).await?.trim() == "yes")
     });
     let mut count = 0;
     for (name, restarted) in names.iter().zip(join_all(restart).await) {
