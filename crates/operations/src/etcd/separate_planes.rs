@@ -9,23 +9,21 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use serde_json::json;
 
-/// Those that can be entered, and a sentence for the plan about each of the others.
+/// Those that can be entered, and the names of the others.
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
     let mut names = node::planes(site);
     names.retain(|name| !replace::is_member(site, name));
-    let (mut remotes, mut notes) = (Vec::new(), Vec::new());
+    let (mut remotes, mut unreached) = (Vec::new(), Vec::new());
     for (name, result) in names
         .iter()
         .zip(join_all(names.iter().map(|name| site.host(name))).await)
     {
         match result {
             Ok(remote) => remotes.push(remote),
-            Err(_) => notes.push(format!(
-                "the control-plane node {name} can't be reached: if it runs, power it off now, and on again afterwards"
-            )),
+            Err(_) => unreached.push(name.clone()),
         }
     }
-    (remotes, notes)
+    (remotes, unreached)
 }
 
 /// A part of the step file of restores, on all of them at once.

@@ -85,6 +85,9 @@ pub async fn run(
         .into());
     }
     let (planes, unreached) = separate_planes::connect(site).await;
+    let unreached = Vec::from_iter(unreached.iter().map(|name| {
+        format!("the control-plane node {name} can't be reached: if it runs, power it off now, and on again afterwards")
+    }));
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
         run: Arc::clone(run),

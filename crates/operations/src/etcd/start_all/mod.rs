@@ -43,6 +43,11 @@ pub async fn run(
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let (hosts, mut notes) = collect_facts::hosts_with_data(site).await?;
     let (planes, unreached) = separate_planes::connect(site).await;
+    notes.extend(
+        unreached
+            .iter()
+            .map(|name| format!("the control-plane node {name} can't be reached, and is left out")),
+    );
     let names: Vec<String> = hosts.iter().map(|host| host.remote.name.clone()).collect();
     notes.insert(
         0,
@@ -55,7 +60,7 @@ pub async fn run(
         planes,
         stop: stop.clone(),
     });
-    let part = PlanPart::new([notes, unreached].concat(), steps::steps(&work));
+    let part = PlanPart::new(notes, steps::steps(&work));
     let title = "Start all members of etcd together".to_owned();
     let manner = RunManner {
         plan_only: options.plan_only,
