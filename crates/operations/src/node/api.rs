@@ -30,7 +30,7 @@ pub async fn readiness(site: &ClusterSite, host: &str) -> Result<(), String> {
 }
 
 /// An API server lists everything that it looks at: only what isn't ready counts.
-fn unready(told: &str) -> String {
+pub fn unready(told: &str) -> String {
     let waits = told.split("[-]").skip(1);
     let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
     match waits.is_empty() {
