@@ -146,6 +146,8 @@ fn a_cluster_of_kubeadm_is_restored() {
             "pkill -STOP -x etcd; shred -n 1 /var/lib/etcd/member/snap/db; pkill -KILL -x etcd",
         );
     }
+    // Its static pods go on without it.
+    lab.sh("node1", "systemctl stop kubelet");
     let restore = ["restore", "etcd", &set, "--yes"];
     lab.kill_at(&restore, ("step_succeeded", "aside", 0));
     lab.kopsrun(&restore).says(0, &["3 members serve the same"]);

@@ -308,8 +308,25 @@ fn a_control_plane_is_added_and_removed() {
     );
 }
 
+/// kubespray's other balancer in the place of nginx, here as a service.
+const HAPROXY: &str = r#"set -e; apt-get -q update; apt-get -qy --no-install-recommends install haproxy
+{ printf 'global\n stats socket ipv4@127.0.0.1:9999\ndefaults\n mode tcp\n timeout connect 1s\n timeout client 10m\n timeout server 10m\n'
+  printf 'listen api\n bind 127.0.0.1:6443\n option redispatch\n'
+  for n in 1 2 3; do echo " server node$n 10.99.0.1$n:6443"; done; } >/etc/haproxy/haproxy.cfg
+rm /etc/kubernetes/manifests/nginx-proxy.yml; while pkill -x nginx; do sleep 0.5; done; rm -r /etc/nginx
+systemctl reset-failed haproxy; systemctl restart haproxy"#;
+
 fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     let lab = &cluster.0;
+    lab.sh("node6", HAPROXY);
+    // What the running program has, not its file.
+    let backends = || {
+        let ask = "curl -s --max-time 5 telnet://127.0.0.1:9999";
+        lab.sh(
+            "node6",
+            &format!("echo show servers state | {ask} | grep -o '10[.]99[.0-9]*' | sort | xargs"),
+        )
+    };
     let planes = ["node1", "node2", "node3", "node9"];
     arrange(lab, &planes, &["node4", "node5", "node6"], &[]);
     let add = ["add-node", "node9", "--yes", "--without-backup"];
@@ -358,6 +375,7 @@ fn a_control_plane_comes_and_goes(cluster: &KubeCluster) {
     ClusterCheck::new(cluster, &planes[1..], &nodes[1..])
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a control plane's removal");
+    assert_eq!(backends(), "10.99.0.12 10.99.0.13 10.99.0.19");
 }
 
 #[test]

@@ -19,9 +19,10 @@ if [ "$plane" ]; then
 fi
 for server in $(sed -n 's/^ *server: //p' /etc/kubernetes/*.conf | sort -u); do
   [ "$(curl -sk --max-time 5 "$server/readyz")" = ok ] || echo "no API server answers at $server"; done
-for file in /etc/kubernetes/*.conf /etc/nginx/nginx.conf; do [ ! -e "$file" ] || for at in $(grep -oE '10\.99\.0\.[0-9]+' "$file" | sort -u); do
+for file in /etc/kubernetes/*.conf /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg; do [ ! -e "$file" ] || for at in $(grep -oE '10\.99\.0\.[0-9]+' "$file" | sort -u); do
   case " $planes " in *" $at "*) ;; *) echo "$file names $at, where no control plane is";; esac; done; done
-[ ! -e /etc/nginx/nginx.conf ] || for at in $planes; do grep -qF "$at:" /etc/nginx/nginx.conf || echo "its balancer lacks $at"; done
+for file in /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg; do
+  [ ! -e $file ] || for at in $planes; do grep -qF "$at:" $file || echo "its balancer lacks $at"; done; done
 for left in /run/kopsrun* /etc/kubernetes/kopsrun-restore/*.yaml /etc/kubernetes/kopsrun-restore/*.unit /var/lib/etcd/restoring* /var/lib/etcd/.restoring* /var/lib/kopsrun-* \
   /var/lib/etcd/*.db /tmp/*.db /var/tmp/*.db; do
   [ ! -e "$left" ] || echo "$left is left behind"; done

@@ -2,6 +2,7 @@
 //! etcd; only the containers are empty. Needs root and the lab; required, never skipped.
 
 mod causes;
+mod kubeadm;
 mod messages;
 mod monitoring;
 mod others;
