@@ -11,8 +11,9 @@ use std::collections::BTreeSet;
 /// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
 /// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
 const RESTART: &str = "systemctl is-active -q kubelet || exit 0
-if systemctl is-active -q kube-proxy; then systemctl restart kube-proxy; else pkill --ns 1 --nslist net -x kube-proxy; fi
-systemctl restart kubelet && echo yes";
+failed=0
+if systemctl is-active -q kube-proxy; then systemctl restart kube-proxy || failed=1; else pkill --ns 1 --nslist net -x kube-proxy; fi
+systemctl restart kubelet && echo yes && exit $failed";
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "kube-proxy too: what they know of the cluster is of before the restore; pods go on meanwhile";
@@ -46,7 +47,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             Err(why) => work.note(
                 MessageLevel::Warning,
                 format!(
-                    "the kubelet of {name} isn't restarted, and won't see new pods until it is (systemctl restart kubelet): {}",
+                    "the kubelet of {name} isn't restarted, or its kube-proxy; it may miss new pods and Services until both are (systemctl restart kubelet): {}",
                     why.message
                 ),
             ),
@@ -57,7 +58,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         work.note(
             MessageLevel::Warning,
             format!(
-                "not in the inventory, so restart their kubelets yourself: {}",
+                "not in the inventory, so restart their kubelets and kube-proxy yourself: {}",
                 strangers.join(", ")
             ),
         );
