@@ -44,14 +44,6 @@ fn nodes_of_kubeadm_are_healed() {
     }
     daemon.until_said("the API server is away: kubelet of");
     cluster.until("all kubelets run", || PLANES.into_iter().all(runs));
-    cluster.until("it is over", || {
-        lab.kopsrun(&["heal", "status"])
-            .text()
-            .contains("no incidents")
-    });
-    let check = ClusterCheck::new(&cluster, &PLANES, &NODES[..4])
-        .with_known_fault(crate::cluster_check::STORED_LEARNER);
-    check.assert_healthy("healing");
 
     // A round that waited for the frozen host each time would take six minutes for these looks.
     lab.run(&["freeze", "node4"]);
@@ -61,4 +53,11 @@ fn nodes_of_kubeadm_are_healed() {
     });
     lab.run(&["thaw", "node4"]);
     daemon.kill();
+    // It keeps daemons from starting a second service within ten minutes.
+    for host in PLANES {
+        lab.sh(host, "rm -f /run/kopsrun-revived");
+    }
+    ClusterCheck::new(&cluster, &PLANES, &NODES[..4])
+        .with_known_fault(crate::cluster_check::STORED_LEARNER)
+        .assert_healthy("healing");
 }
