@@ -116,26 +116,16 @@ pub(crate) async fn fetch(
     paths: &[&str],
 ) -> Result<Secret<Vec<u8>>, StepFailure> {
     let mut tar = Vec::new();
-    let fetched = fetch_into(remote, paths, &mut tar).await;
-    let tar = Secret::new(tar);
-    fetched.map(|()| tar)
-}
-
-/// The same into memory that nobody wipes.
-pub(crate) async fn fetch_into(
-    remote: &RemoteHost,
-    paths: &[&str],
-    tar: &mut Vec<u8>,
-) -> Result<(), StepFailure> {
     let task = remote.task("_archive", json!({ "paths": paths }));
     let outcome = remote
         .link
-        .fetch(task, &mut LimitedCertificate(tar))
+        .fetch(task, &mut LimitedCertificate(&mut tar))
         .await
         .map_err(RemoteHostError::from)?;
+    let tar = Secret::new(tar);
     match outcome.failed {
         true => Err(remote.module_error("_archive", &outcome).into()),
-        false => Ok(()),
+        false => Ok(tar),
     }
 }
 

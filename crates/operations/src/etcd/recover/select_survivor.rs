@@ -276,8 +276,8 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
     let names = host.remote.script(&script).await?;
     let names: Vec<&str> = names.lines().map(str::trim).collect();
     // etcd makes each file 64 MB long, mostly zeros: they are read where they arrive.
-    let mut tar = Vec::new();
-    list_certs::fetch_into(&host.remote, &names, &mut tar).await?;
+    let fetched = list_certs::fetch(&host.remote, &names).await?;
+    let tar = fetched.expose();
     let unreadable = |error: std::io::Error| {
         StepFailure::new(format!(
             "the log of {} can't be read: {error}",
@@ -285,7 +285,7 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
         ))
     };
     let mut files = Vec::new();
-    let mut archive = tar::Archive::new(std::io::Cursor::new(&tar));
+    let mut archive = tar::Archive::new(std::io::Cursor::new(tar));
     for entry in archive.entries_with_seek().map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
         // A sparse entry of a few bytes may stand for any number of them.
