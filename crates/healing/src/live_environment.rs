@@ -169,13 +169,8 @@ impl Environment for LiveEnvironment {
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
         let kube = &self.healing_store().kube;
-        let ready = kube.readyz().await;
-        ready.map_err(|error| {
-            format!(
-                "the API server isn't ready: {}",
-                node::api::unready(&error.to_string())
-            )
-        })?;
+        let ready = node::api::readiness_of(kube).await;
+        ready.map_err(|why| format!("the API server isn't ready: {why}"))?;
         let all = kube.nodes().await.map_err(|error| error.to_string())?;
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self

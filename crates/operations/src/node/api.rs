@@ -25,12 +25,17 @@ pub async fn answers(site: &ClusterSite, host: &str) -> bool {
 /// The same, or why not.
 pub async fn readiness(site: &ClusterSite, host: &str) -> Result<(), String> {
     let kube = plane(site, host).await.map_err(|error| error.message)?;
+    readiness_of(&kube).await
+}
+
+/// Whether the API server that this client speaks to is ready, or why not.
+pub async fn readiness_of(kube: &KubeClient) -> Result<(), String> {
     let ready = kube.readyz().await;
     ready.map_err(|error| unready(&error.to_string()))
 }
 
 /// An API server lists everything that it looks at: only what isn't ready counts.
-pub fn unready(told: &str) -> String {
+fn unready(told: &str) -> String {
     let waits = told.split("[-]").skip(1);
     let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
     match waits.is_empty() {

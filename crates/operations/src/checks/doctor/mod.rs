@@ -116,18 +116,16 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .into_iter()
             .flatten(),
         );
-        let servers = planes.iter().zip(servers);
-        let unready = servers.filter_map(|(host, ready)| Some((host, ready.err()?)));
-        findings.extend(
-            unready
-                .filter(|(host, _)| entered(host))
-                .map(|(host, why)| {
-                    let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
-                    DoctorFinding::new(host, "api", FindingState::Bad, told).advise(
-                "see what it says: journalctl -u kube-apiserver there; a static pod: crictl logs",
-            )
-                }),
-        );
+        for (host, ready) in planes.iter().zip(servers) {
+            if let Err(why) = ready
+                && entered(host)
+            {
+                let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
+                let advice = "see what it says: journalctl -u kube-apiserver there; a static pod: crictl logs";
+                findings
+                    .push(DoctorFinding::new(host, "api", FindingState::Bad, told).advise(advice));
+            }
+        }
     }
     findings.extend(cluster::check_cluster(
         site,
