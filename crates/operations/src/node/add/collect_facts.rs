@@ -58,12 +58,14 @@ pub(super) async fn read_machine(
 ) -> Result<(NewNode, MachineFacts), StepFailure> {
     let remote = site.host(host).await?;
     let look = NewMachineInspection::read_from(&remote).await?;
+    let marks = marks.clone().with_inventory(site, host);
     let new_node = NewNode {
         host: host.to_owned(),
         who: node_names::of_new_machine(site, &remote, all, peer).await?,
         remote,
         id: look.id.clone(),
-        marks: marks.clone().with_inventory(site, host)?,
+        // With wrong ones the plan refuses the machine.
+        marks: marks.clone().unwrap_or_default(),
     };
     let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
         Some(server) => inspect_machine::can_reach_api(&new_node.remote, &server)
@@ -82,7 +84,7 @@ pub(super) async fn read_machine(
         name_is_in_use: node.is_some_and(|node| !is_on(node, &look.id) && is_ready(node)),
         look,
         no_api,
-        wrong_hostname,
+        wrong_setting: marks.err().or(wrong_hostname),
     };
     Ok((new_node, facts))
 }

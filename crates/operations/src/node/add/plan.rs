@@ -27,7 +27,8 @@ pub(super) struct MachineFacts {
     pub(super) name_is_in_use: bool,
     /// Why it doesn't get to the API server.
     pub(super) no_api: Option<String>,
-    pub(super) wrong_hostname: Option<StepFailure>,
+    /// Its labels or taints in the inventory, or its hostname. Told when the machine itself is fit.
+    pub(super) wrong_setting: Option<StepFailure>,
 }
 
 /// Whether the hosts become control-plane nodes. Who takes the place of one becomes one, whatever group the host is in yet.
@@ -100,7 +101,7 @@ fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), Ste
     let mut problems = problems.into_iter().chain(machine.no_api.clone());
     match problems.next() {
         Some(first) => Err(problems.fold(StepFailure::new(first), StepFailure::hint)),
-        None => machine.wrong_hostname.clone().map_or(Ok(()), Err),
+        None => machine.wrong_setting.clone().map_or(Ok(()), Err),
     }
 }
 
@@ -139,6 +140,7 @@ mod tests {
         let foreign = MachineFacts {
             is_of_another_cluster: true,
             no_api: Some("a firewall?".to_owned()),
+            wrong_setting: Some(StepFailure::new("no taint")),
             ..machine("b")
         };
         let taken = MachineFacts {
