@@ -57,12 +57,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
         lab.patiently(&[&["kubectl", "--server=https://10.99.0.13:6443"], words].concat())
     };
     let proxy = lab.write("proxy.yml", KUBE_PROXY);
-    through(&[
-        "apply",
-        "--validate=false",
-        "-f",
-        proxy.to_str().expect("a path"),
-    ]);
+    through(&["apply", "-f", proxy.to_str().expect("a path")]);
     lab.run(&["kill", "node1"]);
     through(&["wait", "node/node1", "--for=condition=Ready=Unknown"]);
     lab.kopsrun(&["doctor"])
@@ -238,19 +233,16 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
 fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     let variables = "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n";
     lab.write("group_vars/all.yml", variables);
-    let limit = &hosts.join(",");
+    let (limit, count) = match hosts {
+        [one] => (*one, "1 node"),
+        _ => ("all", "4 nodes"),
+    };
     for host in hosts {
         lab.run(&["kubernetes-packages", host]);
     }
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];
     lab.kopsrun(&[&upgrade[..], &["--without-backup", "--limit", limit]].concat())
-        .says(
-            0,
-            &[
-                &format!("v1.34.3 runs on {} node", hosts.len()),
-                "fit for work",
-            ],
-        );
+        .says(0, &[&format!("v1.34.3 runs on {count}, fit for work")]);
     let image = "grep -h image: /etc/kubernetes/manifests/kube-*.yaml";
     let images = lab.sh("node2", image);
     assert_eq!(images.matches(NEW).count(), 3, "{images}");

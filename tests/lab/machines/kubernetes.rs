@@ -208,8 +208,7 @@ impl KubeCluster {
 
     pub fn apply(&self, text: &str) {
         let file = self.0.write("objects.yml", text);
-        let file = file.to_str().expect("a path");
-        self.kubectl(&["apply", "--validate=false", "-f", file]);
+        self.kubectl(&["apply", "-f", file.to_str().expect("a path")]);
     }
 
     #[track_caller]
