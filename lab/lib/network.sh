@@ -16,7 +16,7 @@ network_up() {
   [ -s "$STATE/mirrors" ] || mirrors >"$STATE/mirrors"
   ip netns add "$NETNS"
   ip -n "$NETNS" link set lo up
-  ip -n "$NETNS" link add br0 type bridge
+  ip -n "$NETNS" link add br0 address "$(hardware_address 0)" type bridge
   ip -n "$NETNS" addr add "$NET.1/24" dev br0
   ip -n "$NETNS" link set br0 up
   local name port at
@@ -54,6 +54,10 @@ network_down() {
 PODS=10.200
 pods_of() { echo "$PODS.$(number "$1").0/24"; }
 
+# An address keeps its hardware address. Else the others send to the one of the host that had it before, for most of a minute; and a bridge
+# takes that of one of its cables, which may go.
+hardware_address() { printf '02:00:00:00:00:%02x\n' "$1"; } # number of the host; 0: the bridge
+
 host_netns() { echo "$NETNS.$1"; }
 cable() { echo "v$(number "$1")"; }
 
@@ -63,7 +67,7 @@ wire() {
   [ ! -e "/run/netns/$ns" ] || return 0
   ip netns add "$ns"
   ip -n "$ns" link set lo up
-  ip link add "$(cable "$host")" netns "$NETNS" type veth peer name eth0 netns "$ns" ||
+  ip link add "$(cable "$host")" netns "$NETNS" type veth peer name eth0 address "$(hardware_address "$(number "$host")")" netns "$ns" ||
     die "no cable for $host: does another host have its number? ($(hosts | tr '\n' ' '))"
   ip -n "$NETNS" link set "$(cable "$host")" master br0 up
   ip -n "$ns" addr add "$(address "$host")/24" dev eth0
