@@ -294,7 +294,7 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
     let old = lab.run(&["fetch-etcd", "34"]);
     lab.kopsrun(&["backup", "drill", plain, "--programs", old.trim()])
         .says(2, &["doesn't start from it: 3.4"]);
-    nothing_runs_on();
+    nothing_runs_on(lab);
     a_killed_drill_leaves_nothing(lab, plain);
 }
 
@@ -302,7 +302,7 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
 fn a_killed_drill_leaves_nothing(lab: &TestLab, plain: &str) {
     let mut drill = lab.start(&["backup", "drill", plain]);
     let begin = std::time::Instant::now();
-    while temporary_etcds() == 0 {
+    while temporary_etcds(lab) == 0 {
         assert!(begin.elapsed().as_secs() < 120, "no etcd was started");
         std::thread::sleep(std::time::Duration::from_millis(5));
     }
@@ -310,20 +310,28 @@ fn a_killed_drill_leaves_nothing(lab: &TestLab, plain: &str) {
     drill.wait().expect("ended");
     lab.succeed(&["backup", "drill", plain])
         .says(0, &["VERIFIED"]);
-    nothing_runs_on();
+    nothing_runs_on(lab);
 }
 
 /// No throwaway etcd outlives its drill, here or on a node.
 #[track_caller]
-fn nothing_runs_on() {
-    assert_eq!(temporary_etcds(), 0);
+fn nothing_runs_on(lab: &TestLab) {
+    assert_eq!(temporary_etcds(lab), 0);
 }
 
-fn temporary_etcds() -> usize {
+/// Those of this test, by their host or their directory: others drill at the same time.
+fn temporary_etcds(lab: &TestLab) -> usize {
+    let text = |file: PathBuf| fs::read_to_string(file).unwrap_or_default();
+    let hosts = format!("/{}/", lab.lab_name());
+    let is_ours = |process: &PathBuf| {
+        text(process.join("cgroup")).contains(&hosts)
+            || fs::read_link(process.join("cwd")).is_ok_and(|dir| dir.starts_with(lab.home()))
+    };
     let processes = fs::read_dir("/proc").expect("processes").flatten();
     processes
-        .filter_map(|entry| fs::read(entry.path().join("cmdline")).ok())
-        .filter(|line| line.windows(13).any(|part| part == b"unix://peer:1"))
+        .map(|entry| entry.path())
+        .filter(|process| text(process.join("cmdline")).contains("unix://peer:1"))
+        .filter(is_ours)
         .count()
 }
 
