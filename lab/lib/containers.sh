@@ -41,6 +41,7 @@ install_programs() { # host, programs of Kubernetes
   from=$(kubernetes_programs "$(kubernetes_version)")
   give_images "$1"
   for part in "${@:2}"; do install -m 755 "$from/$part" "$root/usr/local/bin/"; done
+  ! is_built "$(kubernetes_version)" || install_new_containerd "$root"
   install -d "$root/opt/cni/bin" "$root/etc/containerd"
   install -m 755 "$root"/usr/lib/cni/{loopback,ptp,host-local} "$root/opt/cni/bin/"
   # This machine may be forbidden to protect processes.
@@ -52,13 +53,17 @@ version = 2
 TEXT
 }
 
-# Files are shared with all other hosts: a container runtime never changes one, but for its databases.
 give_images() {
-  local at file
+  local at
   at=$(host_dir "$1")/containers
-  [ ! -e "$at/io.containerd.metadata.v1.bolt" ] || return 0
-  cp -al "$(kubernetes_store)/containerd/." "$at/"
-  find "$at" -name '*.db' | while read -r file; do
+  [ -e "$at/io.containerd.metadata.v1.bolt" ] || share_images "$(images_store)/containerd" "$at"
+}
+
+# Files are shared with all other hosts: a container runtime never changes one, but for its databases.
+share_images() { # from, to
+  local file
+  cp -al "$1/." "$2/"
+  find "$2" -name '*.db' | while read -r file; do
     cp "$file" "$file.new"
     mv "$file.new" "$file"
   done
@@ -76,4 +81,6 @@ makeIPTablesUtilChains: false
 imageGCHighThresholdPercent: 100
 evictionHard: {memory.available: 1Mi, nodefs.available: 1Mi, imagefs.available: 1Mi}
 TEXT
+  # Hosts have the cgroups of this machine.
+  ! is_built "$(kubernetes_version)" || echo 'failCgroupV1: false'
 }

@@ -1,8 +1,8 @@
 # A cluster that kubeadm makes: `kubeadm init` on the first host, `kubeadm join` on the others, of which two become control-plane nodes
-# too. API server, controllers, scheduler and etcd are static pods.
+# too. API server, controllers, scheduler and etcd are static pods. From 1.35 on it has kubeadm's add-ons, kube-proxy and CoreDNS.
 
 kubeadm() {
-  local version host first began=$SECONDS nodes token key
+  local version host first began=$SECONDS nodes token key skipped=preflight,addon
   version=$(kubernetes_version)
   case ${1:-} in v[0-9]*) version=$1; shift ;; esac
   [ $# -ge 1 ] || die "usage: lab kubeadm [VERSION] HOST..."
@@ -11,13 +11,17 @@ kubeadm() {
   choose_version "$version"
   containers "$@"
   echo "${*:1:3}" >"$STATE/etcd"
-  echo 35 >"$STATE/etcd-version"
+  etcd_beside "$version" >"$STATE/etcd-version"
   # Its members are called as their hosts are.
   : >"$STATE/kubeadm"
   token=$(openssl rand -hex 3).$(openssl rand -hex 8)
   key=$(openssl rand -hex 32)
   kubeadm_first "$first" "$token" "$key" >"$(host_dir "$first")/root/root/kubeadm.yaml"
-  made_by_kubeadm "$first" init --upload-certs --skip-phases=preflight,addon
+  if is_built "$version"; then
+    skipped=preflight
+    kubeadm_addons "$@" >>"$(host_dir "$first")/root/root/kubeadm.yaml"
+  fi
+  made_by_kubeadm "$first" init --upload-certs --skip-phases=$skipped
   shift
   for host; do
     kubeadm_other "$host" "$first" "$token" "$key" >"$(host_dir "$host")/root/root/kubeadm.yaml"
@@ -60,12 +64,27 @@ controlPlaneEndpoint: $at:6443
 networking: {serviceSubnet: 10.233.0.0/18}
 encryptionAlgorithm: $keys
 apiServer: {extraArgs: [{name: enable-priority-and-fairness, value: "false"}$server]}
-etcd: {local: {imageTag: $(etcd_tag)$member}}
+etcd: {local: {imageTag: $(etcd_tag "$(cat "$STATE/etcd-version")")$member}}
+dns: {imageTag: $(coredns_tag)}
 controllerManager: {extraArgs: [{name: node-monitor-period, value: 2s}, {name: node-monitor-grace-period, value: 24s}]}
 ---
 $(kubelet_settings)
 nodeStatusUpdateFrequency: 2s
 nodeStatusReportFrequency: 1m
+TEXT
+}
+
+# CoreDNS doesn't start without another server to ask; kube-proxy may not set what holds for the whole machine.
+kubeadm_addons() { # hosts
+  local host
+  for host; do echo "nameserver $NET.1" >"$(host_dir "$host")/root/etc/resolv.conf"; done
+  cat <<TEXT
+---
+apiVersion: kubeproxy.config.k8s.io/v1alpha1
+kind: KubeProxyConfiguration
+mode: nftables
+clusterCIDR: $PODS.0.0/16
+conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 TEXT
 }
 

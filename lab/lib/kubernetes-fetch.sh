@@ -25,17 +25,29 @@ kubernetes_version() {
 
 # From now on all machines have images too, as from a template.
 choose_version() { # version
-  [[ " $KUBERNETES_VERSIONS " == *" $1 "* ]] || die "there are Kubernetes $KUBERNETES_VERSIONS, not '$1'"
+  need_version "$1"
+  fetch_kubernetes_once
   echo "$1" >"$STATE/kubernetes"
+  ! is_built "$1" || build_cluster_once
   each give_images $(hosts)
 }
 
-kubernetes_programs() { # version
-  echo "$(kubernetes_store)/$1"
+need_version() {
+  ! is_built "$1" || [[ $1 =~ ^v1\.(3[5-9]|[4-9][0-9])\.[0-9]+$ ]] ||
+    die "there are Kubernetes $KUBERNETES_VERSIONS, and releases from v1.35.0 on; not '$1'"
 }
 
-# What manifests of kubeadm call the version of etcd that is there as an image.
-etcd_tag() { echo "$("$STORE/etcd/35/etcd" --version | sed -n 's/^etcd Version: //p')-0"; }
+fetch_programs_once() { # version
+  need_version "$1"
+  if is_built "$1"; then build_once kubernetes "$1"; else fetch_kubernetes_once; fi
+}
+
+kubernetes_programs() { # version
+  if is_built "$1"; then echo "$BUILT/kubernetes-$1"; else echo "$(kubernetes_store)/$1"; fi
+}
+
+# What manifests of kubeadm call an etcd of the lab.
+etcd_tag() { echo "$("$STORE/etcd/$1/etcd" --version | sed -n 's/^etcd Version: //p')-0"; }
 
 fetch_kubernetes() {
   local store began=$SECONDS
@@ -45,7 +57,7 @@ fetch_kubernetes() {
   echo "lab: fetching Kubernetes $KUBERNETES_VERSIONS (once, a minute)" >&2
   rm -rf "$store.new"
   mkdir -p "$store.new"
-  (set -e; fetch_packages "$store.new"; make_images "$store.new") </dev/null >"$STORE/kubernetes.log" 2>&1 9>&- ||
+  (set -e; fetch_packages "$store.new"; with_importer "$store.new" make_images) </dev/null >"$STORE/kubernetes.log" 2>&1 9>&- ||
     die "Kubernetes can't be fetched; the end of $STORE/kubernetes.log: $(tail -5 "$STORE/kubernetes.log")"
   mv "$store.new" "$store"
   echo "lab: Kubernetes ready after $((SECONDS - began)) s" >&2
@@ -66,27 +78,45 @@ fetch_packages() { # directory
 
 # --- images, imported once by the containerd of the hosts into a directory that all of them begin with
 
+# with_importer DIRECTORY FUNCTION: what `FUNCTION DIRECTORY` imports with image_of ends up in DIRECTORY/containerd.
+with_importer() {
+  local pid
+  mkdir -p "$1/containerd"
+  printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n' >"$1/importer.toml"
+  "$(image_dir)/usr/bin/containerd" --config "$1/importer.toml" --root "$1/containerd" --state "$1/importer" --address "$1/importer.sock" &
+  pid=$!
+  "$2" "$1"
+  kill "$pid"
+  wait "$pid" || true
+  rm -r "$1"/importer*
+}
+
 make_images() { # directory
-  local at=$1/containerd programs=$1/debian tools version part pid
+  local programs=$1/debian tools version
   own_apt "$(image_suite)" "$1/apt" deb
   unpack_debs "$programs" busybox-static nginx libnginx-mod-stream
-  mkdir -p "$at"
-  printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n' >"$1/importer.toml"
-  "$(image_dir)/usr/bin/containerd" --config "$1/importer.toml" --root "$at" --state "$1/importer" --address "$1/importer.sock" &
-  pid=$!
   # Ends at once when it is asked to.
   tools='["/usr/local/bin/busybox", "sh", "-c", "trap exit TERM; while :; do sleep 9999 & wait; done"]'
   image_of "$1" "$tools" "registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1" "$programs/bin/busybox"
   image_of "$1" '["nginx", "-g", "daemon off;"]' docker.io/library/nginx:1 "$programs/usr/sbin/nginx"
-  image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag)" "$STORE"/etcd/35/etcd*
-  for version in $KUBERNETES_VERSIONS; do
-    for part in $PLANE_PROGRAMS; do image_of "$1" '[]' "registry.k8s.io/$part:$version" "$1/$version/$part"; done
-  done
+  image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag 35)" "$STORE"/etcd/35/etcd*
+  for version in $KUBERNETES_VERSIONS; do plane_images "$1" "$version" "$1/$version"; done
   image_of "$1" '["coredns"]' "registry.k8s.io/coredns/coredns:v$COREDNS_VERSION" "$1/coredns"
-  rm "$1/coredns"
-  kill "$pid"
-  wait "$pid" || true
-  rm -r "$1"/importer* "$programs" "$1/apt"
+  rm -r "$1/coredns" "$programs" "$1/apt"
+}
+
+plane_images() { # directory, version, directory of its programs
+  local part
+  for part in $PLANE_PROGRAMS; do image_of "$1" '[]' "registry.k8s.io/$part:$2" "$3/$part"; done
+}
+
+# into_host HOST FUNCTION ARGUMENTS...: the host has what `FUNCTION DIRECTORY ARGUMENTS...` imports, as if it had pulled it.
+into_host() {
+  local dir
+  dir=$(mktemp -d)
+  ln -s "/proc/$(leader "$1")/root/run/containerd/containerd.sock" "$dir/importer.sock"
+  "$2" "$dir" "${@:3}" >&2
+  rm -r "$dir"
 }
 
 image_of() { # directory, entrypoint, names, programs
@@ -99,14 +129,16 @@ image_of() { # directory, entrypoint, names, programs
   for file in $(for file; do ldd "$file" 2>/dev/null || true; done | grep -o '/lib/[^ ]*' | sort -u); do install -D "$file" "$root$file"; done
   printf 'root:x:0:0::/:\nnobody:x:65534:65534::/:\n' >"$root/etc/passwd"
   printf 'root:x:0:\nnogroup:x:65534:\n' >"$root/etc/group"
+  # nft knows protocols by their names.
+  printf 'tcp 6\nudp 17\nsctp 132\n' >"$root/etc/protocols"
   ln -s ../usr/local/bin/busybox "$root/bin/sh"
   [ "${1##*/}" != nginx ] || cp -r "$dir/debian/usr/lib/nginx/modules" "$root/usr/lib/nginx/"
   tar -C "$root" --owner 0 --group 0 -cf "$work/layer.tar" .
   sum=$(openssl sha256 -r "$work/layer.tar" | cut -d' ' -f1)
   # The environment spares processors and the disk, as that of the lab's services does.
   printf '{"architecture": "amd64", "os": "linux", "config": {"Entrypoint": %s,
-    "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=2000", "ETCD_UNSAFE_NO_FSYNC=true"]},
-    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "$sum" >"$work/config.json"
+    "Env": ["PATH=/usr/local/bin:/bin", "GOMAXPROCS=1", "GOGC=%s", "ETCD_UNSAFE_NO_FSYNC=true"]},
+    "rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$entry" "${GARBAGE:-2000}" "$sum" >"$work/config.json"
   # shellcheck disable=SC2086
   printf '[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%s]}]' "$(printf '"%s"\n' $names | paste -sd,)" >"$work/manifest.json"
   tar -C "$work" -cf "$work/image.tar" manifest.json config.json layer.tar

@@ -13,7 +13,6 @@ kubernetes() {
   need_known "$@"
   [ -s "$STATE/etcd" ] || die "Kubernetes needs etcd: lab etcd HOST HOST HOST first"
   for host; do running "$host" || die "$host is off"; done
-  fetch_kubernetes_once
   choose_version "$version"
   planes=$(comm_words "$(cat "$STATE/etcd")" "$*")
   for host; do booted "$host"; done
@@ -29,12 +28,18 @@ kubernetes() {
   echo "Kubernetes $version, ready after $((SECONDS - began)) s"
 }
 
-# kubeadm, kubelet and kubectl as packages, which no registry has: a repository on the host's own disk with all versions.
-kubernetes_packages() { # host
+# kubeadm, kubelet and kubectl as packages, which no registry has: a repository on the host's own disk with conda-forge's versions and
+# those that are named. A control-plane node gets their images too.
+kubernetes_packages() { # host, built versions
   local host=$1 repository version part new
+  shift
+  for version; do
+    fetch_programs_once "$version"
+    [[ " $(cat "$STATE/etcd") " != *" $host "* ]] || into_host "$host" plane_images "$version" "$(kubernetes_programs "$version")"
+  done
   repository=$(host_dir "$host")/root/srv/kubernetes
   mkdir -p "$repository"
-  for version in $KUBERNETES_VERSIONS; do
+  for version in $KUBERNETES_VERSIONS "$@"; do
     for part in kubeadm kubelet kubectl; do
       new=$(mktemp -d)
       mkdir -p "$new"/{DEBIAN,usr/local/bin}
@@ -76,7 +81,7 @@ nodes_ready() { # since, how many
   die "only $ready of $2 nodes are ready"
 }
 
-# CoreDNS, preferably where no applications are. This version can't read the endpoints of today's Kubernetes; Services have their addresses without.
+# CoreDNS, preferably where no applications are. The old version can't read the endpoints of today's Kubernetes; Services have their addresses without.
 names() { # control planes
   local planes file
   planes=$(printf '%s,' "$@")
@@ -128,7 +133,7 @@ spec:
         {key: kubernetes.io/hostname, operator: In, values: [${planes%,}]}]}}]}}
       containers:
       - name: coredns
-        image: registry.k8s.io/coredns/coredns:v$COREDNS_VERSION
+        image: registry.k8s.io/coredns/coredns:$(coredns_tag)
         args: [-conf, /etc/coredns/Corefile]
         env: [{name: GOMAXPROCS, value: "1"}]
         volumeMounts: [{name: config, mountPath: /etc/coredns}]

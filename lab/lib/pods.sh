@@ -66,7 +66,7 @@ spec:
     - --peer-trusted-ca-file=$pki/ca.crt
     - --snapshot-count=10000
     - --trusted-ca-file=$pki/ca.crt
-    image: registry.k8s.io/etcd:$(etcd_tag)
+    image: registry.k8s.io/etcd:$(etcd_tag 35)
     imagePullPolicy: IfNotPresent
     name: etcd
     volumeMounts:
@@ -90,16 +90,11 @@ TEXT
 
 # etcd_image VERSION HOST...: these hosts have an image of that etcd, as if they had pulled it. Prints its name.
 etcd_image() {
-  local version=$1 name dir host
+  local version=$1 name host
   shift
   need_known "$@"
   fetch_etcd_once "$version"
-  name=registry.k8s.io/etcd:$("$STORE/etcd/$version/etcd" --version | sed -n 's/^etcd Version: //p')-0
-  dir=$(mktemp -d)
-  for host; do
-    ln -sfn "/proc/$(leader "$host")/root/run/containerd/containerd.sock" "$dir/importer.sock"
-    image_of "$dir" '[]' "$name" "$STORE/etcd/$version"/etcd* >&2
-  done
-  rm -r "$dir"
+  name=registry.k8s.io/etcd:$(etcd_tag "$version")
+  for host; do into_host "$host" image_of '[]' "$name" "$STORE/etcd/$version"/etcd*; done
   echo "$name"
 }

@@ -50,6 +50,7 @@ make_template() { # directory, layout, hosts
   shift 2
   [ ! -d "$dir" ] || return 0
   read -r program version <<<"$(layout_of "$layout")"
+  mkdir -p "$BUILT"
   echo "lab: making the template $layout of $# hosts (once)" >&2
   (
     exec 9>&-
@@ -66,7 +67,7 @@ make_template() { # directory, layout, hosts
     each wait_ssh "$@"
     case $program in
       etcd) etcd "$version" "$@" ;;
-      kubernetes) KEYS=ec; etcd 35 $(printf '%s\n' "$@" | grep '[^0-9][123]$'); kubernetes "$version" "$@"; nodes_ready "" $# ;;
+      kubernetes) KEYS=ec; etcd "$(etcd_beside "$version")" $(printf '%s\n' "$@" | grep '[^0-9][123]$'); kubernetes "$version" "$@"; nodes_ready "" $# ;;
       kubeadm) kubeadm "$version" "$@" ;;
     esac
     [ "$program" = etcd ] || let_go_of_leases "$@"
@@ -99,7 +100,7 @@ keep_template() { # directory, hosts
   done
   (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
   # Each host has programs of its own, which are the same everywhere: half a gigabyte a host on the disk and in memory.
-  hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* 2>/dev/null || true
+  hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* "$BUILT" 2>/dev/null || true
   mv "$dir.new" "$dir"
 }
 
