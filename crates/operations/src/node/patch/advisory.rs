@@ -1,5 +1,6 @@
 //! What a scanner has found, against what is installed on a host.
 
+use super::oval;
 use super::packages::{HostPackages, is_plain};
 use crate::engine::StepFailure;
 use kopsrun_cluster::quote;
@@ -15,9 +16,9 @@ const AT_ONCE: usize = 400;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScannerFinding {
-    id: String,
+    pub(super) id: String,
     /// With the version that has the fix, which is empty where there is none. A list of CVEs says neither.
-    package: Option<(String, String)>,
+    pub(super) package: Option<(String, String)>,
 }
 
 /// From best to worst: of several packages, the worst counts.
@@ -57,7 +58,7 @@ pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, StepFailure> {
 
 fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     if text.trim_start().starts_with('<') {
-        return parse_oval(text);
+        return oval::parse(text);
     }
     if !text.trim_start().starts_with('{') {
         let lines = text
@@ -97,48 +98,6 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     Ok(findings)
 }
 
-/// The CVEs of the definitions that are true in what `oscap oval eval --results` writes.
-fn parse_oval(text: &str) -> Result<Vec<ScannerFinding>, String> {
-    use quick_xml::events::Event;
-    let mut reader = quick_xml::Reader::from_str(text);
-    let (mut definition, mut references, mut results) =
-        (String::new(), Vec::new(), BTreeMap::new());
-    loop {
-        let tag = match reader.read_event().map_err(|error| error.to_string())? {
-            Event::Start(tag) | Event::Empty(tag) => tag,
-            Event::Eof => break,
-            _ => continue,
-        };
-        let value = |name: &str| {
-            Some(String::from_utf8_lossy(&tag.try_get_attribute(name).ok()??.value).into_owned())
-        };
-        match tag.local_name().as_ref() {
-            b"definition" => {
-                definition = value("id").unwrap_or_default();
-                results.extend(value("definition_id").zip(value("result")));
-            }
-            b"reference" => references.extend(
-                value("ref_id")
-                    .filter(|id| id.starts_with("CVE-"))
-                    .map(|id| (definition.clone(), id)),
-            ),
-            _ => {}
-        }
-    }
-    if results.is_empty() {
-        return Err("it has no OVAL results".to_owned());
-    }
-    references.retain(|(definition, _)| {
-        results
-            .get(definition)
-            .is_some_and(|result| result == "true")
-    });
-    Ok(references
-        .into_iter()
-        .map(|(_, id)| ScannerFinding { id, package: None })
-        .collect())
-}
-
 /// By id.
 pub(super) async fn check(
     host: &HostPackages,
@@ -148,7 +107,7 @@ pub(super) async fn check(
         .iter()
         .filter_map(|finding| finding.package.as_ref())
         .collect();
-    let changelogs = match packages.is_empty() && !findings.is_empty() {
+    let changelogs = match findings.iter().any(|finding| finding.package.is_none()) {
         true => host.call("changelogs").await?,
         false => String::new(),
     };

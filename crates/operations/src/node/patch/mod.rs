@@ -2,6 +2,7 @@
 //! worker; then the others as budgets allow.
 
 mod advisory;
+mod oval;
 mod packages;
 mod report;
 mod system_change;
