@@ -47,7 +47,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             Err(why) => work.note(
                 MessageLevel::Warning,
                 format!(
-                    "the kubelet of {name} isn't restarted, or its kube-proxy; it may miss new pods and Services until both are (systemctl restart kubelet): {}",
+                    "the kubelet of {name} isn't restarted, or its kube-proxy; it may miss new pods and Services until both are (systemctl restart kubelet; the same for kube-proxy, or delete its pod): {}",
                     why.message
                 ),
             ),
