@@ -64,6 +64,10 @@ fn members_that_were_replaced_on_3_5_16_reach_3_7() {
     lab.sh("node2", "echo ETCD_ENABLE_V2=true >>/etc/etcd.env");
     lab.kopsrun(&upgrade).says(5, &["node2: enable-v2 is on"]);
     lab.sh("node2", "sed -i /ENABLE_V2/d /etc/etcd.env");
+    lab.kopsrun(&[&upgrade[..], &["--plan"]].concat()).says(
+        0,
+        &["in the database of node1, etcd3", "is stored as a learner"],
+    );
 
     while_a_writer_goes_on(&lab, || {
         if every_step() {
@@ -115,4 +119,38 @@ fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
     all_run(&lab, "3.6");
     assert_eq!(lab.sh("node1", "cat /etc/etcd.env"), settings);
     ClusterCheck::of_etcd(&lab, &NODES).assert_healthy("the way back");
+}
+
+/// The v2 API is off again, and its key is still there: in the log at first, then in raft's snapshot.
+#[test]
+fn v2_data_are_in_the_plan() {
+    let lab = TestLab::with("etcdv2", "etcd-35", &NODES[..1]);
+    let [a, b] = ["3.5.37", "36"].map(|version| {
+        format!(
+            "--programs={}",
+            lab.run(&["fetch-etcd", version]).trim_end()
+        )
+    });
+    let plan = || lab.kopsrun(&["etcd", "upgrade", "--to", "3.6", "--plan", &a, &b]);
+    assert!(!plan().says(0, &[]).text().contains("node1 has v2"));
+    let restart_with = |line: &str| {
+        lab.sh("node1", &format!("sed -i '/ENABLE_V2/d' /etc/etcd.env; echo {line} >>/etc/etcd.env; systemctl restart etcd"))
+    };
+    restart_with("ETCD_ENABLE_V2=true");
+    lab.sh(
+        "node1",
+        "cd /etc/ssl/etcd/ssl; curl -fsS --cacert ca.pem --cert admin-node1.pem --key admin-node1-key.pem -X PUT -d value=x https://127.0.0.1:2379/v2/keys/flannel",
+    );
+    restart_with("");
+    plan().says(0, &["node1 has v2 writes in its log"]);
+    // The run finds out with the etcdutl of 3.5.37, and stops before 3.6.
+    lab.kopsrun(&["etcd", "upgrade", "--to", "3.6", "--yes", &a, &b])
+        .says(2, &["node1 has v2 data"]);
+    plan().says(5, &["node1 has v2 data"]);
+    restart_with("ETCD_SNAPSHOT_COUNT=1");
+    lab.sh(
+        "node1",
+        "rm /usr/local/bin/etcdutl; until ls /var/lib/etcd/member/snap/*.snap; do sleep 0.2; done",
+    );
+    plan().says(5, &["node1 has v2 data"]);
 }

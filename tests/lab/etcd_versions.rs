@@ -3,7 +3,7 @@
     clippy::print_stdout,
     reason = "how long each operation took is worth knowing"
 )]
-use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::{LOSE, TestLab};
 use std::fs;
 
@@ -12,6 +12,18 @@ const NODES: [&str; 3] = ["node1", "node2", "node3"];
 #[test]
 fn etcd_3_6() {
     every_operation("36", None);
+}
+
+#[test]
+#[ignore = "another version of what etcd_3_6 does: make test-long"]
+fn etcd_3_5_16() {
+    every_operation("35", None);
+}
+
+#[test]
+#[ignore = "another version of what etcd_3_6 does: make test-long"]
+fn etcd_3_5_30() {
+    every_operation("3.5.30", None);
 }
 
 #[test]
@@ -68,7 +80,12 @@ fn every_operation(version: &str, newer: Option<&str>) {
     };
     let change = |line: &str| {
         run(&format!("{line} --yes"));
-        ClusterCheck::of_etcd(&lab, &NODES).assert_healthy(line);
+        let check = ClusterCheck::of_etcd(&lab, &NODES);
+        // Only 3.5.16 has this fault of its own.
+        match version {
+            "35" => check.with_known_fault(STORED_LEARNER).assert_healthy(line),
+            _ => check.assert_healthy(line),
+        }
         assert!(lab.etcdctl("node3", &["get", "a"]).contains("kept"));
     };
     for line in [

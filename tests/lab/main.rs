@@ -45,6 +45,7 @@ mod snapshot;
 mod static_pods;
 mod tutorial;
 mod upgrade;
+mod upgrade_far;
 mod verbs;
 
 #[path = "../cli/clouds/digitalocean.rs"]

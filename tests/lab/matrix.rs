@@ -5,7 +5,7 @@
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::TestLab;
-use crate::machines::kubernetes::{KubeCluster, NEW, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, PLANES, V1_35, V1_36, V1_37};
 use crate::nodes::arrange;
 use std::time::Instant;
 
@@ -44,12 +44,21 @@ struct MatrixCell {
 
 impl MatrixCell {
     fn start(name: &str, layout: ClusterLayout, condition: CellCondition) -> Self {
+        Self::with_version(name, OLD, layout, condition)
+    }
+
+    fn with_version(
+        name: &str,
+        version: &str,
+        layout: ClusterLayout,
+        condition: CellCondition,
+    ) -> Self {
         let name = format!("{name}-{layout:?}-{condition:?}")
             .to_lowercase()
             .replace('_', "");
         let cluster = match layout {
-            Service => KubeCluster::with_one_worker(&name),
-            Kubeadm => KubeCluster::of_kubeadm(&name),
+            Service => KubeCluster::on(&name, version, &NODES[..4]),
+            Kubeadm => KubeCluster::of_kubeadm(&name, version, &NODES[..4]),
         };
         Self {
             cluster,
@@ -348,6 +357,27 @@ cells!(
     coldstart,
     renew
 );
+
+macro_rules! newer_cells {
+    ($($name:ident $operation:ident $layout:ident $version:ident),*) => {$(
+        #[test]
+        #[ignore = "it builds Kubernetes, containerd and CoreDNS: make test-long"]
+        fn $name() {
+            $operation(MatrixCell::with_version(stringify!($name), $version, $layout, Healthy));
+        }
+    )*};
+}
+
+/// With containerd 2 and etcd 3.6. Those of kubeadm have its add-ons: kube-proxy is a pod.
+mod newer {
+    use super::*;
+
+    newer_cells!(
+        service_35 restore Service V1_35, kubeadm_35 renew Kubeadm V1_35,
+        service_36 add_and_remove Service V1_36, kubeadm_36 coldstart Kubeadm V1_36,
+        service_37 replace Service V1_37, replace_37 replace Kubeadm V1_37, restore_37 restore Kubeadm V1_37
+    );
+}
 
 /// node3 keeps its API server, and loses its member of etcd.
 #[test]

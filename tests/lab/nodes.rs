@@ -7,6 +7,7 @@
 )]
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::kubernetes::OLD;
 use crate::machines::kubernetes::{
     KubeCluster, NODES, ONE_PLANE, ObjectWriter, PLANES, ReplicaWatch,
 };
@@ -412,7 +413,10 @@ fn all_control_plane_nodes_move_to_new_addresses() {
 #[test]
 #[ignore = "three times what other tests do once: make test-long"]
 fn all_control_plane_nodes_of_kubeadm_move() {
-    all_move(KubeCluster::of_kubeadm("allpods"), &["node4"]);
+    all_move(
+        KubeCluster::of_kubeadm("allpods", OLD, &NODES[..4]),
+        &["node4"],
+    );
 }
 
 fn all_move(cluster: KubeCluster, workers: &[&str]) {
@@ -461,7 +465,7 @@ fn all_move(cluster: KubeCluster, workers: &[&str]) {
 #[test]
 #[ignore = "the other layout of what these tests do: make test-long"]
 fn operations_on_kubeadm_are_killed_after_each_step() {
-    let mut cluster = KubeCluster::of_kubeadm("podkills");
+    let mut cluster = KubeCluster::of_kubeadm("podkills", OLD, &NODES[..4]);
     cluster.0.more(&["node5"]);
     let lab = &cluster.0;
     let killed = |line: &str, planes: &[&str], workers: &[&str]| {

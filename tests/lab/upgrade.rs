@@ -2,13 +2,9 @@
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::every_step;
-use crate::machines::kubernetes::ONE_PLANE;
 use crate::machines::kubernetes::{
     KubeCluster, NEW, NODES, OLD, ObjectWriter, PLANES, ReplicaWatch,
 };
-use std::fs;
-use std::path::Path;
-use std::time::Duration;
 
 const LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
@@ -94,7 +90,7 @@ fn what_would_break_is_refused(cluster: &KubeCluster) {
         ],
     );
     lab.kopsrun(&["upgrade", "--to", "v1.35.0", "--yes"])
-        .says(5, &["one minor version at a time", "first to v1.34"]);
+        .says(5, &["one minor version at a time", "--via v1.34.N"]);
     lab.kopsrun(&upgrade(&[]))
         .says(5, &["no backup of this cluster", "--without-backup"]);
     lab.succeed(&["backup", "create"]);
@@ -204,55 +200,4 @@ fn a_node_that_never_gets_ready_goes_back(cluster: &KubeCluster) {
     ];
     lab.kopsrun(&back).says(0, &["v1.33.4 runs on 1 node,"]);
     cluster.nobody_is_held();
-}
-
-#[test]
-#[ignore = "it builds Kubernetes: make test-long"]
-fn what_1_35_needs_is_found_before_the_first_drain() {
-    let cluster = KubeCluster::with_one_plane("v135");
-    let lab = &cluster.0;
-    cluster.serve_web();
-    lab.etcdctl("node1", &["snapshot", "save", "/root/cron.db"]);
-    lab.write(
-        "group_vars/all.yml",
-        &format!(
-            "provisioner: binaries\nkubernetes_programs: {}",
-            lab.run(&["build-kubernetes", "v1.35.11"])
-        ),
-    );
-    let change_unit = |edit: &str| {
-        lab.sh(
-            "node5",
-            &format!("sed -i '{edit}' /etc/systemd/system/kubelet.service; systemctl daemon-reload; systemctl restart kubelet"),
-        )
-    };
-    change_unit("/^ExecStart/s/$/ --pod-infra-container-image=pause/");
-    let upgrade = ["upgrade", "--to", "v1.35.11", "--yes", "--soak=0"];
-    let refused = lab.kopsrun(&upgrade);
-    refused.says(5, &["node5: starts its kubelet with --pod-infra"]);
-    assert_eq!(
-        refused.text().contains("has cgroup v1"),
-        !Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
-    );
-    change_unit("s/ --pod-infra.*//");
-    for host in ONE_PLANE {
-        lab.sh(
-            host,
-            "echo 'failCgroupV1: false' >>/etc/kubernetes/kubelet-config.yaml",
-        );
-    }
-
-    // The backup that it asks for is a snapshot of etcdctl, whose file is newer than its data.
-    std::thread::sleep(Duration::from_secs(20));
-    fs::copy(
-        lab.disk("node1").join("root/cron.db"),
-        lab.home().join("cron.db"),
-    )
-    .expect("copied");
-    lab.succeed(&["backup", "import", "cron.db"]);
-    lab.succeed(&["backup", "drill"]);
-    lab.kopsrun(&[&upgrade[..], &["--backup-age=20s"]].concat())
-        .says(5, &["hours old"]);
-    lab.kopsrun(&upgrade).says(0, &["v1.35.11 runs on 4 nodes"]);
-    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("an upgrade to 1.35");
 }

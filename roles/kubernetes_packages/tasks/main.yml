@@ -2,17 +2,17 @@
 - name: Look for the package manager
   setup:
     filter: [ansible_pkg_mgr]
-  tags: [stage, swap, back]
+  tags: [stage, swap, back, follow]
 
 - name: Say the version as it does
   set_fact:
     kubernetes_of: "{{ ('=' if ansible_pkg_mgr == 'apt' else '-') ~ kubernetes_package_version ~ ('-*' if ansible_pkg_mgr == 'apt' else '') }}"
-  tags: [stage, swap, back]
+  tags: [stage, swap, back, follow]
 
 - name: Fetch the packages, and install nothing
   shell: |
     case {{ ansible_pkg_mgr }} in
-      apt) apt-get -q update && apt-get -qy install --download-only --allow-change-held-packages {{ packages }} ;;
+      apt) apt-get -q update && apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
       *) {{ ansible_pkg_mgr }} -y install --downloadonly --disableexcludes=all {{ packages }} ;;
     esac
   vars:
@@ -25,6 +25,10 @@
 - name: Upgrade the node
   import_tasks: swap.yml
   tags: swap
+
+- name: Let kubeadm follow the cluster
+  import_tasks: kubeadm.yml
+  tags: follow
 
 - name: Go back to an earlier version
   import_tasks: back.yml

@@ -53,7 +53,8 @@
   changed_when: kubernetes_restarted.stdout | length > 0
   tags: [swap, back]
 
-- name: Keep the last two versions
-  shell: cd {{ kubernetes_kept }} && ls -1dt v* | tail -n +3 | xargs -r rm -r --
+# Newer ones wait for their turn.
+- name: Of the older versions, keep the one that ran last
+  shell: cd {{ kubernetes_kept }} && ls -1d v* | sort -V | sed '/^{{ kube_version }}$/,$d' | xargs -r ls -1dt | tail -n +2 | xargs -r rm -r --
   changed_when: false
   tags: swap

@@ -2,6 +2,7 @@
 
 use super::HealDaemon;
 use crate::cluster_check::ClusterCheck;
+use crate::machines::kubernetes::OLD;
 use crate::machines::kubernetes::{KubeCluster, NODES, PLANES};
 
 /// The script notes each of its runs.
@@ -24,7 +25,7 @@ rules:
 #[test]
 #[ignore = "the other layout of what these tests do: make test-long"]
 fn nodes_of_kubeadm_are_healed() {
-    let cluster = KubeCluster::of_kubeadm("healpods");
+    let cluster = KubeCluster::of_kubeadm("healpods", OLD, &NODES[..4]);
     let lab = &cluster.0;
     let daemon = HealDaemon::start(&cluster, "pods", SETTINGS);
     daemon.until_said("this daemon leads");

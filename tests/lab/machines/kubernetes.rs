@@ -14,6 +14,10 @@ use std::time::{Duration, Instant};
 /// The version that clusters of the lab have, and the one before it.
 pub const NEW: &str = "v1.34.3";
 pub const OLD: &str = "v1.33.4";
+/// Built with Go. `make lab` builds the first.
+pub const V1_35: &str = "v1.35.11";
+pub const V1_36: &str = "v1.36.7";
+pub const V1_37: &str = "v1.37.2";
 pub const PLANES: [&str; 3] = ["node1", "node2", "node3"];
 pub const NODES: [&str; 6] = ["node1", "node2", "node3", "node4", "node5", "node6"];
 /// For scenarios about workers: it starts and rests for half the price.
@@ -150,20 +154,15 @@ impl KubeCluster {
         Self::on(name, version, &NODES)
     }
 
-    /// Three control-plane nodes of static pods, and node4.
-    pub fn of_kubeadm(name: &str) -> Self {
-        let lab = TestLab::with(name, &format!("kubeadm-{OLD}"), &NODES[..4]);
+    /// Its control-plane nodes have static pods.
+    pub fn of_kubeadm(name: &str, version: &str, hosts: &[&str]) -> Self {
+        let lab = TestLab::with(name, &format!("kubeadm-{version}"), hosts);
         lab.write(
             "group_vars/all.yml",
             "kubeadm_ignore_preflight_errors: [all]\n",
         );
         let client = KubectlClient::new(&lab);
         Self(lab, client)
-    }
-
-    /// The same of systemd units.
-    pub fn with_one_worker(name: &str) -> Self {
-        Self::on(name, OLD, &NODES[..4])
     }
 
     pub fn with_one_plane(name: &str) -> Self {
@@ -181,7 +180,8 @@ impl KubeCluster {
         &PLANES[..self.1.planes.min(PLANES.len())]
     }
 
-    fn on(name: &str, version: &str, hosts: &[&str]) -> Self {
+    /// Its control-plane nodes, those of `hosts` up to node3, have systemd units.
+    pub fn on(name: &str, version: &str, hosts: &[&str]) -> Self {
         let lab = TestLab::with(name, &format!("kubernetes-{version}"), hosts);
         let client = KubectlClient::new(&lab);
         Self(lab, client)

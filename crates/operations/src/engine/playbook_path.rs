@@ -159,6 +159,10 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../roles/kubernetes_packages/tasks/install.yml"),
     ),
     (
+        "roles/kubernetes_packages/tasks/kubeadm.yml",
+        include_str!("../../../../roles/kubernetes_packages/tasks/kubeadm.yml"),
+    ),
+    (
         "roles/kubernetes_packages/tasks/main.yml",
         include_str!("../../../../roles/kubernetes_packages/tasks/main.yml"),
     ),

@@ -1,6 +1,10 @@
 //! Members, releases, and what stands in the way. Changes nothing.
 
-use super::{EtcdRelease, EtcdUpgrade, EtcdUpgradeOptions, UpgradedMember, releases, settings};
+use super::v2_data::{self, V2Data};
+use super::{
+    EtcdRelease, EtcdUpgrade, EtcdUpgradeOptions, UpgradedMember, releases, settings,
+    stored_members,
+};
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -156,8 +160,24 @@ pub(super) async fn check_hosts(
         return Ok(Vec::new());
     };
     let (mut changes, mut problems) = (BTreeSet::new(), Vec::new());
-    for UpgradedMember { host, .. } in &work.members {
+    for member @ UpgradedMember { host, running, .. } in &work.members {
         let (name, file) = (&host.remote.name, &host.settings.file);
+        if goal.minor >= 6 && running.is_some_and(|now| now.minor < 6) {
+            let stored = stored_members::read(work, member).await?.differences;
+            changes.extend((!stored.is_empty()).then(|| {
+                format!(
+                    "in the database of {name}, {}: that is repaired, and checked before 3.6",
+                    stored.join(", ")
+                )
+            }));
+            match v2_data::find(host).await? {
+                V2Data::Absent => {}
+                V2Data::Present => problems.push(format!("{name} has v2 data; {}", v2_data::ADVICE)),
+                V2Data::InLog => drop(changes.insert(format!(
+                    "{name} has v2 writes in its log: 3.6 may refuse them. It is checked again before, if an etcdutl of 3.5.32 or newer is there by then"
+                ))),
+            }
+        }
         let (text, _) = read_settings(host).await?;
         let mut untranslated = String::new();
         match settings::translate(&text, goal.minor) {

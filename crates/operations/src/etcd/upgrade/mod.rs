@@ -4,7 +4,10 @@ mod collect_facts;
 pub(crate) mod releases;
 mod settings;
 mod steps;
+mod stored_members;
+mod v2_data;
 
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver;
 use crate::engine::driver::PlanPart;
@@ -72,6 +75,88 @@ struct EtcdUpgrade {
     stop: CancellationToken,
 }
 
+impl EtcdUpgrade {
+    async fn read(
+        site: &ClusterSite,
+        options: &EtcdUpgradeOptions,
+        run: &Arc<RecordedRun>,
+        stop: &CancellationToken,
+    ) -> Result<Arc<Self>, StepFailure> {
+        let (etcd, _) = status::open(site).await?;
+        let members = collect_facts::members(site, &etcd).await?;
+        let releases = collect_facts::releases(options, &members).await?;
+        Ok(Arc::new(Self {
+            site: site.clone(),
+            run: Arc::clone(run),
+            etcd,
+            members,
+            releases,
+            limit: options.ready_timeout.0,
+            stop: stop.clone(),
+        }))
+    }
+
+    fn oldest_version(&self) -> EtcdVersion {
+        let running = self.members.iter().filter_map(|member| member.running);
+        running.min().unwrap_or_default()
+    }
+
+    /// The release that all members have in the end, and the steps there.
+    async fn plan_forward(
+        self: &Arc<Self>,
+        to: &str,
+    ) -> Result<(EtcdVersion, PlanPart), StepFailure> {
+        let oldest = self.oldest_version();
+        let route = collect_facts::route(self, oldest, to)?;
+        let goal = route.last().copied().unwrap_or(oldest);
+        let notes = collect_facts::check_hosts(self, &route).await?;
+        Ok((
+            goal,
+            PlanPart::new(notes, steps::forward(self, &route, goal)),
+        ))
+    }
+}
+
+/// The newest of the releases that `options` name.
+pub(crate) async fn newest_release(
+    options: &EtcdUpgradeOptions,
+) -> Result<Option<EtcdVersion>, StepFailure> {
+    Ok(collect_facts::releases(options, &[])
+        .await?
+        .into_keys()
+        .max())
+}
+
+/// An upgrade as a part of another operation's plan.
+pub(crate) struct EtcdUpgradePart {
+    pub(crate) goal: EtcdVersion,
+    /// All members are healthy, and some will be restarted.
+    pub(crate) disturbs: bool,
+    pub(crate) part: PlanPart,
+}
+
+/// To the newest of the releases that `options` name.
+pub(crate) async fn plan_to_newest(
+    site: &ClusterSite,
+    options: &EtcdUpgradeOptions,
+    run: &Arc<RecordedRun>,
+    stop: &CancellationToken,
+) -> Result<EtcdUpgradePart, StepFailure> {
+    let work = EtcdUpgrade::read(site, options, run, stop).await?;
+    let newest = work.releases.keys().max().ok_or_else(|| {
+        StepFailure::new("no release of etcd that was named fits all members")
+            .hint("members that are services need --programs DIR, static pods --image IMAGE")
+    })?;
+    let to = format!("{}.{}", newest.major, newest.minor);
+    let (goal, part) = work.plan_forward(&to).await?;
+    let is_healthy = work.members.iter().all(|member| member.running.is_some());
+    Ok(EtcdUpgradePart {
+        goal,
+        disturbs: is_healthy && work.oldest_version() < goal,
+        part,
+    })
+}
+
 /// Upgrade, or go on with a run that was interrupted.
 pub async fn run(
     site: &ClusterSite,
@@ -81,34 +166,10 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let locked = async {
-        let (etcd, _) = status::open(site).await?;
-        let members = collect_facts::members(site, &etcd).await?;
-        let releases = collect_facts::releases(options, &members).await?;
-        let work = Arc::new(EtcdUpgrade {
-            site: site.clone(),
-            run: Arc::clone(run),
-            etcd,
-            members,
-            releases,
-            limit: options.ready_timeout.0,
-            stop: stop.clone(),
-        });
-        let oldest = work
-            .members
-            .iter()
-            .filter_map(|member| member.running)
-            .min()
-            .unwrap_or_default();
+        let work = EtcdUpgrade::read(site, options, run, stop).await?;
+        let oldest = work.oldest_version();
         let (goal, part) = match &options.to {
-            Some(to) => {
-                let route = collect_facts::route(&work, oldest, to)?;
-                let goal = route.last().copied().unwrap_or(oldest);
-                let notes = collect_facts::check_hosts(&work, &route).await?;
-                (
-                    goal,
-                    PlanPart::new(notes, steps::forward(&work, &route, goal)),
-                )
-            }
+            Some(to) => work.plan_forward(to).await?,
             None => (
                 oldest,
                 PlanPart::new(Vec::new(), steps::rollback_steps(&work, oldest)?),

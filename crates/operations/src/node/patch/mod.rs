@@ -97,6 +97,7 @@ pub async fn run(
         let change = Arc::new(read_hosts(site, options, run, &nodes).await?);
         let work = Arc::new(RollingContext {
             command: COMMAND,
+            step_suffix: String::new(),
             site: site.clone(),
             run: Arc::clone(run),
             kube: kube.clone(),

@@ -112,17 +112,19 @@ pub(crate) trait NodeChange: Send + Sync {
 
 pub(crate) struct RollingContext {
     pub(crate) command: &'static str,
+    /// Ends the ids of its steps, where a plan has several changes.
+    pub(crate) step_suffix: String,
     pub(crate) site: ClusterSite,
     pub(crate) run: Arc<RecordedRun>,
     pub(crate) kube: KubeClient,
     pub(crate) options: RollingOptions,
     pub(crate) change: Arc<dyn NodeChange>,
     /// Whether a test pod worked before the first node was begun; empty until then.
-    pub(crate) probe_worked: std::sync::OnceLock<bool>,
+    pub(crate) probe_worked: Arc<std::sync::OnceLock<bool>>,
     pub(crate) stop: CancellationToken,
 }
 
-/// With whether this run has done it.
+/// With whether this run has done the step.
 type StagedChange = (Arc<RollingContext>, AtomicBool);
 
 impl RollingContext {
@@ -139,11 +141,30 @@ impl RollingContext {
             staged.store(true, Ordering::Relaxed);
             Ok(())
         }
-        StepDefinition::new("stage", check, run)
+        StepDefinition::new(&format!("stage{}", self.step_suffix), check, run)
             .title(format!("Bring {what} to the machines"))
             .sentence(format!(
                 "bring {what} to all of them; nothing is changed yet"
             ))
+            .bind_context(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
+    }
+
+    /// For steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
+    pub(crate) fn gate_step(self: &Arc<Self>) -> Box<dyn OperationStep> {
+        async fn check((_, is_open): &StagedChange) -> Result<StepCheck, StepFailure> {
+            Ok(StepCheck::done_if(
+                is_open.load(Ordering::Relaxed),
+                "it may",
+            ))
+        }
+        async fn run((work, is_open): &StagedChange) -> Result<(), StepFailure> {
+            work.can_take_down(&[]).await?;
+            is_open.store(true, Ordering::Relaxed);
+            Ok(())
+        }
+        StepDefinition::new("gate", check, run)
+            .title("Check that the work may begin")
+            .sentence("check the maintenance window, the gate and kured's lock")
             .bind_context(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
     }
 

@@ -56,7 +56,12 @@ impl RollingContext {
             false => format!("{}: {what}", names(&targets).join(", ")),
         };
         let wave = NodeWave {
-            id: format!("{}-{}", self.command, names(&targets).join("+")),
+            id: format!(
+                "{}-{}{}",
+                self.command,
+                names(&targets).join("+"),
+                self.step_suffix
+            ),
             work: Arc::clone(self),
             targets,
             half_way: Mutex::default(),

@@ -2,7 +2,7 @@
 
 use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
-use super::plan::{ObservedNode, UpgradeFacts};
+use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
 use super::removed_apis;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -16,12 +16,11 @@ use crate::{checks::concurrent_maintenance, etcd::status};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) async fn facts(
     site: &ClusterSite,
     kube: &KubeClient,
-    to: EtcdVersion,
     options: &UpgradeOptions,
 ) -> Result<UpgradeFacts, StepFailure> {
     let all = kube.nodes().await?;
@@ -44,14 +43,14 @@ pub(super) async fn facts(
                 true => server(site, &host).await,
                 false => None,
             };
-            let seen = observe_node(&node, host, server, to, options)?;
+            let seen = observe_node(&node, host, options)?;
             if seen.chosen {
                 node::check_inventory_groups(site, &node, &seen.host)?;
             }
             Ok::<_, StepFailure>(ObservedNode {
                 plane,
                 leads,
-                done: seen.done && (!plane || server == Some(to)),
+                fit: seen.fit && (!plane || server.is_some()),
                 // One that can't be asked: a kubelet isn't newer than its API server.
                 server: server.or_else(|| plane.then_some(seen.kubelet)),
                 ..seen
@@ -62,6 +61,7 @@ pub(super) async fn facts(
     Ok(UpgradeFacts {
         nodes: looks.try_collect().await?,
         etcd,
+        is_begun: all.iter().any(maintenance_cordon::is_held),
         others_at_work: concurrent_maintenance::find_maintenance(kube, &all).await?,
     })
 }
@@ -73,12 +73,9 @@ pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<EtcdVersion
 }
 
 /// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
-pub(super) async fn removed_api_usage(
-    site: &ClusterSite,
-    planes: &[(String, String)],
-    to: EtcdVersion,
-) -> Vec<String> {
-    let asked = planes.iter().map(|(_, host)| async move {
+pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Vec<String> {
+    let planes = node::planes(site);
+    let asked = planes.iter().map(|host| async move {
         let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
         Some(removed_apis::parse_removed_apis(&metrics, to))
     });
@@ -91,8 +88,6 @@ pub(super) async fn removed_api_usage(
 fn observe_node(
     node: &Node,
     host: String,
-    server: Option<EtcdVersion>,
-    to: EtcdVersion,
     options: &UpgradeOptions,
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
@@ -103,13 +98,9 @@ fn observe_node(
         zone: node::zone(node),
         serves: drain::takes_pods(node),
         chosen: options.rolling.hosts.contains(&host),
-        done: kubelet == to
-            && server.is_none_or(|server| server == to)
-            && is_ready(node)
-            && !maintenance_cordon::is_held(node),
+        fit: is_ready(node) && !maintenance_cordon::is_held(node),
         name,
         host,
-        server,
         kubelet,
         ..ObservedNode::default()
     })
@@ -136,36 +127,36 @@ async fn etcd(site: &ClusterSite) -> (Option<EtcdVersion>, Option<String>) {
     (oldest, host)
 }
 
-/// The nodes that are worked on, with what has to be there again afterwards.
+/// The nodes that are worked on, by name, with what has to be there again afterwards.
 pub(super) async fn targets(
     site: &ClusterSite,
     kube: &KubeClient,
-    facts: &UpgradeFacts,
-    to: EtcdVersion,
-) -> Result<Vec<UpgradeTarget>, StepFailure> {
-    let meant = facts.nodes.iter().filter(|node| node.chosen && !node.done);
-    let looks = meant.map(|node| async move {
+    plan: &UpgradePlan,
+) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
+    let looks = plan.nodes().into_iter().cloned().map(|node| async move {
         site.host(&node.host).await.map_err(|why| {
             let why = StepFailure::from(why);
             StepFailure::new(format!("{} can't be entered: {}", node.host, why.message)).hint(
                 format!("mend it, or leave it out: --limit 'all:!{}'", node.host),
             )
         })?;
-        Ok(UpgradeTarget {
+        let target = UpgradeTarget {
+            provisioner: NodeProvisioner::for_upgrade(site, &node.host)?,
+            before: node.kubelet,
             node: RollingTarget {
                 name: node.name.clone(),
-                host: node.host.clone(),
+                host: node.host,
                 is_node: true,
                 plane: node.plane,
                 ready: readiness::ReadinessConditions {
-                    version: format!("v{to}"),
+                    version: String::new(),
                     drivers: kube.drivers(&node.name).await?,
                     heartbeat: None,
                 },
             },
-            before: node.kubelet,
-            provisioner: NodeProvisioner::for_upgrade(site, &node.host)?,
-        })
+        };
+        Ok((node.name, target))
     });
+    let looks: Vec<_> = looks.collect();
     stream::iter(looks).buffered(AT_ONCE).try_collect().await
 }

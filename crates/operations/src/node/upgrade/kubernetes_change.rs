@@ -1,18 +1,21 @@
 //! What `upgrade` does to a node that is drained.
 
 use super::collect_facts;
+use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::OperationStep;
-use crate::engine::StepFailure;
+use crate::engine::step::StepDefinition;
+use crate::engine::{StepCheck, StepFailure};
 use crate::node::provisioner::NodeProvisioner;
-use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
+use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// What the cluster knows of how kubeadm has made it.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 
+#[derive(Clone)]
 pub(super) struct UpgradeTarget {
     pub(super) node: RollingTarget,
     pub(super) before: EtcdVersion,
@@ -22,11 +25,52 @@ pub(super) struct UpgradeTarget {
 pub(super) struct KubernetesChange {
     /// `v1.21.0`
     pub(super) version: String,
-    pub(super) back: bool,
-    pub(super) targets: Vec<UpgradeTarget>,
+    back: bool,
+    waves: Vec<Vec<UpgradeTarget>>,
+    /// Workers that leave this version out. Their kubeadm mustn't: it changes settings only from one minor version to the next
+    /// (<https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm>).
+    followers: Vec<UpgradeTarget>,
 }
 
+/// With what this run has done.
+type FollowStep = (Arc<KubernetesChange>, Arc<RollingContext>, OnceLock<String>);
+
 impl KubernetesChange {
+    /// `targets`: all nodes of the whole plan, by name.
+    pub(super) fn new(
+        plan: &VersionPlan,
+        targets: &BTreeMap<String, UpgradeTarget>,
+        back: bool,
+    ) -> Self {
+        let version = format!("v{}", plan.version);
+        let target = |node: &ObservedNode| {
+            let mut target = targets.get(&node.name)?.clone();
+            target.node.ready.version.clone_from(&version);
+            target.before = node.kubelet;
+            Some(target)
+        };
+        let waves = plan.waves.iter();
+        let followers = plan.skipping.iter().filter_map(target);
+        Self {
+            waves: waves
+                .map(|wave| wave.iter().filter_map(target).collect())
+                .collect(),
+            followers: followers
+                .filter(|one| one.provisioner == NodeProvisioner::Kubeadm)
+                .collect(),
+            version,
+            back,
+        }
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = &UpgradeTarget> {
+        self.waves.iter().flatten()
+    }
+
+    fn target(&self, host: &str) -> Option<&UpgradeTarget> {
+        self.targets().find(|target| target.node.host == host)
+    }
+
     fn software<'a>(&'a self, work: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
         SoftwareTarget {
             site: &work.site,
@@ -38,7 +82,7 @@ impl KubernetesChange {
 
     fn hosts_by_provisioner(&self) -> BTreeMap<&NodeProvisioner, Vec<&str>> {
         let mut hosts: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-        for target in &self.targets {
+        for target in self.targets().chain(&self.followers) {
             hosts
                 .entry(&target.provisioner)
                 .or_default()
@@ -47,35 +91,73 @@ impl KubernetesChange {
         hosts
     }
 
-    /// Software to all machines, then a step a wave. What is wrong with step files is found now.
-    pub(super) fn steps(
+    /// The step that brings the software to all machines, if any. What is wrong with step files is found now.
+    pub(super) fn stage_step(
         &self,
         work: &Arc<RollingContext>,
-        waves: &[Vec<String>],
-    ) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
-        for (provisioner, hosts) in self.hosts_by_provisioner() {
+    ) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
+        let hosts = self.hosts_by_provisioner();
+        for (provisioner, hosts) in &hosts {
             provisioner.check(hosts[0], self.software(work, false))?;
         }
-        let mut steps = Vec::from_iter((!self.back).then(|| work.stage_step(&self.version)));
-        for wave in waves {
-            let nodes: Vec<_> = self
-                .targets
-                .iter()
-                .map(|target| &target.node)
-                .filter(|node| wave.contains(&node.name))
-                .cloned()
-                .collect();
+        Ok((!self.back && !hosts.is_empty()).then(|| work.stage_step(&self.version)))
+    }
+
+    /// A step a wave, then one for the followers.
+    pub(super) fn steps(
+        self: &Arc<Self>,
+        work: &Arc<RollingContext>,
+    ) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
+        let mut steps = Vec::new();
+        for wave in &self.waves {
+            let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
+            let names: Vec<&str> = wave.iter().map(|one| one.node.name.as_str()).collect();
             let what = match nodes.iter().any(|node| node.plane) {
                 true => "its control plane and kubelet",
                 false => "kubelet",
             };
             steps.push(work.wave_step(
                 nodes,
-                self.title(&wave.join(", ")),
+                self.title(&names.join(", ")),
                 &format!("{what} to {}", self.version),
             )?);
         }
+        steps.extend((!self.followers.is_empty()).then(|| self.follow_step(work)));
         Ok(steps)
+    }
+
+    fn follow_step(self: &Arc<Self>, work: &Arc<RollingContext>) -> Box<dyn OperationStep> {
+        async fn check((.., outcome): &FollowStep) -> Result<StepCheck, StepFailure> {
+            Ok(outcome
+                .get()
+                .cloned()
+                .map_or(StepCheck::Needed, StepCheck::Done))
+        }
+        async fn run((change, work, outcome): &FollowStep) -> Result<(), StepFailure> {
+            let hosts: Vec<&str> = change
+                .followers
+                .iter()
+                .map(|one| one.node.host.as_str())
+                .collect();
+            work.can_take_down(&[]).await?;
+            let software = change.software(work, false);
+            NodeProvisioner::Kubeadm
+                .run(UpgradePart::Follow, &hosts.join(","), software)
+                .await?;
+            outcome.get_or_init(|| format!("on {}", rolling::count_nodes(hosts.len())));
+            Ok(())
+        }
+        let version = &self.version;
+        StepDefinition::new(&format!("kubeadm-{version}"), check, run)
+            .title(format!("Run kubeadm {version} on the other workers"))
+            .sentence(format!(
+                "the other workers: only kubeadm to {version}; no drain, their kubelets go on"
+            ))
+            .bind_context(&Arc::new((
+                Arc::clone(self),
+                Arc::clone(work),
+                OnceLock::new(),
+            )))
     }
 
     pub(super) fn title(&self, nodes: &str) -> String {
@@ -137,10 +219,7 @@ impl NodeChange for KubernetesChange {
     }
 
     fn rollback_hint(&self, hosts: &[&str]) -> Option<String> {
-        let first = self
-            .targets
-            .iter()
-            .find(|target| hosts.contains(&target.node.host.as_str()))?;
+        let first = self.target(hosts.first()?)?;
         let before = format!("v{}", first.before);
         // An earlier try may have come so far that Kubernetes knows only the new version.
         (!self.back && before != self.version).then(|| {

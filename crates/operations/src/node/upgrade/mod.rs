@@ -2,17 +2,21 @@
 //!
 //! The order is that of the strictest tools: software to all machines first, control planes one at a time and the one with
 //! etcd's leader last, one worker to see how it goes, then the others as budgets allow. Each is looked at until it is fit for
-//! work before the next one goes out of service, and the first failure ends it.
+//! work before the next one goes out of service, and the first failure ends it. Over several minor versions, that is done for each.
 
 mod collect_facts;
-mod host_rules;
+mod etcd_first;
+mod inspect_machines;
 mod kubernetes_change;
+mod machine_rules;
 mod plan;
+mod programs;
 mod provisioner;
 mod removed_apis;
+mod route;
 mod version_skew;
 
-pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, plan};
+pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
 
 use crate::engine::StepFailure;
@@ -27,7 +31,10 @@ use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{RecordedRun, RunEnd};
+use kubernetes_change::{KubernetesChange, UpgradeTarget};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -40,6 +47,14 @@ pub const COMMAND: &str = "upgrade";
 pub struct UpgradeOptions {
     /// `1.21.0`, with or without a `v`.
     pub to: String,
+    /// A release of each minor version on the way.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<String>,
+    /// Releases of etcd, as `etcd upgrade` takes them: etcd goes to the newest, before Kubernetes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_programs: Vec<PathBuf>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_images: Vec<String>,
     /// To programs that the nodes had before.
     pub back: bool,
     #[serde(flatten)]
@@ -66,62 +81,105 @@ async fn run_locked(
     stop: &CancellationToken,
     kube: &KubeClient,
 ) -> Result<OperationReport, OperationStop> {
-    let to = EtcdVersion::parse(&options.to)
-        .ok_or_else(|| StepFailure::new(format!("'{}' is no version like v1.34.2", options.to)))?;
-    let facts = collect_facts::facts(site, kube, to, options).await?;
+    let to = route::parse_version(&options.to)?;
+    let mut facts = collect_facts::facts(site, kube, options).await?;
+    let etcd = etcd_first::plan(site, options, &facts, run, stop).await?;
+    facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
     let plan = plan(&facts, to, options)?;
-    let count = plan.waves.iter().map(Vec::len).sum::<usize>();
-    if count == 0 {
+    if plan.nodes().is_empty() {
+        if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
+            let why = StepFailure::new(format!(
+                "all nodes that are meant run v{to}; only etcd is left"
+            ));
+            let hint = format!(
+                "with the same releases, as --programs or --image: kopsrun etcd upgrade --to {}",
+                etcd.goal
+            );
+            return Err(why.hint(hint).into());
+        }
         let text = "all nodes that are meant run it; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
     concurrent_maintenance::refuse(&facts.others_at_work, options.rolling.despite_others)?;
-    let targets = collect_facts::targets(site, kube, &facts, to).await?;
-    let mut notes = plan.notes;
-    if !options.back {
-        notes.extend(host_rules::check(site, kube, &targets, to).await?);
-    }
-    let nodes: Vec<_> = targets.iter().map(|target| &target.node).collect();
-    notes.extend(rolling::survey_pods(kube, &nodes, &options.rolling.drain).await?);
-    let planes = facts.nodes.iter().filter(|node| node.plane);
-    let planes: Vec<(String, String)> = planes
-        .map(|node| (node.name.clone(), node.host.clone()))
-        .collect();
-    let by_kubespray = |t: &kubernetes_change::UpgradeTarget| {
-        matches!(t.provisioner, NodeProvisioner::Kubespray(_))
+    let targets = collect_facts::targets(site, kube, &plan).await?;
+    let probe_worked = Arc::default();
+    let roll = |one: &VersionPlan| {
+        let change = Arc::new(KubernetesChange::new(one, &targets, options.back));
+        let work = Arc::new(RollingContext {
+            command: COMMAND,
+            step_suffix: match one.version == to {
+                true => String::new(),
+                false => format!("-{}", change.version),
+            },
+            site: site.clone(),
+            run: Arc::clone(run),
+            kube: kube.clone(),
+            options: options.rolling.clone(),
+            change: Arc::clone(&change) as _,
+            probe_worked: Arc::clone(&probe_worked),
+            stop: stop.clone(),
+        });
+        (change, work)
     };
-    if targets.iter().any(|t| t.node.plane && by_kubespray(t)) {
+    let rolls: Vec<_> = plan.versions.iter().map(roll).collect();
+    let Some((goal, last)) = rolls.last() else {
+        return Err(StepFailure::new("the plan has no version").into());
+    };
+    let mut notes = plan.notes.clone();
+    if !options.back {
+        let nodes = kube.nodes().await.map_err(StepFailure::from)?;
+        for (change, _) in &rolls {
+            programs::check(site, &nodes, change, change.version == goal.version)?;
+        }
+        let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
+        notes.extend(inspect_machines::check(site, kube, &nodes, &targets, &route).await?);
+    }
+    notes.extend(check_cluster(site, kube, options, &targets, to).await?);
+
+    // Whatever can't be had is found before the first change.
+    let mut part = PlanPart::new(notes, Vec::new());
+    for (change, work) in &rolls {
+        part = part.ends_with(change.stage_step(work)?);
+    }
+    if let Some(etcd) = etcd {
+        let gate = etcd.disturbs.then(|| last.gate_step());
+        part = part.ends_with(gate).followed_by(etcd.part);
+    }
+    for (change, work) in &rolls {
+        part = part.followed_by(PlanPart::new(Vec::new(), change.steps(work)?));
+    }
+    let nodes = rolling::count_nodes(targets.len());
+    let done = format!("v{to} runs on {nodes}, fit for work");
+    last.roll_out(goal.title(&nodes), part, done).await
+}
+
+/// Pods, removed APIs and the backup: notes for the plan, or a refusal.
+async fn check_cluster(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    options: &UpgradeOptions,
+    targets: &BTreeMap<String, UpgradeTarget>,
+    to: EtcdVersion,
+) -> Result<Vec<String>, StepFailure> {
+    let nodes: Vec<_> = targets.values().map(|target| &target.node).collect();
+    let mut notes = rolling::survey_pods(kube, &nodes, &options.rolling.drain).await?;
+    let by_kubespray = |t: &UpgradeTarget| matches!(t.provisioner, NodeProvisioner::Kubespray(_));
+    if targets.values().any(|t| t.node.plane && by_kubespray(t)) {
+        if !options.etcd_programs.is_empty() || !options.etcd_images.is_empty() {
+            return Err(StepFailure::new(
+                "kubespray upgrades etcd itself, and may bring an older one back",
+            )
+            .hint("leave out --etcd-programs and --etcd-image"));
+        }
         notes.push("kubespray upgrades etcd too, to the version of its checkout".to_owned());
     }
-    if targets.iter().any(|target| target.node.plane) {
-        notes.extend(collect_facts::removed_api_usage(site, &planes, to).await);
+    if nodes.iter().any(|node| node.plane) {
+        notes.extend(collect_facts::removed_api_usage(site, to).await);
         // The way back is taken when something is broken already.
         if let Some(limit) = options.rolling.backup_age.filter(|_| !options.back) {
             let set = recent_backup::require_recent_backup(site, limit).await?;
             notes.push(format!("the backup {set} is fresh and proven"));
         }
     }
-    let change = Arc::new(kubernetes_change::KubernetesChange {
-        version: format!("v{to}"),
-        back: options.back,
-        targets,
-    });
-    let work = Arc::new(RollingContext {
-        command: COMMAND,
-        site: site.clone(),
-        run: Arc::clone(run),
-        kube: kube.clone(),
-        options: options.rolling.clone(),
-        change: Arc::clone(&change) as _,
-        probe_worked: Default::default(),
-        stop: stop.clone(),
-    });
-    let part = PlanPart::new(notes, change.steps(&work, &plan.waves)?);
-    let nodes = rolling::count_nodes(count);
-    work.roll_out(
-        change.title(&nodes),
-        part,
-        format!("v{to} runs on {nodes}, fit for work"),
-    )
-    .await
+    Ok(notes)
 }

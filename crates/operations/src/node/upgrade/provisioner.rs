@@ -9,7 +9,6 @@ use indexmap::IndexMap;
 use kopsrun_journal::RecordedRun;
 use kopsrun_language::value::Value;
 use serde_json::json;
-use std::path::Path;
 use std::sync::Arc;
 
 const CHOICES: &str = "set the variable provisioner in the inventory: binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of a playbook of your own";
@@ -22,6 +21,8 @@ pub(super) enum UpgradePart {
     Swap,
     /// What was there before is in place again and runs.
     Back,
+    /// Only of kubeadm: it has this version, and has written the settings of a kubelet that stays as it is.
+    Follow,
 }
 
 impl UpgradePart {
@@ -30,6 +31,7 @@ impl UpgradePart {
             Self::Stage => "stage",
             Self::Swap => "swap",
             Self::Back => "back",
+            Self::Follow => "follow",
         }
     }
 }
@@ -48,20 +50,10 @@ pub(super) struct SoftwareTarget<'a> {
 impl NodeProvisioner {
     /// The one that can bring another version.
     pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let Some(told) = Self::for_host(site, host, CHOICES)? else {
-            let why = format!("nothing says what installs Kubernetes on {host}");
-            return Err(StepFailure::new(why).hint(CHOICES));
-        };
-        if told == Self::Binaries {
-            let dir = (site.variable)(host, "kubernetes_programs").unwrap_or_default();
-            if !Path::new(&dir).join("kubelet").is_file() {
-                return Err(StepFailure::new(format!(
-                    "{host}: there is no kubelet in '{dir}', which kubernetes_programs names"
-                ))
-                .hint("it is an absolute directory of this machine with the new kubelet, kube-apiserver…"));
-            }
-        }
-        Ok(told)
+        Self::for_host(site, host, CHOICES)?.ok_or_else(|| {
+            StepFailure::new(format!("nothing says what installs Kubernetes on {host}"))
+                .hint(CHOICES)
+        })
     }
 
     /// Run a part on these hosts (`node1,node2`).
@@ -79,7 +71,7 @@ impl NodeProvisioner {
             // It wants to know all machines, whichever is upgraded.
             UpgradePart::Stage => (kubespray::FACTS, None),
             UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
-            UpgradePart::Back => {
+            UpgradePart::Back | UpgradePart::Follow => {
                 return Err(
                     StepFailure::new("kubespray knows no way back to an older version")
                         .hint("replace the node instead: kopsrun replace-node"),

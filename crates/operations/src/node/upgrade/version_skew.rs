@@ -14,19 +14,21 @@ const APART: u32 = 1;
 
 /// What Kubernetes wants of etcd, from which of its minor versions on: the least that will do, and the minor version of etcd that it
 /// comes with (MinExternalEtcdVersion and DefaultEtcdVersion in kubeadm's constants; 1.31 needs etcd's /livez of 3.5.11).
-const ETCD: [(u32, [u32; 3], u32); 5] = [
+const ETCD: [(u32, [u32; 3], u32); 6] = [
     (0, [3, 2, 18], 4),
     (22, [3, 2, 18], 5),
     (31, [3, 5, 11], 5),
     (34, [3, 5, 11], 6),
-    (36, [3, 5, 24], 6),
+    (35, [3, 5, 24], 6),
+    (37, [3, 5, 24], 7),
 ];
+
 fn rule_for_minor<T: Copy>(table: &[(u32, T)], minor: u32) -> T {
     let row = table.iter().rev().find(|(from, _)| *from <= minor);
     row.unwrap_or(&table[0]).1
 }
 
-fn is_too_old(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
+pub(super) fn is_too_old(kubelet: EtcdVersion, server: EtcdVersion) -> bool {
     kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
 }
 
@@ -90,6 +92,11 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
             )));
         }
     }
+    let oldest = nodes
+        .iter()
+        .filter_map(|node| node.server)
+        .min()
+        .unwrap_or(to);
     // They go first, so all kubelets meet them as they are now.
     for node in nodes {
         if is_too_old(node.kubelet, to) {
@@ -97,7 +104,10 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
                 "the kubelet of {} runs v{}, which is too old for an API server of v{to}",
                 node.name, node.kubelet
             ))
-            .hint(format!("upgrade it first: --limit {}", node.name)));
+            .hint(format!(
+                "upgrade it first: kopsrun upgrade --to v{oldest} --limit {}",
+                node.name
+            )));
         }
         if !node.chosen && !node.plane && node.kubelet.minor > to.minor {
             return Err(skew_refusal(format!(
@@ -116,6 +126,12 @@ fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     };
     let stay = nodes.iter().filter(|node| !node.chosen);
     let mut servers = stay.filter_map(|node| Some((node, node.server?)));
+    if let Some((plane, server)) = servers.clone().find(|(_, server)| is_too_old(to, *server)) {
+        return Err(skew_refusal(format!(
+            "the API server of {} runs v{server}, for which a kubelet of v{to} is too old",
+            plane.name
+        )));
+    }
     match servers.find(|(_, server)| server.minor < to.minor) {
         None => Ok(()),
         Some((plane, server)) => Err(skew_refusal(format!(
@@ -126,7 +142,7 @@ fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     }
 }
 
-/// What is to be said of etcd, which is upgraded apart. An error: the new API servers can't work with it.
+/// What is to be said of the etcd that they will meet. An error: the new API servers can't work with it.
 pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, StepFailure> {
     let (_, least, comes_with) = ETCD
         .iter()
@@ -143,10 +159,8 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
         return Err(StepFailure::new(format!(
             "Kubernetes v{to} needs etcd {least} or newer, and this one is {now}"
         ))
-        .hint(format!(
-            "upgrade etcd first (kopsrun etcd upgrade): {}",
-            etcd_upgrade_path(now, least)
-        )));
+        .hint(format!("etcd has to go to {}", etcd_upgrade_path(now, least)))
+        .hint("name each release, and it goes first: --etcd-programs DIR with etcd, etcdctl and etcdutl; for static pods --etcd-image registry.k8s.io/etcd:VERSION-0"));
     }
     if now.minor >= *comes_with {
         return Ok(None);

@@ -91,6 +91,9 @@ fn the_way_back_goes_one_step() {
         .message;
     assert!(why.contains("too new"), "{why}");
     assert!(check_skew(version(19), &nodes(19), true).is_err());
+    let far = [seen("a", Some(37), 37, false), seen("w", None, 36, true)];
+    assert!(check_skew(version(34), &far, true).is_ok());
+    assert!(check_skew(version(33), &far, true).is_err());
     assert!(check_skew(version(22), &nodes(20), true).is_err());
     let why = check_skew(version(20), &nodes(20), false).expect_err("a downgrade");
     assert!(why.hints.iter().any(|hint| hint.contains("--back")));
@@ -108,10 +111,7 @@ fn etcd_is_judged_and_its_way_told() {
     assert!(told(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
     assert_eq!(told(33, 5, 11), Ok(None));
     let why = told(33, 4, 30).expect_err("too old");
-    assert!(
-        why.hints[0].ends_with("upgrade): 3.5.11 or newer"),
-        "{why:?}"
-    );
+    assert!(why.hints[0].ends_with("go to 3.5.11 or newer"), "{why:?}");
     for (now, wanted, expected) in [
         (etcd_of(4, 23), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),
         (etcd_of(5, 16), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),

@@ -8,15 +8,12 @@ use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::etcd::recover;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
-use crate::etcd::upgrade::UpgradedMember;
-use kopsrun_backup::UnpackDirectory;
+use crate::etcd::upgrade::v2_data::{self, V2Data};
+use crate::etcd::upgrade::{UpgradedMember, stored_members};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::etcd::temporary_etcd::FIND_PROGRAMS;
-use kopsrun_cluster::quote;
 use kopsrun_journal::EventSink;
 use kopsrun_journal::MessageLevel;
 use kopsrun_journal::RunEvent;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -86,37 +83,12 @@ async fn check_stored(
     of: &ReleaseStep,
     member: &UpgradedMember,
 ) -> Result<Result<(), String>, StepFailure> {
-    let (etcd, host) = (&of.work.etcd, &member.host.remote.name);
-    let failed = |why: &dyn std::fmt::Display| {
-        StepFailure::new(format!("the database of {host} can't be read: {why}"))
-    };
-    let live = etcd.members().await?;
-    let own = live
-        .iter()
-        .find(|one| one.id == member.id)
-        .ok_or_else(|| failed(&"it is no member any more"))?;
-    let scratch = UnpackDirectory::new(&of.work.site.backups)?;
-    let path = scratch.path().join("db");
-    let mut file = tokio::fs::File::create(&path)
-        .await
-        .map_err(|why| failed(&why))?;
-    etcd.snapshot(own, &mut file, &|_, _| ())
-        .await
-        .map_err(|why| failed(&why))?;
-    file.sync_all().await.map_err(|why| failed(&why))?;
-    let checked = tokio::task::spawn_blocking(move || kopsrun_backup::snapshot::check(&path)).await;
-    let stored = checked
-        .map_err(|why| failed(&why))?
-        .map_err(|why| failed(&why))?
-        .cluster;
-    let listed: BTreeSet<_> = stored
-        .members
-        .iter()
-        .map(|one| (one.id, one.learner))
-        .collect();
-    if listed != live.iter().map(|one| (one.id, one.learner)).collect() {
+    let host = &member.host.remote.name;
+    let stored = stored_members::read(&of.work, member).await?;
+    if !stored.differences.is_empty() {
+        let differences = stored.differences.join(", ");
         return Ok(Err(format!(
-            "{host} has stored another member list than the one that is served; restart its etcd"
+            "in the database of {host}, {differences}; restart its etcd"
         )));
     }
     let is_agreed =
@@ -129,26 +101,19 @@ async fn check_stored(
     }))
 }
 
+/// Again, for by now the host may have an `etcdutl` that can tell.
 async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
-    let wal = host
-        .settings
-        .get("WAL_DIR")
-        .map_or_else(String::new, |dir| format!("--wal-dir {}", quote(dir)));
-    let script = format!(
-        "{FIND_PROGRAMS} $found/etcdutl check v2store --help 2>&1 | grep -q data-dir || exit 0; $found/etcdutl check v2store --data-dir {} {wal} >&2 && echo clean",
-        quote(&host.data_dir)
-    );
-    let said = host.remote.script(&script).await.map_err(|why| {
-        StepFailure::from(why).hint(
-            "etcd 3.6 doesn't start with v2 data: https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/",
-        )
-    })?;
-    if said.is_empty() {
-        of.work.run.emit(RunEvent::Note {
+    let name = &host.remote.name;
+    match v2_data::find(host).await? {
+        V2Data::Absent => {}
+        V2Data::Present => {
+            return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
+        }
+        V2Data::InLog => of.work.run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: "it has no etcdutl that can look for v2 data".to_owned(),
-            host: Some(host.remote.name.clone()),
-        });
+            text: "its log has v2 writes, and it has no etcdutl that can check them".to_owned(),
+            host: Some(name.clone()),
+        }),
     }
     Ok(())
 }

@@ -1,0 +1,67 @@
+//! The member list in a member's database. etcd 3.5 serves that of its v2 store; from 3.6 on it believes this one.
+
+use super::{EtcdUpgrade, UpgradedMember};
+use crate::engine::StepFailure;
+use kopsrun_backup::UnpackDirectory;
+use std::collections::BTreeMap;
+
+pub(super) struct StoredMemberList {
+    /// The cluster's version, like `3.5.0`.
+    pub(super) version: String,
+    /// How it differs from the list that is served; empty where it doesn't.
+    pub(super) differences: Vec<String>,
+}
+
+/// From a snapshot of that member.
+pub(super) async fn read(
+    work: &EtcdUpgrade,
+    member: &UpgradedMember,
+) -> Result<StoredMemberList, StepFailure> {
+    let (etcd, host) = (&work.etcd, &member.host.remote.name);
+    let failed = |why: &dyn std::fmt::Display| {
+        StepFailure::new(format!("the database of {host} can't be read: {why}"))
+    };
+    let live = etcd.members().await?;
+    let own = live
+        .iter()
+        .find(|one| one.id == member.id)
+        .ok_or_else(|| failed(&"it is no member any more"))?;
+    let scratch = UnpackDirectory::new(&work.site.backups)?;
+    let path = scratch.path().join("db");
+    let mut file = tokio::fs::File::create(&path)
+        .await
+        .map_err(|why| failed(&why))?;
+    etcd.snapshot(own, &mut file, &|_, _| ())
+        .await
+        .map_err(|why| failed(&why))?;
+    file.sync_all().await.map_err(|why| failed(&why))?;
+    let checked = tokio::task::spawn_blocking(move || kopsrun_backup::snapshot::check(&path)).await;
+    let stored = checked
+        .map_err(|why| failed(&why))?
+        .map_err(|why| failed(&why))?
+        .cluster;
+    let mut listed: BTreeMap<_, _> = stored
+        .members
+        .iter()
+        .map(|one| (one.id, one.learner))
+        .collect();
+    let mut differences = Vec::new();
+    for one in &live {
+        match listed.remove(&one.id) {
+            None => differences.push(format!("{} is known to the v2 store only", one.label())),
+            Some(learner) if learner != one.learner => {
+                differences.push(format!("{} is stored as a learner", one.label()))
+            }
+            Some(_) => {}
+        }
+    }
+    differences.extend(
+        listed
+            .keys()
+            .map(|id| format!("the removed member {id:x} is still stored")),
+    );
+    Ok(StoredMemberList {
+        version: stored.version,
+        differences,
+    })
+}

@@ -1,0 +1,229 @@
+//! What versions of Kubernetes need of a machine: rules as data with their sources. Pure.
+
+use crate::engine::StepFailure;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use std::collections::BTreeSet;
+
+/// What the rules ask about.
+#[derive(Debug, Clone, Default)]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "findings that have nothing to do with each other"
+)]
+pub(super) struct KubeletMachine {
+    pub(super) host: String,
+    pub(super) kubelet: EtcdVersion,
+    pub(super) kernel: Option<EtcdVersion>,
+    /// None with another container runtime.
+    pub(super) containerd: Option<EtcdVersion>,
+    /// Of the new kubelet, without dashes in front and without values.
+    pub(super) flags: BTreeSet<String>,
+    /// It has cgroup v1, and the new kubelet isn't told to accept that.
+    pub(super) refuses_cgroups: bool,
+    /// Its kubeadm would leave a minor version out.
+    pub(super) skips_kubeadm: bool,
+    pub(super) has_selinux: bool,
+    pub(super) has_containerd_format_1: bool,
+    pub(super) has_removed_containerd_settings: bool,
+}
+
+impl KubeletMachine {
+    fn has_containerd_before(&self, [major, minor, patch]: [u32; 3]) -> bool {
+        self.containerd.is_some_and(|own| {
+            own < EtcdVersion {
+                major,
+                minor,
+                patch,
+            }
+        })
+    }
+}
+
+struct MachineRule {
+    /// Minor versions of Kubernetes for which it counts.
+    minors: std::ops::RangeInclusive<u32>,
+    applies: fn(&KubeletMachine) -> bool,
+    /// The kubelet wouldn't start; else it is a note in the plan.
+    refuses: bool,
+    /// The problem, and what to do.
+    text: &'static str,
+}
+
+const LATER: u32 = u32::MAX;
+
+const RULES: [MachineRule; 10] = [
+    // https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm
+    MachineRule {
+        minors: 0..=LATER,
+        applies: |machine| machine.skips_kubeadm,
+        refuses: false,
+        text: "kubeadm skips a minor version there, which it isn't made for; if the kubelet doesn't start, replace the node",
+    },
+    // https://kubernetes.io/docs/concepts/architecture/cgroups/#deprecation-of-cgroup-v1
+    MachineRule {
+        minors: 35..=LATER,
+        applies: |machine| machine.refuses_cgroups,
+        refuses: true,
+        text: "has cgroup v1; boot with systemd.unified_cgroup_hierarchy=1; or set failCgroupV1: false for the kubelet (with kubeadm in the ConfigMap kubelet-config, and kubeadm_ignore_preflight_errors: [SystemVerification])",
+    },
+    // DefaultSysSpec in https://github.com/kubernetes/system-validators/blob/v1.12.1/validators/types_unix.go
+    MachineRule {
+        minors: 35..=LATER,
+        applies: |machine| {
+            machine
+                .kernel
+                .is_some_and(|own| (own.major, own.minor) < (5, 4))
+        },
+        refuses: false,
+        text: "has a kernel before 5.4, which Kubernetes isn't tested with; 5.10 or newer is recommended",
+    },
+    // The next three: https://github.com/containerd/containerd/blob/v2.4.3/RELEASES.md#kubernetes-support
+    MachineRule {
+        minors: 35..=35,
+        applies: |machine| machine.has_containerd_before([1, 7, 28]),
+        refuses: false,
+        text: "has a containerd before 1.7.28, which this version isn't tested with; upgrade it",
+    },
+    MachineRule {
+        minors: 36..=36,
+        applies: |machine| machine.has_containerd_before([2, 2, 0]),
+        refuses: false,
+        text: "has a containerd before 2.2, which this version isn't tested with; upgrade it",
+    },
+    MachineRule {
+        minors: 37..=LATER,
+        applies: |machine| machine.has_containerd_before([2, 3, 0]),
+        refuses: false,
+        text: "has a containerd before 2.3, which this version isn't tested with; upgrade it",
+    },
+    // https://kubernetes.io/docs/setup/production-environment/container-runtimes/#cgroup-drivers
+    MachineRule {
+        minors: 38..=LATER,
+        applies: |machine| machine.has_containerd_before([2, 0, 0]),
+        refuses: true,
+        text: "has containerd 1.x; upgrade it to containerd 2",
+    },
+    // The next two: https://github.com/containerd/containerd/blob/v2.4.3/RELEASES.md#deprecated-config-properties
+    MachineRule {
+        minors: 36..=LATER,
+        applies: |machine| {
+            machine.has_containerd_before([2, 0, 0]) && machine.has_containerd_format_1
+        },
+        refuses: false,
+        text: "has /etc/containerd/config.toml in format 1, which containerd 2 has to convert at each start; convert it once: containerd config migrate",
+    },
+    MachineRule {
+        minors: 36..=LATER,
+        applies: |machine| {
+            machine.has_containerd_before([2, 0, 0]) && machine.has_removed_containerd_settings
+        },
+        refuses: false,
+        text: "has a setting in /etc/containerd/config.toml that containerd 2 has removed (systemd_cgroup, disable_cgroup, a v1 runtime, aufs); change it before containerd is upgraded",
+    },
+    // https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-1.37.md#urgent-upgrade-notes
+    MachineRule {
+        minors: 37..=LATER,
+        applies: |machine| machine.has_selinux && machine.kubelet.minor < 37,
+        refuses: false,
+        text: "has SELinux; from 1.37 on, pods with different labels can't share a volume: https://kubernetes.io/blog/2026/04/22/breaking-changes-in-selinux-volume-labeling/",
+    },
+];
+
+/// Flags with which the kubelet doesn't start, from which minor version on. From `cmd/kubelet/app/options` of each version; those of
+/// 1.37 were cAdvisor's.
+const REMOVED_FLAGS: [(u32, &str); 3] = [
+    (34, "cloud-config register-schedulable"),
+    (35, "pod-infra-container-image"),
+    (
+        37,
+        "application-metrics-count-limit boot-id-file container-hints containerd containerd-namespace enable-load-reader \
+         event-storage-age-limit event-storage-event-limit global-housekeeping-interval log-cadvisor-usage machine-id-file \
+         storage-driver-buffer-duration storage-driver-db storage-driver-host storage-driver-password storage-driver-secure \
+         storage-driver-table storage-driver-user",
+    ),
+];
+
+/// Notes for the plan, one for all hosts that have the same cause.
+///
+/// # Errors
+/// A kubelet of version `to` wouldn't start; the hints say where and why.
+pub(super) fn apply(
+    machines: &[KubeletMachine],
+    to: EtcdVersion,
+) -> Result<Vec<String>, StepFailure> {
+    let line = |applies: &dyn Fn(&KubeletMachine) -> bool, text: &str| {
+        let hosts = machines.iter().filter(|machine| applies(machine));
+        let hosts: Vec<&str> = hosts.map(|machine| machine.host.as_str()).collect();
+        (!hosts.is_empty()).then(|| format!("{}: {text}", hosts.join(", ")))
+    };
+    let (mut notes, mut problems) = (Vec::new(), Vec::new());
+    for rule in RULES.iter().filter(|rule| rule.minors.contains(&to.minor)) {
+        let lines = if rule.refuses {
+            &mut problems
+        } else {
+            &mut notes
+        };
+        lines.extend(line(&rule.applies, rule.text));
+    }
+    for (minor, flags) in REMOVED_FLAGS.iter().filter(|(minor, _)| *minor <= to.minor) {
+        problems.extend(flags.split(' ').filter_map(|flag| {
+            let text = format!("starts its kubelet with --{flag}, which 1.{minor} has removed; remove it and restart the kubelet");
+            line(&|machine| machine.flags.contains(flag), &text)
+        }));
+    }
+    match problems.is_empty() {
+        true => Ok(notes),
+        false => Err(StepFailure {
+            message: format!("the kubelet of v{to} wouldn't start on all nodes"),
+            hints: problems,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many notes, or how many problems, for 1.34 to 1.38.
+    fn counts(change: fn(&mut KubeletMachine)) -> [Result<usize, usize>; 5] {
+        let mut machine = KubeletMachine::default();
+        change(&mut machine);
+        [34, 35, 36, 37, 38].map(|minor| {
+            let to = EtcdVersion {
+                major: 1,
+                minor,
+                patch: 0,
+            };
+            apply(std::slice::from_ref(&machine), to)
+                .map(|notes| notes.len())
+                .map_err(|why| why.hints.len())
+        })
+    }
+
+    #[test]
+    fn a_rule_counts_from_its_version_on() {
+        assert_eq!(counts(|_| ()), [Ok(0); 5]);
+        assert_eq!(
+            counts(|machine| {
+                machine.refuses_cgroups = true;
+                machine.flags = ["containerd", "config"].map(str::to_owned).into();
+            }),
+            [Ok(0), Err(1), Err(1), Err(2), Err(2)]
+        );
+        assert_eq!(
+            counts(|machine| {
+                machine.containerd = EtcdVersion::parse("1.7.28");
+                machine.has_containerd_format_1 = true;
+            }),
+            [Ok(0), Ok(0), Ok(2), Ok(2), Err(1)]
+        );
+        assert_eq!(
+            counts(|machine| {
+                machine.kernel = EtcdVersion::parse("4.18.0-553.el8_10.x86_64");
+                machine.containerd = EtcdVersion::parse("v2.3.4");
+                machine.has_selinux = true;
+            }),
+            [Ok(0), Ok(1), Ok(1), Ok(2), Ok(2)]
+        );
+    }
+}

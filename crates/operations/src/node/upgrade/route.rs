@@ -1,0 +1,82 @@
+//! The versions that a cluster goes through, and which nodes stop at each. Pure.
+
+use super::plan::ObservedNode;
+use super::version_skew;
+use crate::engine::StepFailure;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+
+pub(super) fn parse_version(text: &str) -> Result<EtcdVersion, StepFailure> {
+    EtcdVersion::parse(text)
+        .ok_or_else(|| StepFailure::new(format!("'{text}' is no version like v1.34.2")))
+}
+
+/// Those of `via` that aren't passed yet, then `to`. One is passed as soon as an API server has the next: so the same command goes on.
+pub(super) fn route(
+    nodes: &[ObservedNode],
+    to: EtcdVersion,
+    via: &[String],
+) -> Result<Vec<EtcdVersion>, StepFailure> {
+    let mut route: Vec<_> = via
+        .iter()
+        .map(|text| parse_version(text))
+        .collect::<Result<_, _>>()?;
+    route.sort();
+    route.push(to);
+    let is_next =
+        |pair: &&[EtcdVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
+    if let Some(pair) = route.windows(2).find(|pair| !is_next(pair)) {
+        return Err(StepFailure::new(format!(
+            "--via v{} isn't on the way to v{}",
+            pair[0], pair[1]
+        ))
+        .hint("name one release of each minor version before that of --to"));
+    }
+    let servers = nodes.iter().filter_map(|node| Some(node.server?.minor));
+    let newest = servers.max().unwrap_or(to.minor);
+    route.retain(|version| version.minor >= newest || *version == to);
+
+    let chosen = nodes.iter().filter(|node| node.chosen);
+    let Some((now, name)) = chosen
+        .filter_map(|node| Some((node.server?, &node.name)))
+        .min()
+    else {
+        return Ok(route);
+    };
+    // A host may say any version: a few are enough for the hint.
+    let missing: Vec<String> = (now.minor.saturating_add(1)..to.minor)
+        .filter(|minor| !route.iter().any(|version| version.minor == *minor))
+        .take(10)
+        .map(|minor| format!("--via v{}.{minor}.N", to.major))
+        .collect();
+    if missing.is_empty() {
+        return Ok(route);
+    }
+    Err(StepFailure::new(format!(
+        "the API server of {name} runs v{now}, and goes one minor version at a time"
+    ))
+    .hint(format!(
+        "name the releases on the way, with N as their newest patch release: {}",
+        missing.join(" ")
+    )))
+}
+
+/// Whether a node gets `version` on the way to `next`. A worker does only where it would be too old for `next`.
+///
+/// One that has `version` counts, because a run may have been killed before it was back in service. Not so once all control planes have it:
+/// one of them may be half-way to `next` and not say so, and mustn't go back.
+pub(super) fn stops_at(
+    node: &ObservedNode,
+    all: &[ObservedNode],
+    version: EtcdVersion,
+    next: EtcdVersion,
+) -> bool {
+    let is_behind = |plane: &ObservedNode| {
+        plane
+            .server
+            .is_some_and(|server| server.min(plane.kubelet).minor < version.minor)
+    };
+    match node.plane {
+        true => is_behind(node) || node.kubelet == version && all.iter().any(is_behind),
+        false => version_skew::is_too_old(node.kubelet, next) || node.kubelet == version,
+    }
+}
