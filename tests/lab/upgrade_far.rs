@@ -244,7 +244,9 @@ fn kubeadm_goes_from_1_33_to_1_36() {
     println!("{plan}");
     assert_eq!(stops_of(&plan, "node4"), [V1_36]);
     let begin = Instant::now();
-    assert!(lab.kill_at(&upgrade, ("step_succeeded", "kubeadm-v1.35.11", 0)));
+    for step in ["verify", "upgrade-node1-v1.34.3", "kubeadm-v1.35.11"] {
+        assert!(lab.kill_at(&upgrade, ("step_succeeded", step, 0)), "{step}");
+    }
     lab.kopsrun(&upgrade).says(0, &["v1.36.7 runs on 2 nodes"]);
     println!("{:.0?}", begin.elapsed());
     ClusterCheck::new(&cluster, &TWO[..1], &TWO).assert_healthy("an upgrade to 1.36");
