@@ -81,6 +81,8 @@ fetch_etcd() {
   case $1 in
     36) build_etcd 3.6.17 "$dir"; return ;;
     37) build_etcd 3.7.4 "$dir"; return ;;
+    # Stand-ins: Go's proxies don't all have etcdctl and etcdutl of this release, so they are those of 3.5.37. The server is its own.
+    3.5.30) fetch_etcd 3.5.37; build_etcd "$1" "$dir" "$STORE/etcd/3.5.37"; return ;;
     3.*) build_etcd "$1" "$dir"; return ;;
   esac
   [ "$1" != 34 ] || suite=bookworm
@@ -95,14 +97,16 @@ fetch_etcd_debian() {
 }
 
 # No distribution has these versions: Go builds them from their modules.
-build_etcd() { # release, directory
-  local work=$2.build
+build_etcd() { # release, directory, a directory whose etcdctl and etcdutl are taken
+  local work=$2.build part parts="server etcdctl etcdutl"
+  [ -z "${3:-}" ] || parts=server
   echo "lab: building etcd $1 (once, two minutes)" >&2
   go_module "$work"
   (
-    cd "$work" && go get -tool go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$1" &&
+    cd "$work" && go get -tool $(for part in $parts; do echo "go.etcd.io/etcd/$part/v3@v$1"; done) &&
       go build -trimpath -gcflags all=-dwarf=false -ldflags '-s -w' -o bin/ tool && mv bin/server bin/etcd
   ) </dev/null >"$STORE/etcd.log" 2>&1 9>&- || die "etcd $1 can't be built; the end of $STORE/etcd.log: $(tail -5 "$STORE/etcd.log")"
+  [ -z "${3:-}" ] || cp "$3"/etcd?tl "$work/bin/"
   keep_etcd "$work/bin" "$2"
   rm -rf "$work"
 }
