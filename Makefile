@@ -50,7 +50,7 @@ book: setup build  ## docs/ as a book, its reference made anew: target/book/inde
 	@mdbook build docs
 
 lab: setup  ## what the machines of tests are made of: an image, etcd, Kubernetes (once)
-	@./lab/lab image; for version in 34 35 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; for version in v1.34.3 v1.35.11; do ./lab/lab fetch-kubernetes $$version; done >/dev/null
+	@./lab/lab image; for version in 34 35 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes >/dev/null && ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
 
 # Real machines wait for each other more than they compute: two tests more than there are processors.
 test: programs lab  ## the tests; those on real machines make labs of their own (as root)

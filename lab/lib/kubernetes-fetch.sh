@@ -80,14 +80,15 @@ fetch_packages() { # directory
 
 # with_importer DIRECTORY FUNCTION: what `FUNCTION DIRECTORY` imports with image_of ends up in DIRECTORY/containerd.
 with_importer() {
-  local pid
+  local pid code=0
   mkdir -p "$1/containerd"
   printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n' >"$1/importer.toml"
   "$(image_dir)/usr/bin/containerd" --config "$1/importer.toml" --root "$1/containerd" --state "$1/importer" --address "$1/importer.sock" &
   pid=$!
-  "$2" "$1"
+  ("$2" "$1") || code=$?
   kill "$pid"
   wait "$pid" || true
+  [ $code = 0 ] || exit $code
   rm -r "$1"/importer*
 }
 
@@ -142,6 +143,6 @@ image_of() { # directory, entrypoint, names, programs
   # shellcheck disable=SC2086
   printf '[{"Config": "config.json", "Layers": ["layer.tar"], "RepoTags": [%s]}]' "$(printf '"%s"\n' $names | paste -sd,)" >"$work/manifest.json"
   tar -C "$work" -cf "$work/image.tar" manifest.json config.json layer.tar
-  "$(image_dir)/usr/bin/ctr" --address "$dir/importer.sock" --namespace k8s.io images import "$work/image.tar"
+  "$(image_dir)/usr/bin/ctr" --address "$dir/importer.sock" --namespace k8s.io images import "$work/image.tar" || die "the image $names can't be imported"
   rm -r "$work"
 }

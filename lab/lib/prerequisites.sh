@@ -43,11 +43,14 @@ conda_install() {
 # go_module DIRECTORY: an empty module there, and Go to build in it.
 go_module() {
   export PATH=$PATH:$STORE/go/bin CGO_ENABLED=0 GOGC=400
-  command -v go >/dev/null || conda_install "$STORE/go" go-nocgo=1.26
+  # In a shell of its own, so that the caller keeps its lock.
+  command -v go >/dev/null || (locked "$STORE/go.lock" install_go)
   rm -rf "$1"
   mkdir -p "$1"
   go -C "$1" mod init lab 2>/dev/null
 }
+
+install_go() { command -v go >/dev/null || (conda_install "$STORE/go" go-nocgo=1.26); }
 
 # As its makers say: https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html
 install_micromamba() {
