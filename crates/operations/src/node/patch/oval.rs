@@ -13,6 +13,7 @@ struct OvalElement {
     /// Ids of the elements that it names.
     refers_to: Vec<String>,
     is_package_test: bool,
+    is_variable_test: bool,
     has_state: bool,
     names: Vec<String>,
     fixed_version: Option<String>,
@@ -34,16 +35,11 @@ pub(super) fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     let mut findings = Vec::new();
     for (_, definition) in oval.elements.iter().filter(|(id, _)| oval.is_true(id)) {
         let tests = definition.refers_to.iter().filter(|id| oval.is_true(id));
-        let mut packages: BTreeSet<_> = tests.flat_map(|id| oval.packages(id)).map(Some).collect();
-        // Beside a fixed version, "is installed" is only a condition.
-        if packages
-            .iter()
-            .flatten()
-            .any(|(_, fixed)| !fixed.is_empty())
-        {
-            packages.retain(|one| one.as_ref().is_some_and(|(_, fixed)| !fixed.is_empty()));
-        }
-        if packages.is_empty() {
+        let tests: Vec<_> = tests.filter_map(|id| oval.elements.get(id)).collect();
+        let packages = tests.iter().flat_map(|test| oval.packages(test));
+        let mut packages: BTreeSet<_> = packages.map(Some).collect();
+        // Ubuntu asks for the kernel that runs by a variable: a package beside it isn't the whole answer.
+        if packages.is_empty() || tests.iter().any(|test| test.is_variable_test) {
             packages.insert(None);
         }
         for id in &definition.cves {
@@ -84,7 +80,7 @@ impl OvalResults {
                         attribute(&tag, "operation").as_deref(),
                     ) {
                         (b"name" | b"value", None | Some("equals")) if !words.is_empty() => {
-                            element.names.push(words)
+                            element.names.push(words);
                         }
                         (b"evr", Some("less than")) => element.fixed_version = Some(words),
                         _ => {}
@@ -108,6 +104,7 @@ impl OvalResults {
         element
             .refers_to
             .extend(references.iter().filter_map(|name| attribute(tag, name)));
+        element.is_variable_test |= tag.local_name().as_ref() == b"variable_test";
         element.has_state |= attribute(tag, "state_ref").is_some();
         element.is_package_test |= matches!(
             tag.local_name().as_ref(),
@@ -127,10 +124,10 @@ impl OvalResults {
     }
 
     /// Each with its fixed version, which is empty where it is enough to be installed. Other states ask for signatures or releases.
-    fn packages(&self, test: &str) -> Vec<(String, String)> {
-        let Some(test) = self.elements.get(test).filter(|test| test.is_package_test) else {
+    fn packages(&self, test: &OvalElement) -> Vec<(String, String)> {
+        if !test.is_package_test {
             return Vec::new();
-        };
+        }
         let fixed = self
             .named_by(test)
             .find_map(|state| state.fixed_version.clone());

@@ -102,6 +102,15 @@ restart() {
 }
 
 # "fixed" or "open" for each pair. What isn't installed isn't affected.
+# Epoch, version and release one by one: rpm before 4.16 takes them for one number.
+rpm_is_at_least() {
+  for part in 's/^[^:]*$/0/; s/:.*//' 's/.*://; s/-[^-]*$//' 's/^[^-]*$/0/; s/.*-//'; do
+    order=$(rpm --eval "%{lua:print(rpm.vercmp('$(echo "$1" | sed "$part")', '$(echo "$2" | sed "$part")'))}")
+    [ "$order" = 0 ] || break
+  done
+  [ "$order" -ge 0 ]
+}
+
 compare() { # package, version with the fix, ...
   while [ $# -gt 0 ]; do
     own=$(version "$1")
@@ -110,7 +119,7 @@ compare() { # package, version with the fix, ...
     if [ -z "$own" ]; then echo absent
     elif [ -z "$2" ]; then echo unfixed
     elif [ $manager = apt ] && dpkg --compare-versions "$own" ge "$2"; then echo fixed
-    elif [ $manager = dnf ] && [ "$(rpm --eval "%{lua:print(rpm.vercmp('$own', '$2'))}")" -ge 0 ]; then echo fixed
+    elif [ $manager = dnf ] && rpm_is_at_least "$own" "$2"; then echo fixed
     else echo open; fi
     shift 2
   done
