@@ -62,10 +62,16 @@ impl PodProbe<'_> {
         let node = node::require_node(self.site, &nodes, host)?;
         let (level, text) = match self.probe(host, node, DOUBT.min(limit)).await {
             Ok(shown) => (MessageLevel::Info, shown),
-            Err(_)
+            Err(why)
                 if worked_before == Some(true)
                     || worked_before.is_none() && self.works_on_other_nodes().await =>
             {
+                self.run.emit(RunEvent::Progress {
+                    step: None,
+                    text: format!("{why}; trying again for {} s", limit.as_secs()),
+                    done: None,
+                    total: None,
+                });
                 (MessageLevel::Info, self.probe(host, node, limit).await?)
             }
             Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
