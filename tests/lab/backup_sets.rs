@@ -316,7 +316,12 @@ fn a_killed_drill_leaves_nothing(lab: &TestLab, plain: &str) {
 /// No throwaway etcd outlives its drill, here or on a node.
 #[track_caller]
 fn nothing_runs_on(lab: &TestLab) {
-    assert_eq!(temporary_etcds(lab), 0);
+    // One that was killed needs a processor to end.
+    let begin = std::time::Instant::now();
+    while temporary_etcds(lab) > 0 {
+        assert!(begin.elapsed().as_secs() < 30, "an etcd is left");
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
 }
 
 /// Those of this test, by their host or their directory: others drill at the same time.

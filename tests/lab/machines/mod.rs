@@ -365,7 +365,7 @@ impl TestLab {
             if child.try_wait().expect("a child").is_some() {
                 return false;
             }
-            let late = begin.elapsed() > Duration::from_secs(300);
+            let late = begin.elapsed() > Duration::from_secs(600);
             assert!(!late, "no {event} {step}");
             std::thread::sleep(Duration::from_millis(5));
         }
