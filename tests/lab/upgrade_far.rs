@@ -152,7 +152,7 @@ fn services_go_from_1_33_to_1_37_while_a_writer_goes_on() {
         "--without-backup",
     ];
     lab.kopsrun(&[&upgrade[..], &["--window=01:00-01:00"]].concat())
-        .says(2, &["window is closed"]);
+        .says(2, &["gate: the maintenance window is closed"]);
     crate::etcd_upgrade::all_run(lab, "3.5.16");
 
     // No table knows of the flags of other programs.
@@ -160,7 +160,7 @@ fn services_go_from_1_33_to_1_37_while_a_writer_goes_on() {
         lab,
         "node4",
         "kube-proxy",
-        "/^ExecStart/s/$/ --feature-gates=KubeProxyDrainingTerminatingNodes=true/",
+        "/^ExecStart/s/$/ --feature-gates=InTreePluginPortworxUnregister=false/",
     );
     println!(
         "{}",

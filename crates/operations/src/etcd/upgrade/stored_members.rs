@@ -50,7 +50,7 @@ pub(super) async fn read(
         match listed.remove(&one.id) {
             None => differences.push(format!("{} is known to the v2 store only", one.label())),
             Some(learner) if learner != one.learner => {
-                differences.push(format!("{} is stored as a learner", one.label()))
+                differences.push(format!("{} is stored as a learner", one.label()));
             }
             Some(_) => {}
         }

@@ -158,7 +158,7 @@ impl RollingContext {
             ))
         }
         async fn run((work, is_open): &StagedChange) -> Result<(), StepFailure> {
-            work.can_take_down(&[]).await?;
+            work.can_go_on(&[], false).await?;
             is_open.store(true, Ordering::Relaxed);
             Ok(())
         }

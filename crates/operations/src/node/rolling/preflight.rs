@@ -11,7 +11,7 @@ use crate::node::disruption_budget::BudgetNode;
 use crate::node::drain::takes_pods;
 use crate::node::replace;
 use crate::node::replace::GROUP;
-use crate::node::{self, api, maintenance_cordon};
+use crate::node::{self, api};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use std::time::Duration;
@@ -21,19 +21,21 @@ const SETTLE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl RollingContext {
-    /// Without a wave: whether other work may begin.
-    pub(crate) async fn can_take_down(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
-        // Window and gate let what was begun come to its end: a node that is out may be the very reason for an alert.
-        let mut is_begun = !wave.is_empty()
-            || self
-                .kube
-                .nodes()
-                .await?
-                .iter()
-                .any(maintenance_cordon::is_held);
+    pub(super) async fn can_take_down(&self, wave: &[RollingTarget]) -> Result<(), StepFailure> {
+        let mut is_begun = true;
         for target in wave {
             is_begun &= self.is_held(&target.name).await?;
         }
+        self.can_go_on(wave, is_begun).await
+    }
+
+    /// Window and gate let what `is_begun` come to its end: a node that is out may be the very reason for an alert. The wave is empty
+    /// for other work than a node's.
+    pub(crate) async fn can_go_on(
+        &self,
+        wave: &[RollingTarget],
+        is_begun: bool,
+    ) -> Result<(), StepFailure> {
         if let Some(window) = &self.options.window
             && !is_begun
             && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?

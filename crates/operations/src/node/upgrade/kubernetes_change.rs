@@ -6,6 +6,7 @@ use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::node::maintenance_cordon;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
@@ -139,7 +140,14 @@ impl KubernetesChange {
                 .iter()
                 .map(|one| one.node.host.as_str())
                 .collect();
-            work.can_take_down(&[]).await?;
+            // A node that an earlier run has left half-way comes after this step.
+            let is_begun = work
+                .kube
+                .nodes()
+                .await?
+                .iter()
+                .any(maintenance_cordon::is_held);
+            work.can_go_on(&[], is_begun).await?;
             let software = change.software(work, false);
             NodeProvisioner::Kubeadm
                 .run(UpgradePart::Follow, &hosts.join(","), software)
