@@ -2,9 +2,9 @@
 //! application, to install what the system has new.
 
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
-use futures::future::BoxFuture;
+use crate::engine::{OperationStep, StepFailure};
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
 use kopsrun_safe_types::foreign::JoinName;
@@ -13,7 +13,6 @@ use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The files; absolute, because a run may be resumed elsewhere.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -115,7 +114,6 @@ struct HookStep {
     run: Arc<RecordedRun>,
     operation: &'static str,
     host: String,
-    ran: AtomicBool,
 }
 
 /// The step for this moment, where the person named a file for it. What is wrong with the file is found now.
@@ -136,10 +134,13 @@ pub fn step(
         run: Arc::clone(run),
         operation,
         host: host.to_owned(),
-        ran: AtomicBool::new(false),
     };
     hook.hooks.check(site, run, hook.hook_variables())?;
-    Ok(Some(Box::new(hook)))
+    let word = moment.word();
+    let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
+        .title(format!("Your tasks {word} {host}"))
+        .sentence(format!("on {host}: the tasks of --{word}-node"));
+    Ok(Some(step.bind_context(&Arc::new(hook))))
 }
 
 impl HookStep {
@@ -147,49 +148,19 @@ impl HookStep {
         HookVariables {
             operation: self.operation,
             host: &self.host,
-            step: self.id(),
-        }
-    }
-}
-
-impl OperationStep for HookStep {
-    fn id(&self) -> &'static str {
-        match self.moment {
-            HookMoment::Before => "before-node",
-            HookMoment::After => "after-node",
+            step: match self.moment {
+                HookMoment::Before => "before-node",
+                HookMoment::After => "after-node",
+            },
         }
     }
 
-    fn title(&self) -> String {
-        format!("Your tasks {} {}", self.moment.word(), self.host)
-    }
-
-    fn sentence(&self) -> String {
-        format!(
-            "on {}: the tasks of --{}-node",
-            self.host,
-            self.moment.word()
-        )
-    }
-
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(async {
-            Ok(match self.ran.load(Ordering::Relaxed) {
-                true => StepCheck::Done("they ran".to_owned()),
-                false => StepCheck::Needed,
-            })
-        })
-    }
-
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(async {
-            let of = self.hook_variables();
-            self.hooks
-                .run(self.moment, &self.site, &self.run, of)
-                .await?;
-            self.ran.store(true, Ordering::Relaxed);
-            Ok(())
-        })
+    async fn run_tasks(&self) -> Result<String, StepFailure> {
+        let of = self.hook_variables();
+        self.hooks
+            .run(self.moment, &self.site, &self.run, of)
+            .await?;
+        Ok("they ran".to_owned())
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{OperationStep, StepCheck, StepFailure};
 use futures::future::BoxFuture;
 use kopsrun_journal::PlannedStep;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// An `async fn(&C) -> Result<T, StepFailure>`. `C` is what all steps of an operation share.
 pub(crate) trait StepFunction<'a, C, T>: Send + Sync {
@@ -22,11 +22,17 @@ where
 
 type BoxedFunction<C, T> = Box<dyn for<'a> StepFunction<'a, C, T>>;
 
+enum StepWork<C> {
+    /// The live cluster shows whether it is done: `check`, then `run`.
+    Checked(BoxedFunction<C, StepCheck>, BoxedFunction<C, ()>),
+    /// Nothing shows it: `run`, and its result once it has run in this process.
+    Once(BoxedFunction<C, String>, OnceLock<String>),
+}
+
 /// See [`OperationStep`] for what the functions promise.
 pub(crate) struct StepDefinition<C> {
     pub(crate) planned: PlannedStep,
-    check: BoxedFunction<C, StepCheck>,
-    run: BoxedFunction<C, ()>,
+    work: StepWork<C>,
     undo: Option<BoxedFunction<C, String>>,
     has_undo: fn(&C) -> bool,
 }
@@ -37,6 +43,15 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         check: impl for<'a> StepFunction<'a, C, StepCheck> + 'static,
         run: impl for<'a> StepFunction<'a, C, ()> + 'static,
     ) -> Self {
+        Self::with_work(id, StepWork::Checked(Box::new(check), Box::new(run)))
+    }
+
+    /// A step that leaves no trace to check, so every run of the operation repeats it. `run` returns the result that is shown.
+    pub(crate) fn once(id: &str, run: impl for<'a> StepFunction<'a, C, String> + 'static) -> Self {
+        Self::with_work(id, StepWork::Once(Box::new(run), OnceLock::new()))
+    }
+
+    fn with_work(id: &str, work: StepWork<C>) -> Self {
         let planned = PlannedStep {
             id: id.to_owned(),
             title: String::new(),
@@ -47,8 +62,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         };
         Self {
             planned,
-            check: Box::new(check),
-            run: Box::new(run),
+            work,
             undo: None,
             has_undo: |_| true,
         }
@@ -107,11 +121,26 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
     }
 
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        self.0.check.call(&self.1)
+        match &self.0.work {
+            StepWork::Checked(check, _) => check.call(&self.1),
+            StepWork::Once(_, result) => Box::pin(async {
+                Ok(result
+                    .get()
+                    .cloned()
+                    .map_or(StepCheck::Needed, StepCheck::Done))
+            }),
+        }
     }
 
     fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        self.0.run.call(&self.1)
+        match &self.0.work {
+            StepWork::Checked(_, run) => run.call(&self.1),
+            StepWork::Once(run, result) => Box::pin(async {
+                let text = run.call(&self.1).await?;
+                result.get_or_init(|| text);
+                Ok(())
+            }),
+        }
     }
 
     fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {

@@ -105,7 +105,6 @@ pub async fn run(
             path: options.path.clone(),
         },
         verified: std::sync::OnceLock::new(),
-        kubelets: std::sync::OnceLock::new(),
         stop: stop.clone(),
     });
     work.check_step_file()?;

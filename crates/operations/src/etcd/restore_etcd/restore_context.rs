@@ -41,8 +41,6 @@ pub(super) struct RestoreContext {
     /// Where etcd for the last drill is looked for.
     pub(super) programs: drill::DrillPrograms,
     pub(super) verified: OnceLock<String>,
-    /// How many kubelets this run has restarted.
-    pub(super) kubelets: OnceLock<String>,
     pub(super) stop: CancellationToken,
 }
 

@@ -7,7 +7,6 @@ mod wave;
 pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 
 use crate::engine::OperationStep;
-use crate::engine::StepCheck;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver;
@@ -27,7 +26,6 @@ use kopsrun_journal::RecordedRun;
 use serde::Deserialize;
 use serde::Serialize;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -124,48 +122,31 @@ pub(crate) struct RollingContext {
     pub(crate) stop: CancellationToken,
 }
 
-/// With whether this run has done the step.
-type StagedChange = (Arc<RollingContext>, AtomicBool);
-
 impl RollingContext {
     /// Everything is on all machines before the first node goes out of service.
     pub(crate) fn stage_step(self: &Arc<Self>, what: &str) -> Box<dyn OperationStep> {
-        async fn check((_, staged): &StagedChange) -> Result<StepCheck, StepFailure> {
-            Ok(StepCheck::done_if(
-                staged.load(Ordering::Relaxed),
-                "it is there, and was compared",
-            ))
-        }
-        async fn run((work, staged): &StagedChange) -> Result<(), StepFailure> {
+        async fn run(work: &RollingContext) -> Result<String, StepFailure> {
             work.change.stage(work).await?;
-            staged.store(true, Ordering::Relaxed);
-            Ok(())
+            Ok("it is there, and was compared".to_owned())
         }
-        StepDefinition::new(&format!("stage{}", self.step_suffix), check, run)
+        StepDefinition::once(&format!("stage{}", self.step_suffix), run)
             .title(format!("Bring {what} to the machines"))
             .sentence(format!(
                 "bring {what} to all of them; nothing is changed yet"
             ))
-            .bind_context(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
+            .bind_context(self)
     }
 
     /// For steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
     pub(crate) fn gate_step(self: &Arc<Self>) -> Box<dyn OperationStep> {
-        async fn check((_, is_open): &StagedChange) -> Result<StepCheck, StepFailure> {
-            Ok(StepCheck::done_if(
-                is_open.load(Ordering::Relaxed),
-                "it may",
-            ))
-        }
-        async fn run((work, is_open): &StagedChange) -> Result<(), StepFailure> {
+        async fn run(work: &RollingContext) -> Result<String, StepFailure> {
             work.can_go_on(&[], false).await?;
-            is_open.store(true, Ordering::Relaxed);
-            Ok(())
+            Ok("it may".to_owned())
         }
-        StepDefinition::new("gate", check, run)
+        StepDefinition::once("gate", run)
             .title("Check that the work may begin")
             .sentence("check the maintenance window, the gate and kured's lock")
-            .bind_context(&Arc::new((Arc::clone(self), AtomicBool::new(false))))
+            .bind_context(self)
     }
 
     /// Shows the plan, asks, and runs it. `done` is said at the end.

@@ -4,14 +4,14 @@ use super::collect_facts;
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::OperationStep;
+use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
 use crate::node::maintenance_cordon;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// What the cluster knows of how kubeadm has made it.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
@@ -33,8 +33,7 @@ pub(super) struct KubernetesChange {
     followers: Vec<UpgradeTarget>,
 }
 
-/// With what this run has done.
-type FollowStep = (Arc<KubernetesChange>, Arc<RollingContext>, OnceLock<String>);
+type FollowStep = (Arc<KubernetesChange>, Arc<RollingContext>);
 
 impl KubernetesChange {
     /// `targets`: all nodes of the whole plan, by name.
@@ -128,13 +127,7 @@ impl KubernetesChange {
     }
 
     fn follow_step(self: &Arc<Self>, work: &Arc<RollingContext>) -> Box<dyn OperationStep> {
-        async fn check((.., outcome): &FollowStep) -> Result<StepCheck, StepFailure> {
-            Ok(outcome
-                .get()
-                .cloned()
-                .map_or(StepCheck::Needed, StepCheck::Done))
-        }
-        async fn run((change, work, outcome): &FollowStep) -> Result<(), StepFailure> {
+        async fn run((change, work): &FollowStep) -> Result<String, StepFailure> {
             let hosts: Vec<&str> = change
                 .followers
                 .iter()
@@ -152,20 +145,15 @@ impl KubernetesChange {
             NodeProvisioner::Kubeadm
                 .run(UpgradePart::Follow, &hosts.join(","), software)
                 .await?;
-            outcome.get_or_init(|| format!("on {}", rolling::count_nodes(hosts.len())));
-            Ok(())
+            Ok(format!("on {}", rolling::count_nodes(hosts.len())))
         }
         let version = &self.version;
-        StepDefinition::new(&format!("kubeadm-{version}"), check, run)
+        StepDefinition::once(&format!("kubeadm-{version}"), run)
             .title(format!("Run kubeadm {version} on the other workers"))
             .sentence(format!(
                 "the other workers: only kubeadm to {version}; no drain, their kubelets go on"
             ))
-            .bind_context(&Arc::new((
-                Arc::clone(self),
-                Arc::clone(work),
-                OnceLock::new(),
-            )))
+            .bind_context(&Arc::new((Arc::clone(self), Arc::clone(work))))
     }
 
     pub(super) fn title(&self, nodes: &str) -> String {

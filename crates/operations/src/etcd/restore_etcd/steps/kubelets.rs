@@ -1,7 +1,7 @@
 //! Kubelets and kube-proxy forget the cluster of before.
 
+use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use crate::node;
 use futures::future::join_all;
@@ -17,22 +17,14 @@ systemctl restart kubelet && echo yes && exit $failed";
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "kube-proxy too: what they know of the cluster is of before the restore; pods go on meanwhile";
-    StepDefinition::new("kubelets", check, run)
+    StepDefinition::once("kubelets", run)
         .title("Restart the kubelets of all nodes")
         .sentence(sentence)
 }
 
-async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    Ok(work
-        .kubelets
-        .get()
-        .cloned()
-        .map_or(StepCheck::Needed, StepCheck::Done))
-}
-
 /// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
 /// wait for ever.
-async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
     let mut names = node::planes_and_workers(&work.site);
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
     let restart = names.iter().map(async |name| {
@@ -63,8 +55,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             ),
         );
     }
-    work.kubelets.get_or_init(|| format!("{count} restarted"));
-    Ok(())
+    Ok(format!("{count} restarted"))
 }
 
 /// Such as those of an autoscaler.

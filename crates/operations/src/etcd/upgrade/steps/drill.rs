@@ -22,7 +22,7 @@ const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let version = of.version;
-    StepDefinition::new(&format!("drill-{version}"), ReleaseStep::has_run, run)
+    StepDefinition::once(&format!("drill-{version}"), run)
         .title(format!("Try etcd {version} on a new backup"))
         .sentence(format!(
             "check v2 data, repair the stored member list; take a backup and drill it with {version}"
@@ -30,7 +30,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .bind_context(of)
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let (work, site) = (&of.work, &of.work.site);
     let view = work.etcd.cluster_view().await?;
     let oldest = view
@@ -73,9 +73,10 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
         release: Some(of.version),
     };
     let proof = drill::drill(site, &set, &programs, work.run.as_ref()).await?;
-    of.outcome
-        .get_or_init(|| format!("etcd {} serves {}", proof.etcd_version, set.manifest.set));
-    Ok(())
+    Ok(format!(
+        "etcd {} serves {}",
+        proof.etcd_version, set.manifest.set
+    ))
 }
 
 /// From 3.6 on, etcd believes the member list in its database. The inner error passes with time.

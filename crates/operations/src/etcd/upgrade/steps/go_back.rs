@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let (host, version) = (&of.member().host.remote.name, of.version);
-    StepDefinition::new(&format!("back-{host}"), ReleaseStep::has_run, run)
+    StepDefinition::once(&format!("back-{host}"), run)
         .title(format!("Take etcd {version} back on {host}"))
         .sentence(format!(
             "{host}: restart with the programs and settings from before {version}"
@@ -17,12 +17,10 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .bind_context(of)
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     of.prepare_restart().await?;
     restore(of).await?;
-    of.outcome
-        .get_or_init(|| "it runs its old version again".to_owned());
-    Ok(())
+    Ok("it runs its old version again".to_owned())
 }
 
 /// Once all members have shown a minor version, the cluster has it, and the older program refuses the data without touching them.

@@ -10,7 +10,6 @@ mod verify;
 use super::collect_facts::running_version;
 use super::{EtcdUpgrade, UpgradedMember};
 use crate::engine::OperationStep;
-use crate::engine::StepCheck;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::etcd::members;
@@ -31,8 +30,8 @@ struct ReleaseStep {
     version: EtcdVersion,
     /// A place among the members, for steps that are about one.
     member: usize,
-    /// What this run has done, where the cluster doesn't show it.
-    outcome: std::sync::OnceLock<String>,
+    /// Why the upgrade of that member failed in this run.
+    failure: std::sync::OnceLock<String>,
 }
 
 impl ReleaseStep {
@@ -41,20 +40,12 @@ impl ReleaseStep {
             work: Arc::clone(work),
             version,
             member,
-            outcome: Default::default(),
+            failure: Default::default(),
         })
     }
 
     fn member(&self) -> &UpgradedMember {
         &self.work.members[self.member]
-    }
-
-    async fn has_run(&self) -> Result<StepCheck, StepFailure> {
-        Ok(self
-            .outcome
-            .get()
-            .cloned()
-            .map_or(StepCheck::Needed, StepCheck::Done))
     }
 
     /// The version of its member now; none unless that is healthy.

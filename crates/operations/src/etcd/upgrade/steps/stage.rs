@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let version = of.version;
-    StepDefinition::new(&format!("stage-{version}"), ReleaseStep::has_run, run)
+    StepDefinition::once(&format!("stage-{version}"), run)
         .title(format!("Bring etcd {version} to the hosts"))
         .sentence(format!(
             "bring {version} to all hosts; nothing is changed yet"
@@ -20,7 +20,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .bind_context(of)
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     try_join_all(
         of.work
             .members
@@ -28,8 +28,7 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
             .map(|member| stage_release(of, &member.host)),
     )
     .await?;
-    of.outcome.get_or_init(|| "it is there".to_owned());
-    Ok(())
+    Ok("it is there".to_owned())
 }
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {

@@ -19,7 +19,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
             "{host}: restart with {version}, wait until it is healthy, compare hashes"
         ))
         .undo(undo)
-        .undo_only_if(|of| of.outcome.get().is_some())
+        .undo_only_if(|of| of.failure.get().is_some())
         .bind_context(of)
 }
 
@@ -51,7 +51,7 @@ p={}; [ -z "$p" ] || {{ cp "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ 
     );
     host.remote.script(&keep).await?;
     restart_with_release(of).await.inspect_err(|why| {
-        of.outcome.get_or_init(|| why.message.clone());
+        of.failure.get_or_init(|| why.message.clone());
     })?;
     if of.member().serves_api {
         api::wait_for_apiserver(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
-    StepDefinition::new("verify", ReleaseStep::has_run, run)
+    StepDefinition::once("verify", run)
         .title("Verify the cluster")
         .sentence(
             "all members healthy with one version and equal hashes; remove the copies of programs",
@@ -18,7 +18,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
         .bind_context(of)
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let look = || async {
         let view = of.work.etcd.cluster_view().await?;
         let other = view
@@ -44,8 +44,7 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     for member in &of.work.members {
         member.host.remote.script(&format!("rm -rf {KEPT}")).await?;
     }
-    of.outcome.get_or_init(|| proof);
-    Ok(())
+    Ok(proof)
 }
 
 pub(super) async fn equal_hashes(of: &ReleaseStep) -> Result<String, StepFailure> {
