@@ -48,11 +48,11 @@ pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, Cli
         drain: args.draining.settings(),
         fenced: args.fenced,
         despite_others: args.draining.despite_others,
-        replaced: false,
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         plan_only: args.plan,
         yes: args.yes,
+        ..RemoveOptions::default()
     };
     args.operation
         .carry_out((remove::REMOVE, remove::run), &options, &site, context)

@@ -75,7 +75,6 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
         drain: args.draining.settings(),
         fenced: args.fenced,
         despite_others: args.draining.despite_others,
-        adds: false,
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),

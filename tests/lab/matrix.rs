@@ -418,6 +418,84 @@ fn a_control_plane_apart_from_etcd_stops_for_a_restore() {
     );
 }
 
+/// node7 is in the group `etcd` and in no other.
+#[test]
+#[ignore = "a third layout of additions and replacements: make test-long"]
+fn a_host_of_etcd_alone_becomes_no_node() {
+    let mut cell = MatrixCell::start("alone", Service, Healthy);
+    cell.add_machine();
+    let lab = cell.lab();
+    let inventory = std::fs::read_to_string(lab.inventory()).expect("an inventory");
+    let group = "    etcd:\n      hosts:\n";
+    let inventory = inventory.replace(group, &format!("{group}        node7:\n"));
+    lab.write("inventory.yml", &inventory);
+    let assert_member_only = || {
+        assert_eq!(lab.etcdctl("node1", &["member", "list"]).lines().count(), 4);
+        assert!(!cell.cluster.kubectl(&["get", "nodes"]).contains("node7"));
+    };
+    cell.carry_out("add-node node7 --without-backup", 0);
+    assert_member_only();
+    lab.run(&["replace", "node7"]);
+    cell.carry_out("replace-node node7 --accept-new-host-key node7", 0);
+    assert_member_only();
+    cell.carry_out("remove-node node7 --without-backup", 0);
+    cell.assert_whole(&PLANES, &["node4"]);
+}
+
+/// Kubernetes evicts the pods of a node that was silent for five minutes. An outage of etcd must not count as that.
+#[test]
+#[ignore = "it waits for six minutes: make test-long"]
+fn pods_outlive_a_long_outage() {
+    let cell = MatrixCell::start("outage", Service, Healthy);
+    let lab = cell.lab();
+    cell.cluster.serve_web();
+    let pods = || {
+        let columns = "custom-columns=UID:metadata.uid,END:metadata.deletionTimestamp";
+        cell.cluster.kubectl(&["get", "pods", "-o", columns])
+    };
+    let before = pods();
+    for host in PLANES {
+        lab.sh(host, "systemctl kill -s KILL etcd; systemctl stop etcd");
+    }
+    std::thread::sleep(std::time::Duration::from_secs(360));
+    cell.carry_out("recover", 0);
+    cell.assert_whole(&PLANES, &["node4"]);
+    assert_eq!(pods(), before);
+}
+
+#[test]
+#[ignore = "another holder of a virtual address: make test-long"]
+fn the_address_of_kube_vip_moves_before_its_node_leaves() {
+    // A stand-in: no package registry has kube-vip. While its manifest is there, a loop takes the address if nobody else has it.
+    const HOLD: &str = "while sleep 0.5; do
+        if [ ! -e /etc/kubernetes/manifests/kube-vip.yaml ]; then ip addr del 10.99.0.200/24 dev eth0
+        elif ! curl -ksm 2 https://10.99.0.200:6443; then ip addr add 10.99.0.200/24 dev eth0; fi
+    done >/dev/null 2>&1";
+    let mut cell = MatrixCell::start("vip", Kubeadm, Healthy);
+    cell.add_machine();
+    let lab = cell.lab();
+    let start_holder = |host| {
+        let manifest = "touch /etc/kubernetes/manifests/kube-vip.yaml";
+        lab.sh(host, &format!("{manifest}; systemd-run -q sh -c '{HOLD}'"));
+    };
+    let holds = |host| lab.sh(host, "ip addr").contains("10.99.0.200");
+    start_holder("node3");
+    cell.cluster
+        .until("node3 has the address", || holds("node3"));
+    // The stand-in sends no gratuitous ARP, so the worker forgets its neighbours quickly.
+    lab.sh("node4", r"systemd-run -q sh -c 'while sleep 1; do ip neigh flush to 10.99.0.200; done'
+        sed -i 's|server: .*|server: https://10.99.0.200:6443\n    tls-server-name: kubernetes|' /etc/kubernetes/kubelet.conf; systemctl restart kubelet");
+    let line = "replace-node node3 --with node7 --without-backup";
+    cell.carry_out(line, 2);
+    cell.cluster.until("node3 has it again", || holds("node3"));
+    start_holder("node2");
+    cell.carry_out(line, 0);
+    assert!(holds("node2") && !holds("node3"));
+    let planes = ["node1", "node2", "node7"];
+    cell.forget_host("node3", &planes, &["node4"]);
+    cell.assert_whole(&planes, &["node4"]);
+}
+
 /// The inventory's node1 gets the machine, and so the address, of node7. The checker knows nodes by their addresses only.
 fn a_successor_has_another_address(layout: ClusterLayout) {
     let mut cell = MatrixCell::start("successor", layout, Killed);

@@ -194,6 +194,25 @@ fn a_dead_worker_is_replaced_with_its_labels() {
     );
 }
 
+/// The ids in the plan of the last run.
+fn planned_steps(lab: &TestLab) -> Vec<String> {
+    let events = crate::machines::events(&lab.runs().pop().expect("a run"));
+    let plan = events.iter().find(|event| event["event"] == "plan");
+    let steps = plan
+        .and_then(|plan| plan["steps"].as_array())
+        .expect("a plan");
+    let ids = steps.iter().filter_map(|step| step["id"].as_str());
+    ids.map(str::to_owned).collect()
+}
+
+/// What `--plan` shows after the step that confirms the new host key.
+fn steps_planned_without_host_key(lab: &TestLab, host: &str) -> Vec<String> {
+    lab.succeed(&["replace-node", host, "--plan"]);
+    let mut steps = planned_steps(lab);
+    assert_eq!(steps.remove(0), "confirm-host-key");
+    steps
+}
+
 fn a_dead_worker_is_replaced(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.kopsrun(&["replace-node", "node4", "--yes"])
@@ -205,6 +224,8 @@ fn a_dead_worker_is_replaced(cluster: &KubeCluster) {
     falls_silent(cluster, "node4");
     lab.kopsrun(&["replace-node", "node4", "--yes"])
         .says(5, &["--accept-new-host-key node4"]);
+    let planned = steps_planned_without_host_key(lab, "node4");
+    assert!(planned.contains(&"join-node4".to_owned()), "{planned:?}");
     let replace = [
         "replace-node",
         "node4",
@@ -270,6 +291,7 @@ fn a_dead_control_plane_is_replaced_and_none_is_the_first() {
 fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.run(&["replace", "node1"]);
+    let planned = steps_planned_without_host_key(lab, "node1");
     falls_silent(cluster, "node1");
     let replace = [
         "replace-node",
@@ -278,6 +300,8 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
         "--accept-new-host-key",
         "node1",
     ];
+    lab.succeed(&[&replace[..], &["--plan"]].concat());
+    assert_eq!(planned, planned_steps(lab));
     whenever_it_is_killed(
         lab,
         &replace,

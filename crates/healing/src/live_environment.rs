@@ -14,7 +14,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::{EtcdCluster, holder};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::node::replace::GROUP;
+use kopsrun_operations::etcd::GROUP;
 use kopsrun_operations::{
     checks::cluster_identity, checks::concurrent_maintenance, checks::recent_backup, etcd::status,
     node,

@@ -2,7 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::replace::GROUP;
+use crate::etcd::GROUP;
 use crate::{etcd::status, node};
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::host_access::HostAccess;

@@ -10,7 +10,7 @@ use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{self, ImportedInventory};
 use crate::language::value::{TextOrigin, Value};
 use crate::language::yaml::{self, YamlNode};
-use crate::operations::{checks::discover, node::PLANES, node::replace};
+use crate::operations::{checks::discover, node::PLANES};
 use clap::{Args, ValueEnum};
 use host::files::FileAttributes;
 use indexmap::IndexMap;
@@ -145,7 +145,7 @@ fn live(
     let text = |text: &str| Value::from_operator(text, TextOrigin::CommandLine);
     let vars = IndexMap::from([("ansible_host".to_owned(), text(host))]);
     inventory.add_host(host, vars)?;
-    for group in [PLANES[0], replace::GROUP] {
+    for group in [PLANES[0], crate::operations::etcd::GROUP] {
         inventory.add_to_group(group, host)?;
     }
     let site = args

@@ -13,7 +13,7 @@ fn another_machine_takes_the_place(version: &str) {
 
     // Nothing is believed of a machine with another key, and both keys are shown.
     let refused = cluster.replace("node3", &[]);
-    refused.says(5, &["--accept-new-host-key node3", "known was"]);
+    refused.says(5, &["--accept-new-host-key node3", "known host key"]);
     assert_eq!(
         refused.text().matches("SHA256:").count() % 2,
         0,
@@ -31,7 +31,7 @@ fn another_machine_takes_the_place(version: &str) {
         0,
         &[
             "SHA256:",
-            "remove the dead member of node3",
+            "remove its member by its id",
             "add a learner",
             "make node3 a voter",
             "nothing was changed",

@@ -18,9 +18,9 @@ use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost, pki::po
 use kopsrun_language::inventory::UnknownNamePolicy;
 use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::etcd::GROUP;
 use kopsrun_operations::etcd::members;
 use kopsrun_operations::node;
-use kopsrun_operations::node::replace::GROUP;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -6,7 +6,7 @@ use crate::certs::list_certs::files;
 use crate::checks::cluster_identity::newest;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::replace::GROUP;
+use crate::etcd::GROUP;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;

@@ -3,7 +3,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::replace::GROUP;
+use crate::etcd::GROUP;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{KeyState, key_of};

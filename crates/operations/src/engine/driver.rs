@@ -68,7 +68,7 @@ impl PlanPart {
 }
 
 /// How the person wants it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RunManner {
     pub(crate) plan_only: bool,
     pub(crate) yes: bool,

@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::node::{self, replace};
+use crate::node::{self};
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
@@ -12,7 +12,7 @@ use serde_json::json;
 /// Those that can be entered, and the names of the others.
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
     let mut names = node::planes(site);
-    names.retain(|name| !replace::is_member(site, name));
+    names.retain(|name| !crate::etcd::is_member(site, name));
     let (mut remotes, mut unreached) = (Vec::new(), Vec::new());
     for (name, result) in names
         .iter()

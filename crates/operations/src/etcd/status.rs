@@ -2,7 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::replace::GROUP;
+use crate::etcd::GROUP;
 use futures::future::join_all;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember, RemoteHost, holder};

@@ -6,6 +6,7 @@ pub(crate) mod control_plane;
 pub(crate) mod copy_binary;
 pub mod disruption_budget;
 pub mod drain;
+pub(crate) mod host_key;
 pub(crate) mod kubelet;
 pub(crate) mod kubespray;
 pub(crate) mod provisioner;
@@ -31,6 +32,8 @@ use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
+use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_runner::facts::FactCache;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -226,4 +229,18 @@ pub fn internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
         .flat_map(|s| s.addresses.iter().flatten());
     all.filter(|a| a.type_ == "InternalIP")
         .map(|a| a.address.as_str())
+}
+
+/// Facts of the machine that is gone would mislead the next play.
+pub(crate) fn forget_facts(site: &ClusterSite, host: &str, run: &RecordedRun) {
+    let Some(cache) = FactCache::from_settings(&site.request.facts) else {
+        return;
+    };
+    if let Err(error) = cache.clear(host) {
+        run.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: format!("the cached facts of the old machine stay: {error}"),
+            host: Some(host.to_owned()),
+        });
+    }
 }

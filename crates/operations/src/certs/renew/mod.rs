@@ -18,7 +18,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::node::replace::GROUP;
+use crate::etcd::GROUP;
 use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
 use std::collections::BTreeSet;

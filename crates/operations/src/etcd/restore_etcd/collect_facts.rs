@@ -8,11 +8,11 @@ use super::{COMMAND, INTENT, plan};
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::GROUP;
 use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::membership::DataDirState;
 use crate::etcd::stored_data;
 use crate::node::copy_binary::{self, EtcdPrograms};
-use crate::node::replace::DataDirState;
-use crate::node::replace::GROUP;
 use crate::{checks::cluster_identity, etcd::recover, etcd::snapshot};
 use futures::future::join_all;
 use kopsrun_backup::{

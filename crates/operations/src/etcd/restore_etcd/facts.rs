@@ -1,6 +1,6 @@
 //! What is known before anything is decided, and what is decided once and for all tries of one restore.
 
-use crate::node::replace::DataDirState;
+use crate::etcd::membership::DataDirState;
 use kopsrun_cluster::etcd::ids;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use serde::{Deserialize, Serialize};

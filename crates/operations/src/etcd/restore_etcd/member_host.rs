@@ -3,9 +3,9 @@
 use super::facts::{FutureMember, RestoreMachine};
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::membership::DataDirState;
+use crate::etcd::membership::inspect_machine;
 use crate::node::control_plane;
-use crate::node::replace::DataDirState;
-use crate::node::replace::inspect_machine;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;

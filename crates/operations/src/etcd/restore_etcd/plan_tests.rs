@@ -1,6 +1,6 @@
 use super::super::facts::{AnsweringMajority, FutureMember};
 use super::*;
-use crate::node::replace::DataDirState;
+use crate::etcd::membership::DataDirState;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 
 fn machine(host: &str) -> RestoreMachine {

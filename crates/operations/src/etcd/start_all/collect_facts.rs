@@ -2,12 +2,13 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::GROUP;
 use crate::etcd::etcd_service::no_kubelet;
+use crate::etcd::membership::DataDirState;
 use crate::etcd::recover::select_survivor;
 use crate::etcd::restore_etcd::detect_quorum;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::stored_data::{self, KnownMembers};
-use crate::node::replace::{DataDirState, GROUP};
 use futures::future::join_all;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::WalIdentity;

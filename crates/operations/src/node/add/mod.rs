@@ -26,14 +26,16 @@ use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::is_member;
+use crate::etcd::membership::{self, MembershipRequest, NodePlanner, NodeSteps};
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::move_endpoint;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::replace;
-use crate::node::{self, readiness};
+use crate::node::{self, maintenance_cordon, readiness};
 use futures::future::join_all;
 use join_context::JoinContext;
-use kopsrun_cluster::kube::{KubeClient, Node, kubelet_version};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version};
 use kopsrun_journal::RecordedRun;
 use labels_taints::NodeMarks;
 use serde::{Deserialize, Serialize};
@@ -68,75 +70,22 @@ pub async fn run(
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
 ) -> Result<OperationReport, OperationStop> {
-    let mut members = options
-        .nodes
-        .iter()
-        .filter(|host| replace::is_member(site, host));
-    if let Some(member) = members.next() {
-        if options.nodes.len() > 1 {
-            return Err(StepFailure::new(format!(
-                "{member} becomes a member of etcd, and members are added one at a time"
-            ))
-            .hint(format!("first: kopsrun add-node {member}"))
-            .into());
-        }
-        let options = replace::ReplaceOptions {
-            node: member.clone(),
-            adds: true,
-            hooks: options.hooks.clone(),
-            backup_age: options.backup_age,
-            ready_timeout: options.ready_timeout,
-            plan_only: options.plan_only,
-            yes: options.yes,
-            ..replace::ReplaceOptions::default()
-        };
-        return replace::run(site, &options, run, stop).await;
+    let manner = RunManner {
+        plan_only: options.plan_only,
+        yes: options.yes,
+    };
+    if let Some(member) = options.nodes.iter().find(|host| is_member(site, host)) {
+        return with_member(site, options, (member, manner), (run, stop)).await;
     }
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let kube = node::open(site).await?;
     let work = async {
-        let all = kube.nodes().await.map_err(StepFailure::from)?;
-        let course = (run, stop);
-        let joining = build_steps(
-            site,
-            &options.nodes,
-            None,
-            &all,
-            course,
-            (&kube, options.ready_timeout),
-        )
-        .await?;
-        let mut part = joining
-            .machine
-            .followed_by(joining.kubelet)
-            .followed_by(joining.node);
-        let planes = node::planes(site);
-        if let Some(plane) = options.nodes.iter().find(|host| planes.contains(host)) {
-            let balancers = UpdateBalancers {
-                site: site.clone(),
-                run: Arc::clone(run),
-                without: None,
-                with: Some(plane.clone()),
-                later: None,
-                former: BTreeSet::new(),
-            };
-            part = move_endpoint::build_steps(site, &kube, (None, Some(plane)), stop)
-                .await?
-                .followed_by(part)
-                .ends_with(Some(balancers.step()));
-        }
-        for host in &options.nodes {
-            let hook = |moment| hooks::step(&options.hooks, moment, site, run, (COMMAND, host));
-            part = PlanPart::default()
-                .ends_with(hook(HookMoment::Before)?)
-                .followed_by(part)
-                .ends_with(hook(HookMoment::After)?);
-        }
+        let steps = node_steps(site, options, false, (run, stop), &kube).await?;
+        let part = steps
+            .before
+            .followed_by(steps.after)
+            .followed_by(steps.last);
         let names = options.nodes.join(", ");
-        let manner = RunManner {
-            plan_only: options.plan_only,
-            yes: options.yes,
-        };
         let title = format!("Add {names}");
         let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
         let done = (format!("{names}: ready, and takes pods"), Vec::new());
@@ -144,6 +93,109 @@ pub async fn run(
         Ok(driver::report(run, ended, done, undone))
     };
     driver::with_cluster_lock(site, run, options.plan_only, work).await
+}
+
+async fn with_member(
+    site: &ClusterSite,
+    options: &AddOptions,
+    (host, manner): (&String, RunManner),
+    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
+) -> Result<OperationReport, OperationStop> {
+    if options.nodes.len() > 1 {
+        return Err(StepFailure::new(format!(
+            "{host} becomes a member of etcd, and members are added one at a time"
+        ))
+        .hint(format!("first: kopsrun add-node {host}"))
+        .into());
+    }
+    let _lock = locks::lock_controller(site, run, options.plan_only)?;
+    let request = MembershipRequest {
+        node: host.clone(),
+        adds: true,
+        backup_age: options.backup_age,
+        manner,
+        ..MembershipRequest::default()
+    };
+    let plan_node: NodePlanner<'_> = Box::new(|kube, is_unconfirmed| {
+        Box::pin(async move {
+            // The node of a machine that is gone is replaced, whichever command was typed.
+            let nodes = kube.nodes().await?;
+            if node::find(site, &nodes, host).is_some() && replace::lacks_node(site, host).await {
+                return replace::steps_for_lost_machine(site, options, (run, stop), &kube).await;
+            }
+            node_steps(site, options, is_unconfirmed, (run, stop), &kube).await
+        })
+    });
+    membership::run(site, &request, (run, stop), plan_node).await
+}
+
+async fn node_steps(
+    site: &ClusterSite,
+    options: &AddOptions,
+    is_unconfirmed: bool,
+    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
+    kube: &KubeClient,
+) -> Result<NodeSteps, StepFailure> {
+    let (all, mut steps) = (kube.nodes().await?, NodeSteps::default());
+    // Of an etcd member, only the member may be missing. A run that was killed may have left the node half.
+    let needs_no_node = |host: &String| {
+        is_member(site, host)
+            && match node::find(site, &all, host) {
+                Some(node) => is_ready(node) && !maintenance_cordon::is_held(node),
+                None => !is_meant_as_node(site, &all, host),
+            }
+    };
+    if !options.nodes.iter().all(needs_no_node) {
+        let request = JoinRequest {
+            hosts: &options.nodes,
+            replaces: None,
+            patience: options.ready_timeout,
+            is_unconfirmed,
+        };
+        let joining = build_steps(site, request, &all, (run, stop), kube).await?;
+        steps.before = joining.machine.followed_by(joining.kubelet);
+        steps.after = joining.node;
+    }
+    let planes = node::planes(site);
+    if let Some(plane) = options.nodes.iter().find(|host| planes.contains(host)) {
+        let balancers = UpdateBalancers {
+            site: site.clone(),
+            run: Arc::clone(run),
+            without: None,
+            with: Some(plane.clone()),
+            later: None,
+            former: BTreeSet::new(),
+        };
+        let endpoint = move_endpoint::build_steps(site, kube, (None, Some(plane)), stop).await?;
+        steps.before = endpoint.followed_by(steps.before);
+        steps.after = steps.after.ends_with(Some(balancers.step()));
+    }
+    for host in &options.nodes {
+        let hook = |moment| hooks::step(&options.hooks, moment, site, run, (COMMAND, host));
+        let first = PlanPart::default().ends_with(hook(HookMoment::Before)?);
+        steps.before = first.followed_by(steps.before);
+        steps.last = steps.last.ends_with(hook(HookMoment::After)?);
+    }
+    Ok(steps)
+}
+
+/// Whether the host of an etcd member runs a kubelet too. etcd may have hosts of its own, and a control plane may do without kubelets.
+pub(crate) fn is_meant_as_node(site: &ClusterSite, all: &[Node], host: &str) -> bool {
+    let planes = node::planes(site);
+    let is_node = |other: &String| other != host && node::find(site, all, other).is_some();
+    !all.is_empty() && node::workers(site).iter().any(|worker| worker == host)
+        || planes.iter().any(|plane| plane == host) && planes.iter().any(is_node)
+}
+
+/// The hosts that become nodes.
+#[derive(Clone, Copy)]
+pub(crate) struct JoinRequest<'a> {
+    pub(crate) hosts: &'a [String],
+    /// What the node was like that the only one of them replaces.
+    pub(crate) replaces: Option<&'a ReplacedNode>,
+    pub(crate) patience: readiness::ReadyTimeout,
+    /// The host key is not confirmed: the machine isn't inspected, and the steps are only good for a plan.
+    pub(crate) is_unconfirmed: bool,
 }
 
 /// How hosts become nodes.
@@ -157,16 +209,14 @@ pub(crate) struct JoinParts {
 }
 
 /// The steps by which hosts become nodes. The cluster notices nothing of the first ones.
-///
-/// `before`: what the node was like that the only one of them replaces.
 pub(crate) async fn build_steps(
     site: &ClusterSite,
-    hosts: &[String],
-    before: Option<&ReplacedNode>,
+    request: JoinRequest<'_>,
     all: &[Node],
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
-    (kube, patience): (&KubeClient, readiness::ReadyTimeout),
+    kube: &KubeClient,
 ) -> Result<JoinParts, StepFailure> {
+    let (hosts, before) = (request.hosts, request.replaces);
     if let Some(unknown) = hosts.iter().find(|host| !site.inventory.has_host(host)) {
         return Err(
             StepFailure::new(format!("{unknown} is not in the inventory"))
@@ -198,6 +248,7 @@ pub(crate) async fn build_steps(
     let like = (&peer, &provisioner, &marks);
     let read = hosts
         .iter()
+        .filter(|_| !request.is_unconfirmed)
         .map(|host| collect_facts::read_machine(site, host, all, like));
     let (mut new_nodes, mut machines) = (Vec::new(), Vec::new());
     for (host, read) in hosts.iter().zip(join_all(read).await) {
@@ -226,9 +277,9 @@ pub(crate) async fn build_steps(
         plane,
         new_nodes,
         bringing: tokio::sync::Mutex::default(),
-        patience: patience.0,
+        patience: request.patience.0,
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    Ok(steps::parts(&work, notes))
+    Ok(steps::parts(&work, hosts, notes))
 }

@@ -3,7 +3,7 @@
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::node::{drain, replace};
+use crate::node::drain;
 use kopsrun_cluster::kube::is_on;
 use serde_json::json;
 
@@ -22,7 +22,7 @@ impl JoinContext {
         let mut told = Vec::new();
         for new_node in new_nodes {
             let host = &new_node.host;
-            let is_member = replace::is_member(&self.site, host);
+            let is_member = crate::etcd::is_member(&self.site, host);
             // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
             told.push(match (is_member || self.plane) && self.peer.etcd_pod {
                 true => format!(

@@ -173,7 +173,7 @@ impl UpdateBalancers {
     /// A member of etcd has moved, for good: the API server beside the old one may have ended with it.
     fn follows_member(&self) -> bool {
         let moved = self.with.as_ref().and(self.without.as_ref());
-        moved.is_some_and(|old| node::replace::is_member(&self.site, old))
+        moved.is_some_and(|old| crate::etcd::is_member(&self.site, old))
     }
 
     async fn undo(&self) -> Result<String, StepFailure> {

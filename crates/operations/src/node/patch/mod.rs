@@ -23,7 +23,6 @@ use crate::node::disruption_budget::BudgetNode;
 use crate::node::drain;
 use crate::node::maintenance_cordon;
 use crate::node::readiness;
-use crate::node::replace;
 use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget};
 use futures::future::join_all;
 use kopsrun_cluster::ObservedMember;
@@ -139,7 +138,7 @@ pub async fn run(
 }
 
 fn is_server(site: &ClusterSite, host: &String) -> bool {
-    replace::is_member(site, host) || node::planes(site).contains(host)
+    crate::etcd::is_member(site, host) || node::planes(site).contains(host)
 }
 
 /// Those that belong to the cluster. Their package lists are refreshed, also for a plan.

@@ -8,7 +8,6 @@ use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::etcd::members;
 use crate::etcd::status;
-use crate::node::replace;
 use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -72,7 +71,7 @@ impl SystemChange {
     ) -> Result<(), StepFailure> {
         let host = &target.host;
         let (packages, _) = &self.hosts[host];
-        let is_member = replace::is_member(&work.site, host);
+        let is_member = crate::etcd::is_member(&work.site, host);
         if is_member {
             let (etcd, _) = status::open(&work.site).await?;
             let view = etcd.cluster_view().await?;

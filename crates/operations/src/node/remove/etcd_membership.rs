@@ -1,10 +1,12 @@
 //! The member of etcd that a leaving node is. It goes by its id, after its pods and before anything of it is stopped, and only when the
 //! others keep their quorum without it.
 
+use super::RemoveContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::membership::remove_member::MemberRemoval;
 use crate::{etcd::members, etcd::status};
-use kopsrun_cluster::EtcdCluster;
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
 
 /// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not told the API servers yet.
@@ -24,4 +26,20 @@ pub(super) async fn membership(
     let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
     let etcd = Arc::new(etcd);
     Ok((EtcdMembership { etcd, id }, notes))
+}
+
+impl MemberRemoval for RemoveContext {
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
+        let membership = self.membership.as_ref()?;
+        Some((&membership.etcd, membership.id?))
+    }
+
+    /// Others may have died since the plan was made.
+    fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> impl Future<Output = Result<(), StepFailure>> + Send {
+        std::future::ready(members::can_remove(view, member.member.id).map(drop))
+    }
 }

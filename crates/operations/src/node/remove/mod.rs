@@ -22,7 +22,7 @@ use crate::node::api_route::keepalived_peers;
 use crate::node::api_route::move_endpoint::{self, LeavingPlane};
 use crate::node::drain::{self, capacity};
 use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
-use crate::{checks::concurrent_maintenance, checks::recent_backup, node::replace};
+use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
@@ -60,6 +60,9 @@ pub struct RemoveOptions {
     /// It comes back as another node: what is said of its machine and its roles is looked after elsewhere.
     #[serde(skip)]
     pub replaced: bool,
+    /// For a plan: the machine at its address has a new host key, and is taken for another one.
+    #[serde(skip)]
+    pub machine_is_new: bool,
     pub plan_only: bool,
     pub yes: bool,
 }
@@ -258,6 +261,7 @@ async fn collect_facts(
     let node = found.map_or(options.node.as_str(), node::name);
     let (remote, unreachable) = match (options.goal, known) {
         (RemoveGoal::Drain, _) => (None, None),
+        _ if options.machine_is_new => (None, None),
         (RemoveGoal::Remove, false) => {
             let silent = found.is_some_and(is_unreachable);
             let why = || StepFailure::new("it is not in the inventory");
@@ -274,7 +278,7 @@ async fn collect_facts(
             is_no_other(site, nodes, remote, kube).await?;
             false
         }
-        _ => false,
+        _ => options.machine_is_new,
     };
     let survey = options.drain.survey(kube, node).await?;
     if unreachable.is_none() && !other_machine {
@@ -283,7 +287,7 @@ async fn collect_facts(
     let everywhere = kube.pods().await?;
     let homeless = capacity::unschedulable_pods(&survey.evict, node, nodes, &everywhere);
     let others = nodes.iter().filter(|other| node::name(other) != node);
-    let is_member = replace::is_member(site, &options.node);
+    let is_member = crate::etcd::is_member(site, &options.node);
     // A member that is replaced has its steps already.
     let (membership, membership_notes) =
         match options.goal == RemoveGoal::Remove && is_member && !options.replaced {
@@ -299,7 +303,7 @@ async fn collect_facts(
         if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
             return Err(StepFailure::new(format!(
                 "{node} runs a member of etcd, and isn't in the inventory's group '{}'",
-                replace::GROUP
+                crate::etcd::GROUP
             ))
             .hint("put it there: then its member leaves first, if the others can do without it"));
         }
@@ -318,7 +322,10 @@ async fn collect_facts(
     let facts = RemoveFacts {
         node: node.to_owned(),
         there: found.is_some(),
-        ready: found.map_or("Unknown", ready).to_owned(),
+        ready: found
+            .filter(|_| !options.machine_is_new)
+            .map_or("Unknown", ready)
+            .to_owned(),
         plane,
         member: is_member,
         membership: membership_notes,

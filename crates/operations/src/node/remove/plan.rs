@@ -1,12 +1,11 @@
 //! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
 
-use super::steps::{
-    cordon, delete_node, evict_pods, forget_pods, remove_member, reset, stop_kubelet, volumes,
-};
+use super::steps::{cordon, delete_node, evict_pods, forget_pods, reset, stop_kubelet, volumes};
 use super::{RemoveContext, RemoveOptions};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
+use crate::etcd::membership::remove_member;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
 

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 /// `--before-node` runs before all steps. Else it runs when the old node is about to be drained.
 pub(super) fn hook_comes_first(site: &ClusterSite, options: &ReplaceOptions) -> bool {
-    options.adds || node::planes(site).contains(&options.node)
+    node::planes(site).contains(&options.node)
 }
 
 /// Of a control-plane node that keeps its name: the addresses that its new machine doesn't have.
@@ -67,7 +67,7 @@ pub(super) async fn build_steps(
     let leaves = (node != home).then_some(node);
     let moves = node != home || !former.is_empty();
     let leaving = moves.then_some(LeavingPlane { host: node, former });
-    let comes = (moves || options.adds).then_some(home);
+    let comes = moves.then_some(home);
     let balancers = leaves.map(|node| UpdateBalancers {
         site: site.clone(),
         run: Arc::clone(run),
@@ -95,13 +95,12 @@ pub(super) fn balancers_step(
 ) -> Option<Box<dyn OperationStep>> {
     let home = options.target_host();
     let is_plane = |host: &String| *host == options.node || host == home;
-    // One that stays under its name is no newcomer, who would go again when this is undone.
-    let comes = options.adds || options.with.is_some();
     let balancers = UpdateBalancers {
         site: site.clone(),
         run: Arc::clone(run),
         without: options.with.as_ref().map(|_| options.node.clone()),
-        with: comes.then(|| home.to_owned()),
+        // One that stays under its name is no newcomer, who would go again when this is undone.
+        with: options.with.clone(),
         later: None,
         former: former.clone(),
     };

@@ -1,13 +1,13 @@
 //! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
 //! in its place with its labels and taints.
 
-use super::{COMMAND, ReplaceOptions, api_routes};
+use super::{COMMAND, NewMachine, ReplaceOptions, api_routes};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::hooks::HookFiles;
 use crate::engine::poll::poll_until;
-use crate::node::{self, maintenance_cordon};
+use crate::node::{self};
 use crate::{node::add, node::remove};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
@@ -24,16 +24,15 @@ const PAUSE: Duration = Duration::from_millis(500);
 ///
 /// The first part comes before the member of etcd. As long as that is a service, it is about the machine alone, and can fail without the
 /// cluster noticing.
-///
-/// `member`: its host is a member of etcd too, so a healthy node is no reason to refuse.
 pub(super) async fn build_steps(
     site: &ClusterSite,
     options: &ReplaceOptions,
-    member: bool,
+    machine: NewMachine,
     former: &BTreeSet<String>,
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
 ) -> Result<(PlanPart, PlanPart), StepFailure> {
+    let (member, is_unconfirmed) = (machine.has_member, machine.is_unconfirmed);
     let with_balancers = |(machine, node): (PlanPart, PlanPart)| {
         (
             machine,
@@ -43,24 +42,7 @@ pub(super) async fn build_steps(
     let mut all = kube.nodes().await?;
     let now = node::find(site, &all, &options.node).cloned();
     let now = now.as_ref();
-    let patience = options.ready_timeout;
-    // The node of a machine that is gone is replaced, whichever command was typed.
-    if options.adds && !(now.is_some() && lacks_node(site, &options.node).await) {
-        let home = [options.node.clone()];
-        // A run that was killed may have left it half.
-        return match now.is_some_and(|node| is_ready(node) && !maintenance_cordon::is_held(node)) {
-            true => Ok(with_balancers(Default::default())),
-            false => add::build_steps(site, &home, None, &all, (run, stop), (kube, patience))
-                .await
-                .map(|joining| {
-                    with_balancers((joining.machine.followed_by(joining.kubelet), joining.node))
-                }),
-        };
-    }
-    // A control plane may do without kubelets.
-    let planes = node::planes(site);
-    let mut others = planes.iter().filter(|host| **host != options.node);
-    if member && now.is_none() && !others.any(|host| node::find(site, &all, host).is_some()) {
+    if member && now.is_none() && !add::is_meant_as_node(site, &all, &options.node) {
         return Ok(with_balancers(Default::default()));
     }
     let before = add::state_before_replacement(site, run, COMMAND, &options.node, now);
@@ -82,17 +64,23 @@ pub(super) async fn build_steps(
             ..HookFiles::default()
         },
         replaced: true,
+        machine_is_new: is_unconfirmed && home == options.node,
         ..remove::RemoveOptions::default()
     };
     let course = (run, stop);
+    let request = add::JoinRequest {
+        hosts: std::slice::from_ref(&home),
+        replaces: Some(&before),
+        patience: options.ready_timeout,
+        is_unconfirmed,
+    };
     // An earlier run was killed after it had deleted the node: what is left on its machine still goes.
     let unfinished = now.is_none()
         && !before.uid.is_empty()
         && (home != options.node || options.in_place && !member);
     let leaves = old.is_some() || unfinished && site.host(&options.node).await.is_ok();
     if home != options.node {
-        let joining =
-            add::build_steps(site, &[home], Some(&before), &all, course, (kube, patience)).await?;
+        let joining = add::build_steps(site, request, &all, course, kube).await?;
         let (machine, mut part) =
             with_balancers((joining.machine.followed_by(joining.kubelet), joining.node));
         if leaves {
@@ -106,8 +94,8 @@ pub(super) async fn build_steps(
         return Ok((machine, part));
     }
     let same = match old {
-        Some(old) => is_the_same(site, options, old).await?,
-        None => false,
+        Some(old) if !is_unconfirmed => is_the_same(site, options, old).await?,
+        _ => false,
     };
     if let Some(address) = former.first().filter(|_| same) {
         let node = &options.node;
@@ -133,7 +121,7 @@ pub(super) async fn build_steps(
                 "to set it up anew on its own machine: kopsrun replace-node {node} --in-place"
             )));
         }
-        if !same && !is_unreachable(old) {
+        if !same && !is_unreachable(old) && !is_unconfirmed {
             wait_until_unreachable(node::name(old), run, stop, kube).await?;
             all = kube.nodes().await?;
         }
@@ -145,8 +133,7 @@ pub(super) async fn build_steps(
             .0;
     }
     part.keeps.push(before.as_run_file());
-    let joining =
-        add::build_steps(site, &[home], Some(&before), &all, course, (kube, patience)).await?;
+    let joining = add::build_steps(site, request, &all, course, kube).await?;
     let add::JoinParts {
         machine,
         kubelet,

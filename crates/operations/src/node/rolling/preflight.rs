@@ -5,12 +5,11 @@ use super::{RollingContext, RollingTarget};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
+use crate::etcd::GROUP;
 use crate::etcd::members;
 use crate::etcd::status;
 use crate::node::disruption_budget::BudgetNode;
 use crate::node::drain::takes_pods;
-use crate::node::replace;
-use crate::node::replace::GROUP;
 use crate::node::{self, api};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::quorum::VoterCount;
@@ -67,7 +66,7 @@ impl RollingContext {
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;
         if let Some(server) = wave
             .iter()
-            .find(|target| target.plane || replace::is_member(&self.site, &target.host))
+            .find(|target| target.plane || crate::etcd::is_member(&self.site, &target.host))
         {
             let why = self.burden_of_plane(server).await?;
             if why.is_some() || server.plane || !server.is_node {

@@ -2,8 +2,8 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
-use crate::node::replace::DataDirState;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "member becomes member.before-RUN in the data directory; nothing is deleted";

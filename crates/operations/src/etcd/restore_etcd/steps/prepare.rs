@@ -65,7 +65,7 @@ async fn hosts_to_prepare(work: &RestoreContext) -> Result<Vec<&RestoreHost>, St
 }
 
 async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
-    use crate::node::replace::inspect_machine;
+    use crate::etcd::membership::inspect_machine;
     let look =
         inspect_machine::inspect_machine(&host.remote, &host.data_dir, &host.program).await?;
     if !look.directory {

@@ -2,9 +2,9 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
-use crate::node::replace::DataDirState;
 use futures::future::try_join_all;
 use std::time::{Duration, Instant};
 

@@ -19,7 +19,7 @@ use std::time::Instant;
 /// With places among the new nodes.
 type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
 
-pub(super) fn step(id: &str, nodes: JoiningNodes) -> Box<dyn OperationStep> {
+pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> Box<dyn OperationStep> {
     let (work, who) = &nodes;
     let how = match work.provisioner {
         NodeProvisioner::Kubeadm => "kubeadm joins it with a token that ends at once",
@@ -29,7 +29,7 @@ pub(super) fn step(id: &str, nodes: JoiningNodes) -> Box<dyn OperationStep> {
         NodeProvisioner::Kubespray(_) => "kubespray makes it a node",
     };
     StepDefinition::new(id, check, run)
-        .title(format!("Let {} in", names(&work.new_nodes[who.clone()])))
+        .title(format!("Let {} in", hosts[who.clone()].join(", ")))
         .sentence(format!(
             "{how}; labels and taints; wait until it is fit for work"
         ))

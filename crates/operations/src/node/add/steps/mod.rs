@@ -9,16 +9,16 @@ use super::join_context::{JoinContext, NewNode};
 use crate::engine::driver::PlanPart;
 use std::sync::Arc;
 
-pub(super) fn parts(work: &Arc<JoinContext>, notes: Vec<String>) -> JoinParts {
-    let count = work.new_nodes.len();
-    let first = work
-        .new_nodes
+pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String>) -> JoinParts {
+    let count = hosts.len();
+    let join = |id: &str, range| join::step(id, hosts, (Arc::clone(work), range));
+    let first = hosts
         .first()
-        .map(|first| join::step(&format!("join-{}", first.host), (Arc::clone(work), 0..1)));
-    let others = (count > 1).then(|| join::step("join-others", (Arc::clone(work), 1..count)));
-    let kubelet = (work.plane && work.peer.etcd_pod).then(|| start_kubelet::step(work));
+        .map(|host| join(&format!("join-{host}"), 0..1));
+    let others = (count > 1).then(|| join("join-others", 1..count));
+    let kubelet = (work.plane && work.peer.etcd_pod).then(|| start_kubelet::step(work, hosts));
     JoinParts {
-        machine: PlanPart::new(notes, vec![prepare_machine::step(work)]),
+        machine: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
         kubelet: PlanPart::default().ends_with(kubelet),
         node: PlanPart::default().ends_with(first).ends_with(others),
     }

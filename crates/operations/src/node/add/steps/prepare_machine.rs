@@ -1,6 +1,5 @@
 //! Programs and settings come to all new machines at once. The cluster notices nothing.
 
-use super::names;
 use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -20,7 +19,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
     let peer = &work.peer.remote.name;
     let sentence = match &work.provisioner {
         NodeProvisioner::Own(path) => format!("run the part 'prepare' of {path}"),
@@ -32,10 +31,7 @@ pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
         JoinContext::check_prepared,
         JoinContext::prepare,
     )
-    .title(format!(
-        "Prepare the machines of {}",
-        names(&work.new_nodes)
-    ))
+    .title(format!("Prepare the machines of {}", hosts.join(", ")))
     .sentence(sentence)
     .bind_context(work)
 }

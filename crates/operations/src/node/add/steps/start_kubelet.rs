@@ -1,6 +1,5 @@
 //! The machine becomes a node that takes no pods yet. A step of its own where its kubelet has to run etcd; else the first half of `join`.
 
-use super::names;
 use crate::engine::OperationStep;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
@@ -30,14 +29,14 @@ const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
 const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -n 's/^[EF][0-9][^]]*] //p' | tail -n 1 | cut -c -400";
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
 
-pub(super) fn step(work: &Arc<JoinContext>) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
     let sentence = "the cluster signs its certificate; it will run the member of etcd, and takes no other pods yet";
     StepDefinition::new(
         "start-kubelet",
         JoinContext::check_enlisted,
         JoinContext::enlist_all,
     )
-    .title(format!("Start the kubelet of {}", names(&work.new_nodes)))
+    .title(format!("Start the kubelet of {}", hosts.join(", ")))
     .sentence(sentence)
     .undo(JoinContext::undo_enlist)
     .bind_context(work)

@@ -53,8 +53,8 @@ fn dead() -> MemberHealth {
 }
 
 /// Three members with the third one's machine wiped; `states` are the healths of node1, node2…
-fn facts(states: &[MemberHealth]) -> ReplaceFacts {
-    ReplaceFacts {
+fn facts(states: &[MemberHealth]) -> MembershipFacts {
+    MembershipFacts {
         node: place(3),
         home: place(3),
         view: ClusterView {
@@ -80,15 +80,15 @@ fn facts(states: &[MemberHealth]) -> ReplaceFacts {
     }
 }
 
-fn actions(plan: &ReplacePlan) -> Vec<ReplaceAction> {
+fn actions(plan: &MembershipPlan) -> Vec<&'static str> {
     plan.steps
         .iter()
         .filter(|s| !s.done)
-        .map(|s| s.action)
+        .map(|s| s.step.id)
         .collect()
 }
 
-fn refusal(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> String {
+fn refusal(facts: &MembershipFacts, overrides: MembershipOverrides) -> String {
     let failure = plan(facts, overrides).expect_err("refused");
     assert!(
         !failure.hints.is_empty() || failure.message.contains("kubeadm"),
@@ -100,26 +100,37 @@ fn refusal(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> String {
         .join("\n")
 }
 
-use ReplaceAction::*;
-
 #[test]
 fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
     let plan = plan(
         &facts(&[well(), well(), dead()]),
-        ReplaceOverrides::default(),
+        MembershipOverrides::default(),
     )
     .expect("a plan");
-    assert_eq!(plan.branch, ReplaceStrategy::RemoveFirst);
+    assert_eq!(plan.branch, MembershipOrder::RemoveFirst);
     assert_eq!(
         actions(&plan),
         [
-            Fence, Prepare, Certify, Remove, AddLearner, Start, CatchUp, Promote, Verify
+            "fence",
+            "prepare",
+            "certificates",
+            "remove-member",
+            "add-learner",
+            "start",
+            "catch-up",
+            "promote",
+            "verify"
         ]
     );
     let bears: Vec<(usize, usize, i64)> = plan
         .steps
         .iter()
-        .filter(|s| matches!(s.action, Fence | Remove | AddLearner | Promote))
+        .filter(|s| {
+            matches!(
+                s.step.id,
+                "fence" | "remove-member" | "add-learner" | "promote"
+            )
+        })
         .map(|s| (s.after.voters, s.after.learners, s.after.tolerance))
         .collect();
     assert_eq!(bears, [(3, 0, 0), (2, 0, 0), (2, 1, 0), (3, 0, 1)]);
@@ -129,7 +140,7 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
 fn a_lost_quorum_is_refused_with_what_to_do() {
     let text = refusal(
         &facts(&[well(), dead(), dead()]),
-        ReplaceOverrides::default(),
+        MembershipOverrides::default(),
     );
     assert!(
         text.contains("quorum is lost: 1 of 3 voters run, 2 are needed"),
@@ -149,11 +160,11 @@ fn a_lost_quorum_is_refused_with_what_to_do() {
 fn with_one_dead_a_healthy_one_is_left_alone_whatever_is_wished() {
     let facts = facts(&[well(), dead(), well()]);
     for overrides in [
-        ReplaceOverrides::default(),
-        ReplaceOverrides {
+        MembershipOverrides::default(),
+        MembershipOverrides {
             in_place: true,
             discard_data: true,
-            ..ReplaceOverrides::default()
+            ..MembershipOverrides::default()
         },
     ] {
         let text = refusal(&facts, overrides);
@@ -175,39 +186,44 @@ fn a_healthy_member_is_replaced_only_on_request() {
             cluster: CLUSTER,
         }),
     };
-    let text = refusal(&facts, ReplaceOverrides::default());
+    let text = refusal(&facts, MembershipOverrides::default());
     assert!(
         text.contains("is healthy") && text.contains("--with NEWNODE"),
         "{text}"
     );
 
-    let overrides = ReplaceOverrides {
+    let overrides = MembershipOverrides {
         in_place: true,
-        ..ReplaceOverrides::default()
+        ..MembershipOverrides::default()
     };
     let in_place = plan(&facts, overrides).expect("a plan");
-    assert_eq!(in_place.branch, ReplaceStrategy::InPlace);
-    assert_eq!(actions(&in_place)[..2], [Remove, Fence]);
+    assert_eq!(in_place.branch, MembershipOrder::InPlace);
+    assert_eq!(actions(&in_place)[..2], ["remove-member", "fence"]);
     assert_eq!(
         in_place.steps.iter().map(|s| s.after.tolerance).min(),
         Some(0)
     );
-
-    facts.view.leader = Some(3);
-    let leader = plan(&facts, overrides).expect("a plan");
-    assert_eq!(actions(&leader)[..2], [MoveLeader, Remove]);
 }
 
 #[test]
 fn another_machine_joins_before_the_healthy_one_leaves() {
     let mut facts = facts(&[well(), well(), well()]);
     facts.home = place(6);
-    let plan = plan(&facts, ReplaceOverrides::default()).expect("a plan");
-    assert_eq!(plan.branch, ReplaceStrategy::LearnerFirst);
+    let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
+    assert_eq!(plan.branch, MembershipOrder::LearnerFirst);
     assert_eq!(
         actions(&plan),
         [
-            Fence, Prepare, Certify, AddLearner, Start, CatchUp, Promote, Remove, Retire, Verify
+            "fence",
+            "prepare",
+            "certificates",
+            "add-learner",
+            "start",
+            "catch-up",
+            "promote",
+            "remove-member",
+            "retire",
+            "verify"
         ]
     );
     assert_eq!(plan.steps.iter().map(|s| s.after.tolerance).min(), Some(1));
@@ -221,10 +237,10 @@ fn in_place_is_refused_where_nothing_may_fail() {
         facts.home = place(1);
         let text = refusal(
             &facts,
-            ReplaceOverrides {
+            MembershipOverrides {
                 in_place: true,
                 discard_data: true,
-                ..ReplaceOverrides::default()
+                ..MembershipOverrides::default()
             },
         );
         assert!(text.contains("add a member first"), "{text}");
@@ -233,7 +249,7 @@ fn in_place_is_refused_where_nothing_may_fail() {
 
 #[test]
 fn every_gate_of_the_cluster_holds() {
-    type Spoil = fn(&mut ReplaceFacts);
+    type Spoil = fn(&mut MembershipFacts);
     let cases: Vec<(&str, Spoil)> = vec![
         ("alarm: NOSPACE on node1", |f| {
             f.view.alarms.push("NOSPACE on node1".into());
@@ -283,7 +299,7 @@ fn every_gate_of_the_cluster_holds() {
     for (words, change) in cases {
         let mut facts = facts(&[well(), well(), dead()]);
         change(&mut facts);
-        let text = refusal(&facts, ReplaceOverrides::default());
+        let text = refusal(&facts, MembershipOverrides::default());
         assert!(text.contains(words), "{words}: {text}");
     }
 }
@@ -294,18 +310,25 @@ fn neighbouring_minor_versions_are_fine() {
     if let Some(status) = &mut facts.view.members[0].status {
         status.version = "3.4.23".into();
     }
-    assert!(plan(&facts, ReplaceOverrides::default()).is_ok());
+    assert!(plan(&facts, MembershipOverrides::default()).is_ok());
 }
 
 /// Killed at any moment, the same command finds its own traces and goes on.
 #[test]
 fn interrupted_runs_go_on_where_they_stopped() {
     let gone = facts(&[well(), well()]);
-    let plan_of = |f: &ReplaceFacts| plan(f, ReplaceOverrides::default()).expect("a plan");
+    let plan_of = |f: &MembershipFacts| plan(f, MembershipOverrides::default()).expect("a plan");
     assert_eq!(
         actions(&plan_of(&gone)),
         [
-            Fence, Prepare, Certify, AddLearner, Start, CatchUp, Promote, Verify
+            "fence",
+            "prepare",
+            "certificates",
+            "add-learner",
+            "start",
+            "catch-up",
+            "promote",
+            "verify"
         ]
     );
 
@@ -315,7 +338,7 @@ fn interrupted_runs_go_on_where_they_stopped() {
     added.certificates = CertificateSource::OnMachine;
     assert_eq!(
         actions(&plan_of(&added)),
-        [Fence, Prepare, Start, CatchUp, Promote, Verify]
+        ["fence", "prepare", "start", "catch-up", "promote", "verify"]
     );
 
     let mut started = facts(&[well(), well(), MemberHealth::Learning]);
@@ -329,43 +352,49 @@ fn interrupted_runs_go_on_where_they_stopped() {
     started.certificates = CertificateSource::OnMachine;
     assert_eq!(
         actions(&plan_of(&started)),
-        [Fence, Prepare, CatchUp, Promote, Verify]
+        ["fence", "prepare", "catch-up", "promote", "verify"]
     );
 
     let mut promoted = facts(&[well(), well(), well()]);
     promoted.machine = started.machine;
-    promoted.earlier = Some(ReplaceIntent {
+    promoted.earlier = Some(MembershipIntent {
         node: "node3".into(),
         home: "node3".into(),
         old: Some("99".into()),
-        branch: ReplaceStrategy::RemoveFirst,
+        branch: MembershipOrder::RemoveFirst,
     });
-    assert_eq!(actions(&plan_of(&promoted)), [Verify]);
+    assert_eq!(actions(&plan_of(&promoted)), ["verify"]);
 }
 
 #[test]
 fn a_learner_whose_disk_was_lost_again_is_removed_first() {
     let mut facts = facts(&[well(), well(), dead()]);
     facts.view.members[2].member.learner = true;
-    let plan = plan(&facts, ReplaceOverrides::default()).expect("a plan");
-    assert_eq!(actions(&plan)[..4], [Fence, Prepare, Certify, Remove]);
+    let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
+    assert_eq!(
+        actions(&plan)[..4],
+        ["fence", "prepare", "certificates", "remove-member"]
+    );
     assert_eq!(plan.steps.iter().map(|s| s.after.voters).min(), Some(2));
     assert_eq!(plan.steps.last().map(|s| s.after.voters), Some(3));
 }
 
 #[test]
 fn a_node_that_is_added_replaces_nobody_but_its_own_lost_learner() {
-    let adds = ReplaceOverrides {
+    let adds = MembershipOverrides {
         adds: true,
-        ..ReplaceOverrides::default()
+        ..MembershipOverrides::default()
     };
     let mut lost = facts(&[well(), well(), dead()]);
     lost.view.members[2].member.learner = true;
     let again = plan(&lost, adds).expect("a plan");
-    assert_eq!(actions(&again)[..4], [Fence, Prepare, Certify, Remove]);
+    assert_eq!(
+        actions(&again)[..4],
+        ["fence", "prepare", "certificates", "remove-member"]
+    );
 
     let new = plan(&facts(&[well(), well()]), adds).expect("a plan");
-    assert!(new.steps.iter().all(|step| step.action != Remove));
+    assert!(new.steps.iter().all(|step| step.step.id != "remove-member"));
     let notes = new.notes.join("\n");
     assert!(!notes.contains("removed before"), "{notes}");
 
@@ -378,43 +407,36 @@ fn a_node_that_is_added_replaces_nobody_but_its_own_lost_learner() {
             cluster: CLUSTER,
         }),
     };
-    assert_eq!(actions(&plan(&there, adds).expect("a plan")), [Verify]);
+    assert_eq!(actions(&plan(&there, adds).expect("a plan")), ["verify"]);
 }
 
 #[test]
 fn a_member_that_came_back_is_not_taken_for_the_new_one() {
     let mut facts = facts(&[well(), well(), well()]);
-    facts.earlier = Some(ReplaceIntent {
+    facts.earlier = Some(MembershipIntent {
         node: "node3".into(),
         home: "node3".into(),
         old: Some("3".into()),
-        branch: ReplaceStrategy::RemoveFirst,
+        branch: MembershipOrder::RemoveFirst,
     });
-    assert!(refusal(&facts, ReplaceOverrides::default()).contains("is healthy"));
+    assert!(refusal(&facts, MembershipOverrides::default()).contains("is healthy"));
 }
 
 #[test]
 fn names_that_are_part_of_others_are_not_mixed_up() {
     let mut facts = facts(&[well(), well(), dead()]);
     facts.view.members[0].member.name = "etcd33".into();
-    let plan = plan(&facts, ReplaceOverrides::default()).expect("a plan");
+    let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
     assert_eq!(plan.old.map(|m| m.id), Some(3));
 }
 
 #[test]
-fn a_new_host_key_is_shown_before_anything_is_looked_at() {
+fn a_machine_with_a_new_host_key_gets_a_whole_plan() {
     let mut facts = facts(&[well(), well(), dead()]);
-    facts.machine = MachineState::NewKey {
-        shown: "SHA256:new".into(),
-        expected: vec!["SHA256:old".into()],
-    };
-    let plan = plan(&facts, ReplaceOverrides::default()).expect("a plan");
-    assert_eq!(actions(&plan)[0], ConfirmHostKey);
-    assert!(
-        plan.notes
-            .iter()
-            .any(|n| n.contains("SHA256:new") && n.contains("SHA256:old"))
-    );
+    let confirmed = actions(&plan(&facts, MembershipOverrides::default()).expect("a plan"));
+    facts.machine = MachineState::NewKey;
+    let plan = plan(&facts, MembershipOverrides::default()).expect("a plan");
+    assert_eq!(actions(&plan), confirmed);
 }
 
 fn health() -> impl Strategy<Value = MemberHealth> {
@@ -436,7 +458,7 @@ proptest! {
         let mut facts = facts(&states);
         facts.node = place(node);
         facts.home = if elsewhere { place(50) } else { place(node) };
-        if let Ok(plan) = plan(&facts, ReplaceOverrides { in_place, discard_data, adds }) {
+        if let Ok(plan) = plan(&facts, MembershipOverrides { in_place, discard_data, adds }) {
             prop_assert!(plan.steps.iter().all(|s| s.after.tolerance >= 0));
             let healthy = plan.old.as_ref().and_then(|m| facts.view.by_id(m.id)).is_some_and(ObservedMember::healthy);
             if healthy {
@@ -444,7 +466,7 @@ proptest! {
             }
             let end = plan.steps.last().expect("steps").after;
             prop_assert_eq!((end.learners, end.healthy), (0, end.voters));
-            prop_assert_eq!(plan.steps.last().map(|s| s.action), Some(Verify));
+            prop_assert_eq!(plan.steps.last().map(|s| s.step.id), Some("verify"));
         }
     }
 }

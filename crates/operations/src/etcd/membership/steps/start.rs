@@ -1,10 +1,11 @@
 //! The new member starts and joins.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::facts::DataDirState;
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::facts::DataDirState;
+use crate::etcd::membership::membership_context::MembershipContext;
+use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::MemberHealth;
 use std::time::{Duration, Instant};
 
@@ -14,17 +15,26 @@ const START: Duration = Duration::from_secs(90);
 const START_POD: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "start",
+    foresee: |input| {
+        StepForecast::Needed
+            .unless(input.is_promoted() || input.new.is_some_and(EtcdMember::has_started))
+    },
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence = format!("start etcd on {home} with the state 'existing'");
-    StepDefinition::new("start", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Start etcd on {home}"))
         .sentence(sentence)
         .undo(undo)
 }
 
 /// Done: the new member has told its name and answers.
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(new) = work.new_member().await? else {
         return Ok(StepCheck::Blocked(StepFailure::new(
             "the new member is not in the list any more",
@@ -42,7 +52,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     // Data that aren't the newcomer's would keep it from joining, or worse.
     if !matches!(super::fence::check(work).await?, StepCheck::Done(_)) {
         return Err(StepFailure::new(format!(
@@ -74,7 +84,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// A learner's process and data are of no use once the learner is removed. A voter is left alone.
-async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
+async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
     if work.new_member().await?.is_some_and(|m| !m.learner) {
         return Ok("it is a voter, so it is left running".to_owned());
     }
@@ -87,7 +97,7 @@ async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
-async fn didnt_start(work: &ReplaceContext, limit: Duration) -> StepFailure {
+async fn didnt_start(work: &MembershipContext, limit: Duration) -> StepFailure {
     let service = &work.template_member.service;
     let log = work.remote.script(service.log()).await.unwrap_or_default();
     let mut failure = StepFailure::new(format!(

@@ -1,6 +1,6 @@
 //! The parts of the step file: checked before anything is changed, run one at a time on one host.
 
-use super::replace_context::ReplaceContext;
+use super::membership_context::MembershipContext;
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use indexmap::IndexMap;
@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 /// The name of the step file.
 const STEP_FILE: &str = "replace-node.yml";
 
-impl ReplaceContext {
+impl MembershipContext {
     fn parts(&self) -> StepFileRun<'_> {
         StepFileRun {
             site: &self.site,

@@ -1,20 +1,29 @@
 //! A learner doesn't count for the quorum.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::membership_context::MembershipContext;
+use kopsrun_cluster::etcd::quorum::MembershipChange;
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "add-learner",
+    foresee: |input| {
+        StepForecast::Changes(MembershipChange::AddLearner).unless(input.new.is_some())
+    },
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, address, .. } = names;
     let sentence = format!("add a learner at {address}");
-    StepDefinition::new("add-learner", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Add {home} as a learner"))
         .sentence(sentence)
         .undo(undo)
 }
 
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.new_member().await? {
         Some(m) => StepCheck::Done(format!(
             "{:x} is {}",
@@ -25,7 +34,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     work.verify_lock().await?;
     let urls = [work.home.peer_url.clone()];
     work.etcd.add_learner(&urls).await?;
@@ -33,7 +42,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// A learner is free to go; a voter is not touched.
-async fn undo(work: &ReplaceContext) -> Result<String, StepFailure> {
+async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
     match work.new_member().await? {
         Some(m) if m.learner => {
             work.etcd.remove(m.id).await?;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// Everything that was seen, at one moment.
 #[derive(Debug, Clone)]
-pub struct ReplaceFacts {
+pub struct MembershipFacts {
     /// The node whose member is replaced.
     pub node: MemberHost,
     /// Where the new member will live: the same node, or the one of `--with`.
@@ -21,7 +21,7 @@ pub struct ReplaceFacts {
     pub machine: MachineState,
     pub certificates: CertificateSource,
     /// What an interrupted run on the same node had set out to do.
-    pub earlier: Option<ReplaceIntent>,
+    pub earlier: Option<MembershipIntent>,
     /// etcd is a static pod of kubeadm's.
     pub static_pod: bool,
 }
@@ -82,10 +82,7 @@ impl MemberHost {
 pub enum MachineState {
     Unreachable(StepFailure),
     /// It shows a host key that nobody has confirmed yet.
-    NewKey {
-        shown: String,
-        expected: Vec<String>,
-    },
+    NewKey,
     Reachable {
         /// An etcd process runs there.
         running: bool,
@@ -118,18 +115,18 @@ pub enum CertificateSource {
 
 /// What a run set out to do, kept in its record so that a later one recognises its own traces.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplaceIntent {
+pub struct MembershipIntent {
     pub node: String,
     pub home: String,
     /// Id of the member that was to go, in hexadecimal; none when it was gone already.
     pub old: Option<String>,
-    pub branch: ReplaceStrategy,
+    pub branch: MembershipOrder,
 }
 
 /// The order in which members change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum ReplaceStrategy {
+pub enum MembershipOrder {
     /// The old member is dead or gone: remove it, then add the new one.
     RemoveFirst,
     /// The old member is healthy and the new one has another address: add, promote, then remove.

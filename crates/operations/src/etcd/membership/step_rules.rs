@@ -1,7 +1,7 @@
 //! What steps decide by, without any request: so a simulation can try it against thousands of histories.
 
-use super::facts::{DataDirState, ReplaceStrategy};
-use super::replace_context::is_new;
+use super::facts::{DataDirState, MembershipOrder};
+use super::membership_context::is_new;
 use crate::engine::{StepCheck, StepFailure};
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
@@ -40,12 +40,12 @@ pub(super) fn check_fence(
 /// Whether the old member, of `node`, may be removed now; else why not.
 pub(super) fn removal(
     node: &str,
-    branch: ReplaceStrategy,
+    branch: MembershipOrder,
     view: &ClusterView,
     seen: &ObservedMember,
 ) -> Result<(), StepFailure> {
     let dead = !seen.healthy();
-    if !dead && branch == ReplaceStrategy::RemoveFirst {
+    if !dead && branch == MembershipOrder::RemoveFirst {
         return Err(StepFailure::new(format!(
             "the member of {node} has come back: it answers linearizable reads"
         ))

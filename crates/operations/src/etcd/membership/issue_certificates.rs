@@ -2,7 +2,7 @@
 
 use super::facts::MemberHost;
 use super::member_settings::address;
-use super::replace_context::TemplateMember;
+use super::membership_context::TemplateMember;
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;

@@ -1,6 +1,6 @@
 //! What all steps share.
 
-use super::facts::{DataDirState, MemberHost, ReplaceStrategy};
+use super::facts::{DataDirState, MemberHost, MembershipOrder};
 use super::inspect_machine::{self, MachineInspection};
 use super::member_settings;
 use crate::engine::StepFailure;
@@ -34,13 +34,13 @@ impl TemplateMember {
 }
 
 /// Everything that the steps of one run work with.
-pub(super) struct ReplaceContext {
+pub(super) struct MembershipContext {
     pub(super) site: ClusterSite,
     pub(super) run: Arc<RecordedRun>,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) node: MemberHost,
     pub(super) home: MemberHost,
-    pub(super) branch: ReplaceStrategy,
+    pub(super) branch: MembershipOrder,
     /// The member that goes.
     pub(super) old: Option<EtcdMember>,
     /// Voters when all is done.
@@ -61,7 +61,7 @@ pub(super) struct ReplaceContext {
     pub(super) stop: CancellationToken,
 }
 
-impl ReplaceContext {
+impl MembershipContext {
     /// The member that lives at home now, when it isn't the old one.
     pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
         let members = self.etcd.members().await?;
@@ -112,7 +112,7 @@ impl ReplaceContext {
     pub(super) async fn environment(&self) -> Result<IndexMap<String, String>, StepFailure> {
         let members = self.etcd.members().await?;
         let leaves = |m: &EtcdMember| {
-            self.branch != ReplaceStrategy::LearnerFirst
+            self.branch != MembershipOrder::LearnerFirst
                 && self.old.as_ref().is_some_and(|o| o.id == m.id)
         };
         let staying = members.iter().filter(|m| !leaves(m));

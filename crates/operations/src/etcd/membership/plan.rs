@@ -1,11 +1,12 @@
 //! Gates, then steps. Pure: facts and options in, a plan or a refusal out.
 
 use super::facts::{
-    CertificateSource, DataDirState, HostsByMember, MachineState, ReplaceFacts, ReplaceIntent,
-    ReplaceStrategy,
+    CertificateSource, DataDirState, HostsByMember, MachineState, MembershipFacts,
+    MembershipIntent, MembershipOrder,
 };
+use super::steps::{self, MemberStep, PlanInput, StepForecast};
 use crate::engine::StepFailure;
-use kopsrun_cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount};
+use kopsrun_cluster::etcd::quorum::{UnsafeChange, VoterCount};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
 use kopsrun_journal::QuorumTolerance;
 
@@ -14,7 +15,7 @@ const MAX_LAG: u64 = 10_000;
 
 /// What the person asked for beyond the node's name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct ReplaceOverrides {
+pub struct MembershipOverrides {
     /// Replace a healthy member on its own machine, although tolerance is lower meanwhile.
     pub in_place: bool,
     /// Data of the old member that still lie on the machine may be moved aside.
@@ -23,51 +24,31 @@ pub struct ReplaceOverrides {
     pub adds: bool,
 }
 
-/// One kind of step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplaceAction {
-    ConfirmHostKey,
-    /// Make sure that no old etcd can come back on the machine: stopped, its data moved aside.
-    Fence,
-    /// Put the member's certificates back.
-    Certify,
-    Prepare,
-    MoveLeader,
-    Remove,
-    AddLearner,
-    Start,
-    CatchUp,
-    Promote,
-    /// Stop the removed member's etcd and move its data aside.
-    Retire,
-    Verify,
-}
-
-/// An action and what the cluster can bear after it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ReplacePlanStep {
-    pub action: ReplaceAction,
+/// A step and the failure tolerance after it.
+#[derive(Debug, Clone, Copy)]
+pub struct MembershipPlanStep {
+    pub(super) step: MemberStep,
     /// True already, as far as the facts show.
     pub done: bool,
     pub after: QuorumTolerance,
 }
 
 /// What will be done.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplacePlan {
-    pub branch: ReplaceStrategy,
+#[derive(Debug, Clone)]
+pub struct MembershipPlan {
+    pub branch: MembershipOrder,
     /// The member that goes; none when it is gone already.
     pub old: Option<EtcdMember>,
     /// The new member as far as it exists already.
     pub new: Option<EtcdMember>,
     /// Sentences for the person who decides.
     pub notes: Vec<String>,
-    pub steps: Vec<ReplacePlanStep>,
+    pub steps: Vec<MembershipPlanStep>,
 }
 
-impl ReplacePlan {
-    pub fn intent(&self, facts: &ReplaceFacts) -> ReplaceIntent {
-        ReplaceIntent {
+impl MembershipPlan {
+    pub fn intent(&self, facts: &MembershipFacts) -> MembershipIntent {
+        MembershipIntent {
             node: facts.node.host.clone(),
             home: facts.home.host.clone(),
             old: match (&self.old, &facts.earlier) {
@@ -81,7 +62,10 @@ impl ReplacePlan {
 }
 
 /// Decide. The error says why nothing is done and what can be done instead.
-pub fn plan(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> Result<ReplacePlan, StepFailure> {
+pub fn plan(
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
+) -> Result<MembershipPlan, StepFailure> {
     cluster_gates(facts)?;
     let (old, new) = who_is_who(facts, overrides);
     others_gate(facts, old, new)?;
@@ -89,12 +73,12 @@ pub fn plan(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> Result<Replace
     machine_gates(facts, overrides, old, new)?;
     if let CertificateSource::Missing(why) = &facts.certificates
         && new.is_none_or(|m| m.learner)
-        && !matches!(facts.machine, MachineState::NewKey { .. })
+        && !matches!(facts.machine, MachineState::NewKey)
     {
         return Err(why.clone());
     }
     let steps = build_steps(facts, overrides, branch, old, new)?;
-    Ok(ReplacePlan {
+    Ok(MembershipPlan {
         branch,
         notes: notes(facts, overrides, branch, old, new),
         old: old.cloned(),
@@ -104,7 +88,7 @@ pub fn plan(facts: &ReplaceFacts, overrides: ReplaceOverrides) -> Result<Replace
 }
 
 /// Conditions that have nothing to do with the node.
-fn cluster_gates(facts: &ReplaceFacts) -> Result<(), StepFailure> {
+fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let view = &facts.view;
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
@@ -182,7 +166,7 @@ fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
 }
 
 /// Members may be one minor version apart, which is what etcd supports during an upgrade.
-fn versions(facts: &ReplaceFacts) -> Result<(), StepFailure> {
+fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let seen: Vec<(String, &str, (u64, u64))> = facts
         .view
         .members
@@ -211,7 +195,7 @@ fn versions(facts: &ReplaceFacts) -> Result<(), StepFailure> {
     }
 }
 
-fn lag(facts: &ReplaceFacts) -> Result<(), StepFailure> {
+fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let applied: Vec<(String, u64)> = facts
         .view
         .members
@@ -237,8 +221,8 @@ fn lag(facts: &ReplaceFacts) -> Result<(), StepFailure> {
 
 /// The old member and the new one, told apart by address and by what an earlier run wrote down.
 fn who_is_who(
-    facts: &ReplaceFacts,
-    overrides: ReplaceOverrides,
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
 ) -> (Option<&EtcdMember>, Option<&EtcdMember>) {
     let members = facts.view.members.iter().map(|s| &s.member);
     let at_home = facts.home.find(members.clone());
@@ -260,7 +244,7 @@ fn who_is_who(
                     !running
                         && !matches!(data, DataDirState::Of(identity) if identity.member == m.id)
                 }
-                MachineState::Unreachable(_) | MachineState::NewKey { .. } => false,
+                MachineState::Unreachable(_) | MachineState::NewKey => false,
             }
     };
     match at_home {
@@ -276,7 +260,7 @@ fn who_is_who(
 
 /// Nobody but the old and the new member may be unwell or a learner.
 fn others_gate(
-    facts: &ReplaceFacts,
+    facts: &MembershipFacts,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<(), StepFailure> {
@@ -314,15 +298,15 @@ fn others_gate(
 }
 
 fn branch(
-    facts: &ReplaceFacts,
-    overrides: ReplaceOverrides,
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<ReplaceStrategy, StepFailure> {
+) -> Result<MembershipOrder, StepFailure> {
     let elsewhere = facts.home.host != facts.node.host;
     let earlier = facts.earlier.as_ref().map(|e| e.branch);
     let Some(old) = old else {
-        return Ok(earlier.unwrap_or(ReplaceStrategy::RemoveFirst));
+        return Ok(earlier.unwrap_or(MembershipOrder::RemoveFirst));
     };
     let healthy = facts
         .view
@@ -331,14 +315,14 @@ fn branch(
     let dead = !healthy;
     let node = &facts.node.host;
     if dead && new.is_none() {
-        return Ok(ReplaceStrategy::RemoveFirst);
+        return Ok(MembershipOrder::RemoveFirst);
     }
     if elsewhere {
-        return Ok(ReplaceStrategy::LearnerFirst);
+        return Ok(MembershipOrder::LearnerFirst);
     }
     if overrides.in_place {
         check_quorum(facts.view.voters(), false)?;
-        return Ok(ReplaceStrategy::InPlace);
+        return Ok(MembershipOrder::InPlace);
     }
     Err(StepFailure::new(format!(
         "the member of {node} is healthy: it answers linearizable reads; nothing was changed"
@@ -363,8 +347,8 @@ fn check_quorum(voters: VoterCount, dead: bool) -> Result<(), StepFailure> {
 
 /// The machine must be there, confirmed, and free of anything that could come back as the old member.
 fn machine_gates(
-    facts: &ReplaceFacts,
-    overrides: ReplaceOverrides,
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Result<(), StepFailure> {
@@ -381,7 +365,7 @@ fn machine_gates(
             )));
         }
         // Shown in the plan; the run asks before anything else.
-        MachineState::NewKey { .. } => return Ok(()),
+        MachineState::NewKey => return Ok(()),
         MachineState::Reachable { running, data } => (*running, *data),
     };
     if overrides.discard_data || (overrides.in_place && new.is_none()) {
@@ -427,108 +411,40 @@ fn machine_gates(
     }
 }
 
-/// The actions of the branch, which of them are true already, and the counts after each.
+/// The steps of the branch, which of them are true already, and the counts after each.
 fn build_steps(
-    facts: &ReplaceFacts,
-    overrides: ReplaceOverrides,
-    branch: ReplaceStrategy,
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
+    branch: MembershipOrder,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<Vec<ReplacePlanStep>, StepFailure> {
-    use ReplaceAction::{
-        AddLearner, CatchUp, Certify, ConfirmHostKey, Fence, MoveLeader, Prepare, Promote, Remove,
-        Retire, Start, Verify,
+) -> Result<Vec<MembershipPlanStep>, StepFailure> {
+    let input = PlanInput {
+        facts,
+        old: old.and_then(|member| facts.view.by_id(member.id)),
+        new,
+        adds: overrides.adds,
     };
-    let order: &[ReplaceAction] = match branch {
-        ReplaceStrategy::RemoveFirst => &[
-            ConfirmHostKey,
-            Fence,
-            Prepare,
-            Certify,
-            Remove,
-            AddLearner,
-            Start,
-            CatchUp,
-            Promote,
-            Verify,
-        ],
-        ReplaceStrategy::LearnerFirst => &[
-            ConfirmHostKey,
-            Fence,
-            Prepare,
-            Certify,
-            AddLearner,
-            Start,
-            CatchUp,
-            Promote,
-            MoveLeader,
-            Remove,
-            Retire,
-            Verify,
-        ],
-        ReplaceStrategy::InPlace => &[
-            ConfirmHostKey,
-            MoveLeader,
-            Remove,
-            Fence,
-            Prepare,
-            Certify,
-            AddLearner,
-            Start,
-            CatchUp,
-            Promote,
-            Verify,
-        ],
-    };
-    let old_healthy = old
-        .and_then(|m| facts.view.by_id(m.id))
-        .is_some_and(ObservedMember::healthy);
-    let voter = new.is_some_and(|m| !m.learner);
-    let leads = old.is_some_and(|m| facts.view.leader == Some(m.id));
-    let mut now = facts.view.voters();
-    let mut steps = Vec::new();
-    for action in order {
-        let done = match action {
-            ConfirmHostKey => !matches!(facts.machine, MachineState::NewKey { .. }),
-            Fence | Prepare => voter,
-            Certify => voter || facts.certificates == CertificateSource::OnMachine,
-            MoveLeader => !leads,
-            Remove => old.is_none(),
-            AddLearner => new.is_some(),
-            Start => voter || new.is_some_and(EtcdMember::has_started),
-            CatchUp | Promote => voter,
-            Retire | Verify => false,
-        };
-        // Steps that would only say that there is nothing to do aren't worth a line.
-        let silent = match action {
-            ConfirmHostKey | MoveLeader => true,
-            Remove => overrides.adds,
-            _ => false,
-        };
-        if done && silent {
-            continue;
+    let (mut now, mut planned) = (facts.view.voters(), Vec::new());
+    for step in steps::in_order(branch) {
+        let forecast = (step.foresee)(&input);
+        match forecast {
+            StepForecast::Omitted => continue,
+            StepForecast::Changes(change) => {
+                now = now.step(change).map_err(|why| {
+                    StepFailure::new(format!("{why}; nothing was changed"))
+                        .hint("add members first, so that the cluster can bear the loss of one")
+                })?;
+            }
+            StepForecast::Done | StepForecast::Needed => {}
         }
-        let change = match action {
-            Remove if old.is_some_and(|m| m.learner) => Some(MembershipChange::RemoveLearner),
-            Remove if old_healthy => Some(MembershipChange::RemoveHealthy),
-            Remove => Some(MembershipChange::RemoveDead),
-            AddLearner => Some(MembershipChange::AddLearner),
-            Promote => Some(MembershipChange::Promote),
-            _ => None,
-        };
-        if let Some(change) = change.filter(|_| !done) {
-            now = now.step(change).map_err(|why| {
-                StepFailure::new(format!("{why}; nothing was changed"))
-                    .hint("add members first, so that the cluster can bear the loss of one")
-            })?;
-        }
-        steps.push(ReplacePlanStep {
-            action: *action,
-            done,
+        planned.push(MembershipPlanStep {
+            step,
+            done: forecast == StepForecast::Done,
             after: tolerance(now),
         });
     }
-    Ok(steps)
+    Ok(planned)
 }
 
 /// The counts as the plan shows them.
@@ -543,9 +459,9 @@ pub fn tolerance(voters: VoterCount) -> QuorumTolerance {
 }
 
 fn notes(
-    facts: &ReplaceFacts,
-    overrides: ReplaceOverrides,
-    branch: ReplaceStrategy,
+    facts: &MembershipFacts,
+    overrides: MembershipOverrides,
+    branch: MembershipOrder,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Vec<String> {
@@ -584,34 +500,18 @@ fn notes(
             "{node} has no member in the list: taken as removed before"
         )),
     }
-    if branch == ReplaceStrategy::InPlace {
+    if branch == MembershipOrder::InPlace {
         notes.push(
             "the old member leaves before the new one comes, because both need the same address"
                 .to_owned(),
         );
     }
-    match &facts.machine {
-        MachineState::NewKey { shown, expected } => {
-            notes.push(format!(
-                "the machine shows the host key {shown}{}",
-                match expected.as_slice() {
-                    [] => ", which is not known here".to_owned(),
-                    known => format!("; known here was {}", known.join(", ")),
-                }
-            ));
-            notes.push(
-                "it has not been looked into yet: its key must be confirmed first".to_owned(),
-            );
-        }
-        MachineState::Reachable {
-            data: DataDirState::Of(_) | DataDirState::Unreadable,
-            ..
-        } if new.is_none() => {
-            notes.push("old data on the machine are moved aside, not deleted".to_owned());
-        }
-        _ => {}
+    if new.is_none()
+        && matches!(facts.machine, MachineState::Reachable { data, .. } if data != DataDirState::None)
+    {
+        notes.push("old data on the machine are moved aside, not deleted".to_owned());
     }
-    if let (CertificateSource::Missing(why), MachineState::NewKey { .. }) =
+    if let (CertificateSource::Missing(why), MachineState::NewKey) =
         (&facts.certificates, &facts.machine)
     {
         notes.push(format!("{}, unless they are on the machine", why.message));

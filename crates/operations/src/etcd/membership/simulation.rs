@@ -2,14 +2,14 @@
 //! stand still, answers get lost, other members die for a while, the new machine loses its disk. The plan, the judgements, the engine and the
 //! record are the real ones; the cluster, its lock and the machine are a model; time is virtual.
 
-use super::facts::{DataDirState, ReplaceIntent};
+use super::facts::{DataDirState, MembershipIntent};
 use super::plan::model_tests::{EtcdModel, ModelMember};
-use super::plan::{ReplaceAction, ReplaceOverrides, ReplacePlan, plan};
+use super::plan::{MembershipOverrides, MembershipPlan, plan};
 use super::step_rules;
 use super::steps;
 use crate::engine::{self, OperationStep, StepCheck, StepFailure};
 use futures::future::BoxFuture;
-use kopsrun_cluster::{ClusterView, ObservedMember};
+use kopsrun_cluster::ClusterView;
 use kopsrun_journal::{
     self, EventSink, NullSink, PlannedStep, QuorumTolerance, RecordedRun, RunEnd, RunEvent, RunMeta,
 };
@@ -109,8 +109,8 @@ impl SimulatedWorld {
     fn change(
         &mut self,
         who: &str,
-        action: ReplaceAction,
-        plan: &ReplacePlan,
+        action: &str,
+        plan: &MembershipPlan,
     ) -> Result<(), StepFailure> {
         if !self.has_quorum() {
             return Err(StepFailure::new("etcdserver: request timed out"));
@@ -119,27 +119,27 @@ impl SimulatedWorld {
         let at_home = peers.iter().find(|peer| peer.host == 3);
         let old = plan.old.as_ref().map(|old| old.id);
         match action {
-            ReplaceAction::Remove if !peers.iter().any(|peer| Some(peer.id) == old) => {
+            "remove-member" if !peers.iter().any(|peer| Some(peer.id) == old) => {
                 return Ok(());
             }
-            ReplaceAction::Remove => assert!(
+            "remove-member" => assert!(
                 !at_home.is_some_and(|peer| Some(peer.id) == old && peer.alive && !peer.learner),
                 "a healthy member is removed"
             ),
-            ReplaceAction::AddLearner if at_home.is_some() => {
+            "add-learner" if at_home.is_some() => {
                 return Err(StepFailure::new("Peer URLs already exists"));
             }
-            ReplaceAction::AddLearner if peers.iter().any(|peer| !peer.alive) => {
+            "add-learner" if peers.iter().any(|peer| !peer.alive) => {
                 return Err(StepFailure::new("unhealthy cluster"));
             }
-            ReplaceAction::Promote if at_home.is_none_or(|peer| !peer.alive) => {
+            "promote" if at_home.is_none_or(|peer| !peer.alive) => {
                 return Err(StepFailure::new(
                     "can only promote a learner member which is in sync with leader",
                 ));
             }
             _ => {}
         }
-        self.history.push(format!("{who}: {action:?}"));
+        self.history.push(format!("{who}: {action}"));
         self.model.carry_out(action, plan, false);
         assert!(self.has_quorum(), "the quorum is lost by a change");
         Ok(())
@@ -205,9 +205,9 @@ impl SimulatedWorld {
 struct SimulatedStep {
     world: SharedWorld,
     run: String,
-    plan: Arc<ReplacePlan>,
-    id: String,
-    action: ReplaceAction,
+    plan: Arc<MembershipPlan>,
+    action: &'static str,
+    is_final: bool,
     after: QuorumTolerance,
 }
 
@@ -236,69 +236,51 @@ impl SimulatedStep {
             false => StepCheck::Needed,
         };
         Ok(match self.action {
-            ReplaceAction::Fence => {
-                step_rules::check_fence("node3", (model.running, model.data), view, member)
-            }
-            ReplaceAction::Certify => done(model.certified),
-            ReplaceAction::Remove => {
-                let old = view.members.iter().find(|seen: &&ObservedMember| {
-                    self.plan
-                        .old
-                        .as_ref()
-                        .is_some_and(|old| old.id == seen.member.id)
-                });
-                match old {
-                    None => done(true),
-                    Some(old) => {
-                        let fenced = step_rules::check_fence(
-                            "node3",
-                            (model.running, model.data),
-                            view,
-                            member,
-                        );
-                        match step_rules::removal("node3", self.plan.branch, view, old) {
-                            Err(why) => StepCheck::Blocked(why),
-                            Ok(()) if matches!(fenced, StepCheck::Done(_)) => StepCheck::Needed,
-                            Ok(()) => StepCheck::Blocked(StepFailure::new(
-                                "an earlier etcd has appeared again",
-                            )),
-                        }
-                    }
-                }
-            }
-            ReplaceAction::AddLearner => done(new.is_some()),
-            ReplaceAction::Start => match new {
+            "fence" => step_rules::check_fence("node3", (model.running, model.data), view, member),
+            "certificates" => done(model.certified),
+            "remove-member" => done(!model.peers.iter().any(|peer| self.is_old(peer))),
+            "add-learner" => done(new.is_some()),
+            "start" => match new {
                 None => StepCheck::Blocked(StepFailure::new(
                     "the new member is not in the list any more",
                 )),
                 Some(new) => done(new.started && new.alive),
             },
-            ReplaceAction::CatchUp => done(new.is_some_and(|new| new.alive)),
-            ReplaceAction::Promote => match new {
+            "catch-up" => done(new.is_some_and(|new| new.alive)),
+            "promote" => match new {
                 None => StepCheck::Blocked(StepFailure::new(
                     "the new member is not in the list any more",
                 )),
                 Some(new) => done(!new.learner),
             },
-            ReplaceAction::Verify => {
-                match model.peers.iter().all(|peer| peer.alive && !peer.learner) {
-                    true => StepCheck::Done("all are well".to_owned()),
-                    false => StepCheck::Needed,
-                }
-            }
-            ReplaceAction::ConfirmHostKey
-            | ReplaceAction::Prepare
-            | ReplaceAction::MoveLeader
-            | ReplaceAction::Retire => done(true),
+            "verify" => match model.peers.iter().all(|peer| peer.alive && !peer.learner) {
+                true => StepCheck::Done("all are well".to_owned()),
+                false => StepCheck::Needed,
+            },
+            _ => done(true),
         })
+    }
+
+    /// As `check_removal` of the real step.
+    fn check_removal(&self) -> Result<(), StepFailure> {
+        let world = self.world.lock_world();
+        let (model, view) = (&world.model, world.model.facts().view);
+        let Some(old) = self.plan.old.as_ref().and_then(|old| view.by_id(old.id)) else {
+            return Ok(());
+        };
+        step_rules::removal("node3", self.plan.branch, &view, old)?;
+        match step_rules::check_fence("node3", (model.running, model.data), &view, None) {
+            StepCheck::Done(_) => Ok(()),
+            _ => Err(StepFailure::new("an earlier etcd has appeared again")),
+        }
     }
 
     async fn act(&self) -> Result<(), StepFailure> {
         let id = &self.run;
-        let members = matches!(
-            self.action,
-            ReplaceAction::Remove | ReplaceAction::AddLearner | ReplaceAction::Promote
-        );
+        let members = matches!(self.action, "remove-member" | "add-learner" | "promote");
+        if self.action == "remove-member" {
+            self.check_removal()?;
+        }
         if members {
             self.world.lock(id, None)?;
         }
@@ -312,7 +294,7 @@ impl SimulatedStep {
             let mut world = self.world.lock_world();
             match self.action {
                 _ if members => world.change(id, self.action, &self.plan)?,
-                ReplaceAction::Start => {
+                "start" => {
                     let there = world
                         .model
                         .peers
@@ -331,7 +313,7 @@ impl SimulatedStep {
                     let half = lost && fate == 2;
                     world.model.carry_out(self.action, &self.plan, half);
                 }
-                ReplaceAction::CatchUp | ReplaceAction::Verify => {}
+                "catch-up" | "verify" => {}
                 action => world.model.carry_out(action, &self.plan, fate == 2),
             }
         }
@@ -348,7 +330,7 @@ impl SimulatedStep {
         let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
         let voter = |peer: &ModelMember| peer.host == 3 && !peer.learner && !self.is_old(peer);
         match self.action {
-            ReplaceAction::AddLearner => world.model.peers.retain(|peer| !learner(peer)),
+            "add-learner" => world.model.peers.retain(|peer| !learner(peer)),
             _ if world.model.peers.iter().any(voter) => {}
             _ => {
                 (world.model.running, world.model.data) = (false, DataDirState::None);
@@ -365,11 +347,11 @@ impl SimulatedStep {
 
 impl OperationStep for SimulatedStep {
     fn id(&self) -> &str {
-        &self.id
+        self.action
     }
 
     fn title(&self) -> String {
-        format!("{:?}", self.action)
+        self.action.to_owned()
     }
 
     fn sentence(&self) -> String {
@@ -381,9 +363,7 @@ impl OperationStep for SimulatedStep {
     }
 
     fn point_of_no_return(&self) -> bool {
-        steps::step(self.action, &steps::StepNames::default())
-            .planned
-            .point_of_no_return
+        self.is_final
     }
 
     fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
@@ -398,11 +378,7 @@ impl OperationStep for SimulatedStep {
     }
 
     fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
-        matches!(
-            self.action,
-            ReplaceAction::AddLearner | ReplaceAction::Start
-        )
-        .then(|| {
+        matches!(self.action, "add-learner" | "start").then(|| {
             Box::pin(async {
                 self.take_back();
                 Ok(String::new())
@@ -417,8 +393,8 @@ struct SimulatedOperator {
     name: &'static str,
     /// Where runs are recorded, in some of the histories: to write and read them takes most of the time.
     runs: Option<PathBuf>,
-    intent: Option<ReplaceIntent>,
-    overrides: ReplaceOverrides,
+    intent: Option<MembershipIntent>,
+    overrides: MembershipOverrides,
     typed: usize,
 }
 
@@ -489,10 +465,10 @@ impl SimulatedOperator {
                 world: self.world.clone(),
                 run: run.to_owned(),
                 plan: Arc::clone(&plan),
-                id: steps::step(planned.action, &steps::StepNames::default())
+                is_final: (planned.step.define)(&steps::StepNames::default())
                     .planned
-                    .id,
-                action: planned.action,
+                    .point_of_no_return,
+                action: planned.step.id,
                 after: planned.after,
             }) as Box<dyn OperationStep>
         });
@@ -555,9 +531,9 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
             name,
             runs: seed.is_multiple_of(20).then(|| directory.join(name)),
             intent: None,
-            overrides: ReplaceOverrides {
+            overrides: MembershipOverrides {
                 discard_data: seed.is_multiple_of(2),
-                ..ReplaceOverrides::default()
+                ..MembershipOverrides::default()
             },
             typed: 0,
         };

@@ -1,30 +1,36 @@
 //! The machine gets what the other members have.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::membership::membership_context::MembershipContext;
 use crate::node::copy_binary;
-use crate::node::replace::replace_context::ReplaceContext;
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::JoinName;
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "prepare",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence =
         format!("on {home}: etcd, settings and service as on the other members, not started");
-    StepDefinition::new("prepare", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Prepare the machine of {home}"))
         .sentence(sentence)
 }
 
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.missing_prerequisite().await? {
         None => StepCheck::Done("program, settings and service are in place".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     let look = work.inspect_target().await?;
     let mut more = Vec::new();
     if work.lacks_program(&look) {
@@ -38,7 +44,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
-async fn install_binaries(work: &ReplaceContext) -> Result<String, StepFailure> {
+async fn install_binaries(work: &MembershipContext) -> Result<String, StepFailure> {
     let fits = copy_binary::check_same_architecture(&work.template_remote, &work.remote).await;
     fits.map_err(|why| {
         why.hint("install the same version of etcd there, or name it: -e etcd_binary=PATH")

@@ -1,22 +1,28 @@
 //! The etcd of the removed member ends.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::facts::{DataDirState, ReplaceStrategy};
-use crate::node::replace::inspect_machine;
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::facts::{DataDirState, MembershipOrder};
+use crate::etcd::membership::inspect_machine;
+use crate::etcd::membership::membership_context::MembershipContext;
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "retire",
+    foresee: |_| StepForecast::Needed,
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { node, .. } = names;
     let sentence = format!("on {node}: stop etcd, move its data aside");
-    StepDefinition::new("retire", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Stop the removed etcd on {node}"))
         .sentence(sentence)
 }
 
 /// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(remote) = &work.old_remote else {
         return Ok(StepCheck::Done(format!(
             "{} can't be reached; its member is removed, so its etcd can't take part any more",
@@ -50,9 +56,9 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     assert!(
-        work.branch == ReplaceStrategy::LearnerFirst,
+        work.branch == MembershipOrder::LearnerFirst,
         "only a member elsewhere is retired"
     );
     work.run_playbook_tag(&work.node.host, "fence", &[]).await

@@ -1,31 +1,32 @@
 //! Facts, read now from hosts and cluster. Nothing is changed here, except that a confirmed host key is written down.
 
-use super::ReplaceOptions;
+use super::MembershipRequest;
 use super::facts::{
-    CertificateSource, HostsByMember, MachineState, MemberHost, ReplaceFacts, ReplaceIntent,
+    CertificateSource, HostsByMember, MachineState, MemberHost, MembershipFacts, MembershipIntent,
 };
 use super::inspect_machine;
 use super::issue_certificates;
 use super::member_settings::{self, address};
+use super::membership_context::TemplateMember;
 use super::plan::quorum_lost;
-use super::replace_context::TemplateMember;
 use crate::certs::etcd_member_certs;
 use crate::checks::cluster_identity;
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::GROUP;
 use crate::etcd::etcd_service::{EtcdService, no_kubelet};
 use crate::etcd::stored_data;
 use crate::node;
-use crate::node::add;
-use futures::future::join_all;
+use crate::node::host_key::{self, UnconfirmedKey};
+use crate::node::{add, replace};
+use futures::future::{join, join_all};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{ArchivedHost, BackupSet};
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
-use kopsrun_connection::LinkError;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent, RunState};
+use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -33,8 +34,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The group of the inventory whose hosts run etcd.
-pub const GROUP: &str = "etcd";
 /// How long the voters may take to elect a leader; etcd's own time limit for an election is a tenth of it.
 const ELECTION: Duration = Duration::from_secs(15);
 
@@ -45,7 +44,7 @@ pub(super) struct ClusterAccess {
     /// Hosts that couldn't be entered.
     pub(super) closed: BTreeMap<String, StepFailure>,
     /// The new machine shows a key that nobody has confirmed.
-    new_key: Option<MachineState>,
+    pub(super) new_key: Option<UnconfirmedKey>,
     /// The host, if the machine of the new member has settings of etcd for an address that it has no more.
     pub(super) moved: Option<String>,
 }
@@ -53,7 +52,7 @@ pub(super) struct ClusterAccess {
 /// Connect to all hosts of the group and to the new machine.
 pub(super) async fn connect(
     site: &ClusterSite,
-    options: &ReplaceOptions,
+    options: &MembershipRequest,
     run: &RecordedRun,
 ) -> Result<ClusterAccess, StepFailure> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
@@ -78,23 +77,14 @@ pub(super) async fn connect(
             names.push(name);
         }
     }
-    let mut new_key = None;
-    let mut remotes = BTreeMap::new();
-    let mut closed: BTreeMap<String, StepFailure> = BTreeMap::new();
-    let connected = join_all(names.iter().map(|name| site.host(name))).await;
-    for (name, result) in names.into_iter().zip(connected) {
-        let result = match result {
-            Err(LinkFailure::Link(error)) if name == options.target_host() && about_key(&error) => {
-                match host_key(site, options, run, &name).await? {
-                    None => site.host(&name).await,
-                    Some(machine) => {
-                        new_key = Some(machine);
-                        Err(LinkFailure::Link(error))
-                    }
-                }
-            }
-            other => other,
-        };
+    let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
+    // Side by side: a host that is down costs its timeout once.
+    let (home, accepts) = (options.target_host(), options.accept_new_host_key);
+    let others = names.iter().filter(|name| *name != home);
+    let others = join_all(others.map(async |name| (name.clone(), site.host(name).await)));
+    let (entered, others) = join(host_key::enter(site, run, home, accepts), others).await;
+    let (entered, new_key) = entered?;
+    for (name, result) in others.into_iter().chain([(home.to_owned(), entered)]) {
         match result {
             Ok(remote) => drop(remotes.insert(name, remote)),
             Err(why) => drop(closed.insert(name, why.into())),
@@ -111,7 +101,6 @@ pub(super) async fn connect(
         }
         failure
     })?;
-    let home = options.target_host();
     let mut moved = None;
     if let Some((gate, remote)) = etcd
         .gates()
@@ -128,114 +117,6 @@ pub(super) async fn connect(
         closed,
         new_key,
     })
-}
-
-/// Enter the machine of a node that is nothing to etcd, and have its key confirmed where it is new.
-pub(super) async fn confirm_key(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    run: &RecordedRun,
-) -> Result<(), StepFailure> {
-    let home = options.target_host();
-    match site.host(home).await {
-        Err(LinkFailure::Link(error)) if about_key(&error) => {
-            match host_key(site, options, run, home).await? {
-                Some(MachineState::NewKey { shown, expected }) => {
-                    Err(unconfirmed_host_key(home, &shown, &expected))
-                }
-                _ => Ok(()),
-            }
-        }
-        _ => Ok(()),
-    }
-}
-
-fn about_key(error: &LinkError) -> bool {
-    matches!(
-        error,
-        LinkError::HostKeyChanged { .. } | LinkError::UnknownHostKey { .. }
-    )
-}
-
-/// Show the machine's key and write it down when it is confirmed: by a flag, by the inventory or by the person.
-async fn host_key(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    run: &RecordedRun,
-    name: &str,
-) -> Result<Option<MachineState>, StepFailure> {
-    let target = (site.target)(name)?;
-    let key = kopsrun_connection::scan_host_key(&target, &site.pool).await?;
-    let expected: Vec<String> = match &key.verdict {
-        kopsrun_connection::HostKeyVerdict::Known => return Ok(None),
-        kopsrun_connection::HostKeyVerdict::Revoked => {
-            return Err(StepFailure::new(format!(
-                "{name} shows a host key that is revoked: {}",
-                key.fingerprint
-            ))
-            .hint("don't connect: make new host keys on the machine's console"));
-        }
-        kopsrun_connection::HostKeyVerdict::Unknown => Vec::new(),
-        kopsrun_connection::HostKeyVerdict::Changed(known) => {
-            known.iter().map(|k| k.fingerprint.clone()).collect()
-        }
-    };
-    let pinned = (site.variable)(name, "kopsrun_host_key");
-    let shown = format!("{} {}", key.algorithm, key.fingerprint);
-    let by = if options.accept_new_host_key {
-        "--accept-new-host-key"
-    } else if pinned.as_deref() == Some(key.fingerprint.as_str()) {
-        "the inventory (kopsrun_host_key)"
-    } else if options.plan_only {
-        return Ok(Some(MachineState::NewKey { shown, expected }));
-    } else {
-        let details = vec![
-            format!("the machine at {} shows the host key  {shown}", key.name),
-            match expected.as_slice() {
-                [] => "no key was known for it".to_owned(),
-                known => format!(
-                    "known was                               {}",
-                    known.join(", ")
-                ),
-            },
-            "compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub"
-                .to_owned(),
-        ];
-        let asked = site
-            .confirm(format!("Is this the new machine of {name}?"), details)
-            .await;
-        if !asked {
-            return Err(unconfirmed_host_key(name, &shown, &expected));
-        }
-        "the operator"
-    };
-    kopsrun_connection::replace_known_host(&target, &key)?;
-    run.emit(RunEvent::Note {
-        level: MessageLevel::Info,
-        text: format!(
-            "new host key {shown} confirmed by {by}{}",
-            match expected.as_slice() {
-                [] => String::new(),
-                known => format!("; known was {}", known.join(", ")),
-            }
-        ),
-        host: Some(name.to_owned()),
-    });
-    Ok(None)
-}
-
-fn unconfirmed_host_key(name: &str, shown: &str, expected: &[String]) -> StepFailure {
-    let known = match expected {
-        [] => "no key was known".to_owned(),
-        known => format!("known was {}", known.join(", ")),
-    };
-    StepFailure::new(format!(
-        "the machine of {name} shows a host key that nobody has confirmed: {shown}; {known}"
-    ))
-    .hint("compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub")
-    .hint(format!(
-        "it is the new machine? --accept-new-host-key {name}"
-    ))
 }
 
 /// Returns when a majority answers. An election is waited for: the death of the leader, which may be why we were called,
@@ -279,7 +160,7 @@ impl ClusterAccess {
     pub(super) async fn template_member(
         &self,
         view: &ClusterView,
-        options: &ReplaceOptions,
+        options: &MembershipRequest,
     ) -> Result<(TemplateMember, RemoteHost), StepFailure> {
         let healthy = |settings: &EtcdSettings| {
             let urls = settings.client_urls();
@@ -421,11 +302,11 @@ impl ClusterAccess {
     pub(super) async fn machine(
         &self,
         site: &ClusterSite,
-        options: &ReplaceOptions,
+        options: &MembershipRequest,
         template_member: &TemplateMember,
     ) -> MachineState {
-        if let Some(machine) = &self.new_key {
-            return machine.clone();
+        if self.new_key.is_some() {
+            return MachineState::NewKey;
         }
         let Some(remote) = self.remotes.get(options.target_host()) else {
             let why = self.closed.get(options.target_host()).cloned();
@@ -628,16 +509,16 @@ fn missing_certificates(
 fn find_earlier_intent(
     root: &Path,
     me: &RecordedRun,
-    options: &ReplaceOptions,
-) -> Option<ReplaceIntent> {
+    options: &MembershipRequest,
+) -> Option<MembershipIntent> {
     let runs = kopsrun_journal::list(root).ok()?;
     let intents = runs
         .iter()
         .rev()
-        .filter(|r| run_identity::is_try(&r.meta, &[super::COMMAND, add::COMMAND], me))
+        .filter(|r| run_identity::is_try(&r.meta, &[replace::COMMAND, add::COMMAND], me))
         .filter_map(|r| {
             let text = std::fs::read(root.entry(&r.meta.id).join(super::INTENT)).ok()?;
-            Some((r, serde_json::from_slice::<ReplaceIntent>(&text).ok()?))
+            Some((r, serde_json::from_slice::<MembershipIntent>(&text).ok()?))
         })
         .find(|(_, intent)| intent.node == options.node);
     let (run, intent) = intents?;
@@ -647,10 +528,18 @@ fn find_earlier_intent(
 /// All facts, with what the steps need besides.
 pub(super) async fn facts(
     site: &ClusterSite,
-    options: &ReplaceOptions,
+    options: &MembershipRequest,
     run: &RecordedRun,
     ground: &ClusterAccess,
-) -> Result<(ReplaceFacts, TemplateMember, RemoteHost, Option<BackupSet>), StepFailure> {
+) -> Result<
+    (
+        MembershipFacts,
+        TemplateMember,
+        RemoteHost,
+        Option<BackupSet>,
+    ),
+    StepFailure,
+> {
     let (view, term_stable) = view(&ground.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let node = ground.place(site, &options.node, &members)?;
@@ -675,7 +564,7 @@ pub(super) async fn facts(
     let (certificates, set) = ground
         .certificates(site, &home, &template_member, &remote, earlier.is_some())
         .await?;
-    let facts = ReplaceFacts {
+    let facts = MembershipFacts {
         static_pod: template_member.service.pod,
         earlier,
         node,

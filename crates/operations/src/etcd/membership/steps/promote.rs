@@ -1,20 +1,27 @@
 //! A voter is only taken away again by a removal that has to be judged anew.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::membership_context::MembershipContext;
+use kopsrun_cluster::etcd::quorum::MembershipChange;
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "promote",
+    foresee: |input| StepForecast::Changes(MembershipChange::Promote).unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence = format!("make {home} a voter");
-    StepDefinition::new("promote", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Promote {home} to a voter"))
         .sentence(sentence)
         .point_of_no_return()
 }
 
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.new_member().await? {
         Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
         Some(_) => StepCheck::Needed,
@@ -24,7 +31,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     work.verify_lock().await?;
     let new_node = work
         .new_member()

@@ -1,9 +1,9 @@
 //! The learner gets all data before it votes.
 
-use super::{BETWEEN, StepNames};
+use super::{BETWEEN, MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
 /// The learner is level when it is at most this many entries behind the leader…
@@ -13,15 +13,21 @@ const SAMPLES: u32 = 3;
 /// How long a learner may take without coming any nearer.
 const STALLED: Duration = Duration::from_secs(120);
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "catch-up",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence = format!("wait until {home} is level with the leader");
-    StepDefinition::new("catch-up", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Wait until {home} has caught up"))
         .sentence(sentence)
 }
 
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     for sample in 0..SAMPLES {
         match entries_behind(work).await {
             Ok(None) => return Ok(StepCheck::Done("it is a voter".to_owned())),
@@ -38,7 +44,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     )))
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     let begin = Instant::now();
     let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
     loop {
@@ -75,7 +81,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// Entries by which the newcomer is behind the leader; none: it is a voter already.
-async fn entries_behind(work: &ReplaceContext) -> Result<Option<u64>, StepFailure> {
+async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFailure> {
     let new_node = work
         .new_member()
         .await?

@@ -1,28 +1,38 @@
 //! From the machine, from a backup, or newly issued.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::membership::facts::CertificateSource;
+use crate::etcd::membership::issue_certificates;
+use crate::etcd::membership::membership_context::MembershipContext;
 use crate::node::add::credentials;
-use crate::node::replace::issue_certificates;
-use crate::node::replace::replace_context::ReplaceContext;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "certificates",
+    foresee: |input| {
+        StepForecast::Needed
+            .unless(input.is_promoted() || input.facts.certificates == CertificateSource::OnMachine)
+    },
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence =
         format!("on {home}: the member's own certificates, checked against the live authority");
-    StepDefinition::new("certificates", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!("Put the certificates of {home} in place"))
         .sentence(sentence)
 }
 
 /// Done: all files that the settings name are there, and those of the backup are as they were.
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if work.issues {
         let (shares, adoption) = issue_certificates::issue(
             &work.site,
@@ -67,7 +77,7 @@ async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
     )))
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     if work.issues {
         let (shares, adoption) = issue_certificates::issue(
             &work.site,
@@ -96,14 +106,14 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// Files that etcd's settings name.
-async fn files(work: &ReplaceContext) -> Result<BTreeSet<String>, StepFailure> {
+async fn files(work: &MembershipContext) -> Result<BTreeSet<String>, StepFailure> {
     let settings = work.environment().await?.into_iter();
     let files = settings.filter(|(name, path)| name.ends_with("_FILE") && !path.is_empty());
     Ok(files.map(|(_, path)| path).collect())
 }
 
 /// The directories of etcd's certificates.
-async fn directories(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
+async fn directories(work: &MembershipContext) -> Result<Vec<String>, StepFailure> {
     let files = files(work).await?;
     let above = files.iter().filter_map(|path| path.rsplit_once('/'));
     let above: BTreeSet<String> = above.map(|(dir, _)| dir.to_owned()).collect();
@@ -111,7 +121,7 @@ async fn directories(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> 
 }
 
 /// Of the files that etcd's settings name, those that the machine lacks.
-async fn absent(work: &ReplaceContext) -> Result<Vec<String>, StepFailure> {
+async fn absent(work: &MembershipContext) -> Result<Vec<String>, StepFailure> {
     let mut missing = Vec::new();
     for path in files(work).await? {
         if read(&work.remote, &path).await?.is_none() {

@@ -1,10 +1,10 @@
 //! A small model of cluster and machine: every plan is carried out step by step, stopped after each step and in the
 //! middle of it, and planned again from what is true then.
 
-use super::{ReplaceAction, ReplaceOverrides, ReplacePlan, plan};
-use crate::node::replace::facts::{
-    CertificateSource, DataDirState, HostsByMember, MachineState, MemberHost, ReplaceFacts,
-    ReplaceIntent, ReplaceStrategy,
+use super::{MembershipOverrides, MembershipPlan, plan};
+use crate::etcd::membership::facts::{
+    CertificateSource, DataDirState, HostsByMember, MachineState, MemberHost, MembershipFacts,
+    MembershipIntent, MembershipOrder,
 };
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
@@ -32,7 +32,7 @@ pub struct EtcdModel {
     pub data: DataDirState,
     pub certified: bool,
     /// Written down by the run that is interrupted.
-    pub intent: Option<ReplaceIntent>,
+    pub intent: Option<MembershipIntent>,
 }
 
 fn place(n: u64) -> MemberHost {
@@ -74,7 +74,7 @@ impl EtcdModel {
         }
     }
 
-    pub fn facts(&self) -> ReplaceFacts {
+    pub fn facts(&self) -> MembershipFacts {
         let seen = |p: &ModelMember| ObservedMember {
             member: EtcdMember {
                 id: p.id,
@@ -102,7 +102,7 @@ impl EtcdModel {
                 },
             },
         };
-        ReplaceFacts {
+        MembershipFacts {
             node: place(3),
             home: place(self.home),
             view: ClusterView {
@@ -141,25 +141,21 @@ impl EtcdModel {
     }
 
     /// What a step leaves behind; `half`: it was killed on the way.
-    pub fn carry_out(&mut self, action: ReplaceAction, plan: &ReplacePlan, half: bool) {
+    pub fn carry_out(&mut self, action: &str, plan: &MembershipPlan, half: bool) {
         let old = plan.old.as_ref().map(|m| m.id);
         match action {
-            ReplaceAction::Fence => {
+            "fence" => {
                 self.running = false;
                 if !half {
                     self.data = DataDirState::None;
                 }
             }
-            ReplaceAction::Certify => self.certified = !half,
-            ReplaceAction::MoveLeader => {
-                let other = self.peers.iter().find(|p| Some(p.id) != old && !p.learner);
-                self.leader = other.expect("another voter").id;
-            }
-            ReplaceAction::Remove if !half => {
+            "certificates" => self.certified = !half,
+            "remove-member" if !half => {
                 self.peers.retain(|p| Some(p.id) != old);
                 self.leader = self.peers[0].id;
             }
-            ReplaceAction::AddLearner if !half => {
+            "add-learner" if !half => {
                 self.next += 1;
                 let (id, host) = (self.next, self.home);
                 self.peers.push(ModelMember {
@@ -170,7 +166,7 @@ impl EtcdModel {
                     alive: false,
                 });
             }
-            ReplaceAction::Start => {
+            "start" => {
                 self.running = true;
                 let peer = self.new_member(old);
                 if half {
@@ -185,13 +181,13 @@ impl EtcdModel {
                     });
                 }
             }
-            ReplaceAction::Promote if !half => self.new_member(old).learner = false,
+            "promote" if !half => self.new_member(old).learner = false,
             _ => {}
         }
     }
 
     /// Carry out what is left to do; every state on the way is looked at.
-    fn finish(mut self, overrides: ReplaceOverrides, interruptions: u32, worst: &mut i64) {
+    fn finish(mut self, overrides: MembershipOverrides, interruptions: u32, worst: &mut i64) {
         let plan = plan(&self.facts(), overrides)
             .unwrap_or_else(|why| panic!("refused to go on: {why} {:?}\n{self:#?}", why.hints));
         self.intent = Some(plan.intent(&self.facts()));
@@ -199,11 +195,11 @@ impl EtcdModel {
             if interruptions > 0 {
                 for half in [false, true] {
                     let mut killed = self.clone();
-                    killed.carry_out(step.action, &plan, half);
+                    killed.carry_out(step.step.id, &plan, half);
                     killed.finish(overrides, interruptions - 1, worst);
                 }
             }
-            self.carry_out(step.action, &plan, false);
+            self.carry_out(step.step.id, &plan, false);
             *worst = self.tolerance().min(*worst);
             assert_eq!(
                 self.tolerance(),
@@ -233,8 +229,8 @@ impl EtcdModel {
 /// Run it without interruptions, and killed twice at any two moments.
 fn always_ends_well(
     model: &EtcdModel,
-    overrides: ReplaceOverrides,
-    branch: ReplaceStrategy,
+    overrides: MembershipOverrides,
+    branch: MembershipOrder,
     least: i64,
 ) {
     let first = plan(&model.facts(), overrides).expect("a plan");
@@ -250,14 +246,14 @@ fn always_ends_well(
 fn a_dead_member_comes_back_however_often_it_is_interrupted() {
     always_ends_well(
         &EtcdModel::new(3, 3, false),
-        ReplaceOverrides::default(),
-        ReplaceStrategy::RemoveFirst,
+        MembershipOverrides::default(),
+        MembershipOrder::RemoveFirst,
         0,
     );
     always_ends_well(
         &EtcdModel::new(5, 3, false),
-        ReplaceOverrides::default(),
-        ReplaceStrategy::RemoveFirst,
+        MembershipOverrides::default(),
+        MembershipOrder::RemoveFirst,
         1,
     );
 }
@@ -266,14 +262,14 @@ fn a_dead_member_comes_back_however_often_it_is_interrupted() {
 fn a_healthy_member_moves_however_often_it_is_interrupted() {
     always_ends_well(
         &EtcdModel::new(3, 6, true),
-        ReplaceOverrides::default(),
-        ReplaceStrategy::LearnerFirst,
+        MembershipOverrides::default(),
+        MembershipOrder::LearnerFirst,
         1,
     );
     always_ends_well(
         &EtcdModel::new(5, 6, true),
-        ReplaceOverrides::default(),
-        ReplaceStrategy::LearnerFirst,
+        MembershipOverrides::default(),
+        MembershipOrder::LearnerFirst,
         2,
     );
 }
@@ -282,28 +278,28 @@ fn a_healthy_member_moves_however_often_it_is_interrupted() {
 fn a_dead_member_moves_to_another_machine() {
     always_ends_well(
         &EtcdModel::new(3, 6, false),
-        ReplaceOverrides::default(),
-        ReplaceStrategy::RemoveFirst,
+        MembershipOverrides::default(),
+        MembershipOrder::RemoveFirst,
         0,
     );
 }
 
 #[test]
 fn a_member_is_set_up_anew_in_place_however_often_it_is_interrupted() {
-    let overrides = ReplaceOverrides {
+    let overrides = MembershipOverrides {
         in_place: true,
-        ..ReplaceOverrides::default()
+        ..MembershipOverrides::default()
     };
     always_ends_well(
         &EtcdModel::new(3, 3, true),
         overrides,
-        ReplaceStrategy::InPlace,
+        MembershipOrder::InPlace,
         0,
     );
     always_ends_well(
         &EtcdModel::new(5, 3, true),
         overrides,
-        ReplaceStrategy::InPlace,
+        MembershipOrder::InPlace,
         1,
     );
 }

@@ -1,15 +1,21 @@
 //! No earlier etcd can come back on the machine.
 
-use super::StepNames;
+use super::{MemberStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::replace_context::ReplaceContext;
-use crate::node::replace::step_rules;
+use crate::etcd::membership::membership_context::MembershipContext;
+use crate::etcd::membership::step_rules;
 
-pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "fence",
+    foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
+    define,
+};
+
+fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence = format!("on {home}: stop any earlier etcd, move its data aside");
-    StepDefinition::new("fence", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title(format!(
             "Make sure that no earlier etcd can come back on {home}"
         ))
@@ -17,7 +23,7 @@ pub(super) fn step(names: &StepNames) -> StepDefinition<ReplaceContext> {
 }
 
 /// Done: nothing of an earlier member runs or lies on the machine of the new one.
-pub(super) async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+pub(super) async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let look = work.inspect_target().await?;
     let view = work.etcd.cluster_view().await?;
     let new = work.new_member().await?;
@@ -30,6 +36,6 @@ pub(super) async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailur
     ))
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     work.run_playbook_tag(&work.home.host, "fence", &[]).await
 }

@@ -1,28 +1,34 @@
 //! The proof: all members serve the same data.
 
-use super::{BETWEEN, label};
+use super::{BETWEEN, MemberStep, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::node::replace::replace_context::ReplaceContext;
+use crate::etcd::membership::membership_context::MembershipContext;
 use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
 use std::time::{Duration, Instant};
 
 /// How long the cluster may take to be well again after the last change.
 const SETTLE: Duration = Duration::from_secs(60);
 
-pub(super) fn step() -> StepDefinition<ReplaceContext> {
+pub(super) const STEP: MemberStep = MemberStep {
+    id: "verify",
+    foresee: |_| StepForecast::Needed,
+    define,
+};
+
+fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
     let sentence = "all voters healthy, no learner, equal hashes at one revision, data still there";
-    StepDefinition::new("verify", check, run)
+    StepDefinition::new(STEP.id, check, run)
         .title("Verify the cluster")
         .sentence(sentence)
 }
 
-async fn check(work: &ReplaceContext) -> Result<StepCheck, StepFailure> {
+async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let verified = work.verified.get().cloned();
     Ok(verified.map_or(StepCheck::Needed, StepCheck::Done))
 }
 
-async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
+async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     let begin = Instant::now();
     loop {
         let judged = match work.etcd.cluster_view().await {
@@ -41,7 +47,7 @@ async fn run(work: &ReplaceContext) -> Result<(), StepFailure> {
 }
 
 /// Everything that has to be true in the end; the error names the first thing that isn't.
-async fn check_result(work: &ReplaceContext, view: &ClusterView) -> Result<String, StepFailure> {
+async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<String, StepFailure> {
     let no = |text: String| Err(StepFailure::new(text));
     let voters = view.voters();
     if view.stale {

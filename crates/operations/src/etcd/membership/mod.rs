@@ -1,0 +1,319 @@
+//! An etcd member joins, and the member that it replaces leaves: the part of `add-node` and `replace-node` that is about etcd.
+//! `remove-node` shares the step by which a member leaves.
+//!
+//! What can fail without the cluster noticing (the machine, its certificates) is done before the first member changes.
+
+mod collect_facts;
+mod facts;
+pub(crate) mod inspect_machine;
+mod issue_certificates;
+mod member_settings;
+mod membership_context;
+mod plan;
+#[cfg(test)]
+mod simulation;
+mod step_file;
+mod step_rules;
+mod steps;
+
+pub use facts::DataDirState;
+pub(crate) use steps::remove_member;
+
+use crate::checks::recent_backup;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver::{self, PlanPart, RunManner};
+use crate::engine::locks::{self, release};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::update_apiservers::UpdateApiServers;
+use crate::node::{self, replace};
+use facts::{CertificateSource, MachineState, MembershipFacts, MembershipOrder};
+use futures::future::BoxFuture;
+use kopsrun_cluster::ClusterLock;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::{PlannedStep, RecordedRun, RunEnd};
+use membership_context::MembershipContext;
+use plan::MembershipOverrides;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// The file of a run that says what it set out to do.
+const INTENT: &str = "intent.json";
+
+/// The change that an operation asks for.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MembershipRequest {
+    /// The host whose member is added or replaced.
+    pub(crate) node: String,
+    /// Another host that gets the new member.
+    pub(crate) with: Option<String>,
+    /// Nobody is replaced.
+    pub(crate) adds: bool,
+    pub(crate) in_place: bool,
+    pub(crate) discard_data: bool,
+    pub(crate) accept_new_host_key: bool,
+    /// How old a verified backup may be; none: there needn't be one.
+    pub(crate) backup_age: Option<Duration>,
+    pub(crate) manner: RunManner,
+}
+
+impl MembershipRequest {
+    /// Where the new member will live.
+    fn target_host(&self) -> &str {
+        self.with.as_deref().unwrap_or(&self.node)
+    }
+}
+
+/// The steps for the Kubernetes node, around those for its member.
+#[derive(Default)]
+pub(crate) struct NodeSteps {
+    pub(crate) before: PlanPart,
+    pub(crate) after: PlanPart,
+    /// When the API servers know the new member.
+    pub(crate) last: PlanPart,
+}
+
+/// Plans the [`NodeSteps`], where Kubernetes answers. The flag: the host key of the new machine is not confirmed, so only a plan is shown.
+pub(crate) type NodePlanner<'a> =
+    Box<dyn FnOnce(KubeClient, bool) -> BoxFuture<'a, Result<NodeSteps, StepFailure>> + Send + 'a>;
+
+/// Makes the change, or resumes it: both look at the live cluster and do what is missing.
+pub(crate) async fn run(
+    site: &ClusterSite,
+    options: &MembershipRequest,
+    course: (&Arc<RecordedRun>, &CancellationToken),
+    plan_node: NodePlanner<'_>,
+) -> Result<OperationReport, OperationStop> {
+    let (run, stop) = course;
+    let ground = collect_facts::connect(site, options, run).await?;
+    collect_facts::majority(site, &ground).await?;
+    let mark = locks::lock_value(run);
+    let lease = match options.manner.plan_only {
+        true => None,
+        false => Some(locks::lock_cluster(site, run, &ground.etcd, &mark).await?),
+    };
+    let lock = Arc::new(tokio::sync::Mutex::new(lease));
+    let result = run_locked(site, options, course, ground, (&lock, mark), plan_node).await;
+    release(lock.lock().await.take()).await;
+    result.map_err(|why| match (stop.is_cancelled(), why) {
+        (true, OperationStop::Refused(why)) => {
+            OperationStop::Refused(why.hint("it was interrupted; nothing was changed"))
+        }
+        (_, why) => why,
+    })
+}
+
+/// The steps before and after those of the member. `may_move`: its address changes.
+async fn node_steps(
+    site: &ClusterSite,
+    options: &MembershipRequest,
+    (ground, stop): (&collect_facts::ClusterAccess, &CancellationToken),
+    may_move: bool,
+    plan_node: NodePlanner<'_>,
+) -> Result<(PlanPart, PlanPart), StepFailure> {
+    let kube = match node::open_if_there(site).await {
+        Ok(Some(kube)) => kube,
+        Ok(None) => return Ok(Default::default()),
+        Err(why) => {
+            let note = format!(
+                "Kubernetes is left alone, because it doesn't answer: {}; once it does: kopsrun add-node {}",
+                why.message,
+                options.target_host()
+            );
+            return Ok((PlanPart::new(vec![note], Vec::new()), PlanPart::default()));
+        }
+    };
+    let steps = plan_node(kube, ground.new_key.is_some()).await?;
+    let servers = UpdateApiServers {
+        site: site.clone(),
+        etcd: Arc::clone(&ground.etcd),
+        without: options.with.as_ref().map(|_| options.node.clone()),
+        with: options.with.clone(),
+        stop: stop.clone(),
+    };
+    let is_needed = may_move || options.target_host() != options.node || options.adds;
+    let after = steps.after.ends_with(is_needed.then(|| servers.step()));
+    Ok((steps.before, after.followed_by(steps.last)))
+}
+
+/// With the cluster's lock in hand: look, decide, ask, do.
+async fn run_locked(
+    site: &ClusterSite,
+    options: &MembershipRequest,
+    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
+    ground: collect_facts::ClusterAccess,
+    (lock, mark): (&Arc<tokio::sync::Mutex<Option<ClusterLock>>>, String),
+    plan_node: NodePlanner<'_>,
+) -> Result<OperationReport, OperationStop> {
+    let (facts, template_member, template_remote, set) =
+        collect_facts::facts(site, options, run, &ground).await?;
+    let mut overrides = MembershipOverrides {
+        in_place: options.in_place,
+        discard_data: options.discard_data,
+        adds: options.adds,
+    };
+    // Its own data are of a member that nobody can reach any more. Other data aren't meant.
+    overrides.discard_data |= ground.moved.as_ref() == Some(&options.node)
+        && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
+            if identity.cluster == facts.view.cluster_id);
+    // A healthy member stays where only its node is missing.
+    let is_healthy = facts
+        .view
+        .members
+        .iter()
+        .any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url));
+    overrides.adds |= is_healthy
+        && options.with.is_none()
+        && !options.in_place
+        && replace::lacks_node(site, &options.node).await;
+    let next = next_steps(options, &facts);
+    let mut plan = plan::plan(&facts, overrides)?;
+    // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
+    if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
+        && let Some(limit) = options.backup_age
+    {
+        let set = recent_backup::require_recent_backup(site, limit).await?;
+        plan.notes
+            .push(format!("the backup {set} is proven and fresh"));
+    }
+    // What an earlier run has removed can't be asked for its address.
+    let may_move = plan.old.as_ref().map_or(facts.earlier.is_some(), |old| {
+        !old.peer_urls.contains(&facts.home.peer_url)
+    });
+    let (machine, node) = node_steps(site, options, (&ground, stop), may_move, plan_node).await?;
+    let names = steps::StepNames {
+        node: facts.node.host.clone(),
+        home: facts.home.host.clone(),
+        address: facts.home.peer_url.clone(),
+    };
+    let title = title(options);
+    let definitions = || {
+        plan.steps
+            .iter()
+            .map(|one| (one, (one.step.define)(&names)))
+    };
+    let planned = definitions().map(|(one, step)| PlannedStep {
+        done: one.done,
+        tolerance: Some(one.after),
+        ..step.planned
+    });
+    let mut member = PlanPart {
+        planned: planned.collect(),
+        ..PlanPart::default()
+    }
+    .with_intent_file(INTENT, &plan.intent(&facts));
+    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
+    let is_voter = plan.new.as_ref().is_some_and(|new| !new.learner);
+    let whole = |member| {
+        let first = machine.followed_by(member);
+        let key = ground.new_key.as_ref().map(|key| key.plan_part());
+        PlanPart::new(plan.notes.clone(), Vec::new())
+            .followed_by(key.unwrap_or_default())
+            .followed_by(if is_voter {
+                first.without_undo()
+            } else {
+                first
+            })
+            .followed_by(node)
+    };
+    let manner = options.manner;
+    let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
+        // A plan can be shown before the machine's key is confirmed.
+        driver::show_and_confirm(site, run, title, &whole(member), manner).await?;
+        return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
+    };
+    let old_remote = (options.target_host() != options.node)
+        .then(|| ground.remotes.get(&options.node).cloned())
+        .flatten();
+    let work = Arc::new(MembershipContext {
+        site: site.clone(),
+        run: Arc::clone(run),
+        etcd: Arc::clone(&ground.etcd),
+        branch: plan.branch,
+        issues: matches!(facts.certificates, CertificateSource::New(_)),
+        old: plan.old.clone(),
+        voters: plan.steps.last().map_or(0, |s| s.after.voters),
+        node: facts.node,
+        home: facts.home,
+        remote,
+        old_remote,
+        template_remote,
+        template_member,
+        set,
+        lock: Arc::clone(lock),
+        mark,
+        verified: std::sync::OnceLock::new(),
+        stop: stop.clone(),
+    });
+    member.steps = definitions()
+        .map(|(_, step)| step.bind_context(&work))
+        .collect();
+    work.check_step_file().await?;
+    let mut ended = driver::plan_confirm_run(site, run, title, whole(member), manner, stop).await?;
+    if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
+        failure.hints.push(describe_state(&work).await);
+    }
+    if ended.end == RunEnd::Done {
+        node::forget_facts(site, &work.home.host, run);
+    }
+    let done = (work.verified.get().cloned().unwrap_or_default(), next);
+    Ok(driver::report(
+        run,
+        ended,
+        done,
+        "the members are as they were",
+    ))
+}
+
+/// What is left for the person when it is done.
+fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<String> {
+    let mut next = Vec::from_iter(options.with.iter().map(|new| {
+        format!(
+            "in the inventory, put {new} into the groups of {0}, and take {0} out",
+            options.node
+        )
+    }));
+    let mut versions = facts.view.members.iter().filter_map(|seen| {
+        seen.status
+            .as_ref()?
+            .version
+            .strip_prefix("3.5.")?
+            .parse::<u32>()
+            .ok()
+    });
+    if versions.any(|patch| (1..20).contains(&patch)) {
+        next.push("this etcd stores a promoted member as a learner (etcd#19557); reach 3.6 only through 3.5.32: kopsrun etcd upgrade".to_owned());
+    }
+    next
+}
+
+fn title(options: &MembershipRequest) -> String {
+    let (node, home) = (&options.node, options.target_host());
+    match home == node {
+        true if options.adds => format!("Add {node} as a member of etcd"),
+        true => format!("Replace the etcd member of {node}"),
+        false => format!("Replace the etcd member of {node} by one on {home}"),
+    }
+}
+
+async fn describe_state(work: &MembershipContext) -> String {
+    match work.etcd.cluster_view().await {
+        Ok(view) => {
+            let voters = view.voters();
+            let home = match work.home.find(view.members.iter().map(|s| &s.member)) {
+                None => format!("{} has no member", work.home.host),
+                Some(m) if m.learner => format!("{} is a learner", work.home.host),
+                Some(_) => format!("{} is a voter", work.home.host),
+            };
+            format!(
+                "now: {home}; {} voters, {} healthy, {} needed, {} more may fail",
+                voters.total,
+                voters.healthy,
+                voters.quorum(),
+                voters.tolerance()
+            )
+        }
+        Err(error) => format!("the cluster can't be looked at now: {error}"),
+    }
+}

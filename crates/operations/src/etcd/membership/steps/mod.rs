@@ -1,0 +1,94 @@
+//! One file a step. A member joins by two lists of steps and leaves by one; a replacement is these lists in one of three orders.
+
+mod add_learner;
+mod catch_up;
+mod certificates;
+mod fence;
+mod prepare;
+mod promote;
+pub(crate) mod remove_member;
+mod retire;
+mod start;
+mod verify;
+
+use super::facts::{MembershipFacts, MembershipOrder};
+use super::membership_context::MembershipContext;
+use crate::engine::step::StepDefinition;
+use kopsrun_cluster::etcd::quorum::MembershipChange;
+use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
+use std::time::Duration;
+
+/// The cluster notices nothing of these.
+const PREPARE: &[MemberStep] = &[fence::STEP, prepare::STEP, certificates::STEP];
+const JOIN: &[MemberStep] = &[
+    add_learner::STEP,
+    start::STEP,
+    catch_up::STEP,
+    promote::STEP,
+];
+const LEAVE: &[MemberStep] = &[remove_member::STEP];
+
+pub(super) fn in_order(order: MembershipOrder) -> Vec<MemberStep> {
+    match order {
+        MembershipOrder::RemoveFirst => [PREPARE, LEAVE, JOIN, &[verify::STEP]],
+        MembershipOrder::LearnerFirst => [PREPARE, JOIN, LEAVE, &[retire::STEP, verify::STEP]],
+        MembershipOrder::InPlace => [LEAVE, PREPARE, JOIN, &[verify::STEP]],
+    }
+    .concat()
+}
+
+/// A step as the plan knows it, before any host is connected.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MemberStep {
+    pub(super) id: &'static str,
+    pub(super) foresee: fn(&PlanInput<'_>) -> StepForecast,
+    pub(super) define: fn(&StepNames) -> StepDefinition<MembershipContext>,
+}
+
+/// What the facts say about a step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StepForecast {
+    /// It has no place in this plan.
+    Omitted,
+    Done,
+    Needed,
+    /// It is needed, and changes the member list.
+    Changes(MembershipChange),
+}
+
+impl StepForecast {
+    fn unless(self, is_done: bool) -> Self {
+        if is_done { Self::Done } else { self }
+    }
+}
+
+pub(super) struct PlanInput<'a> {
+    pub(super) facts: &'a MembershipFacts,
+    /// The member that leaves, while it is in the list.
+    pub(super) old: Option<&'a ObservedMember>,
+    /// The new member as far as it exists already.
+    pub(super) new: Option<&'a EtcdMember>,
+    /// Nobody is replaced.
+    pub(super) adds: bool,
+}
+
+impl PlanInput<'_> {
+    fn is_promoted(&self) -> bool {
+        self.new.is_some_and(|member| !member.learner)
+    }
+}
+
+/// The names that titles need; known before anything is connected.
+#[derive(Debug, Default)]
+pub(super) struct StepNames {
+    pub(super) node: String,
+    pub(super) home: String,
+    pub(super) address: String,
+}
+
+const BETWEEN: Duration = Duration::from_millis(100);
+
+fn label(view: &ClusterView, id: u64) -> String {
+    view.by_id(id)
+        .map_or_else(|| format!("{id:x}"), |s| s.member.label().to_owned())
+}
