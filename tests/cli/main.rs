@@ -17,4 +17,5 @@ mod stored;
 mod stores;
 mod terminal;
 mod tidy;
+mod words;
 mod wrong_inputs;

@@ -484,7 +484,7 @@ fn succeeded_steps(run: &Path) -> Vec<(String, Value)> {
 }
 
 /// What a run has recorded so far.
-fn events(run: &Path) -> Vec<Value> {
+pub fn events(run: &Path) -> Vec<Value> {
     let text = fs::read_to_string(run.join("events.jsonl")).unwrap_or_default();
     let lines = text.lines().map(serde_json::from_str);
     lines.filter_map(Result::ok).collect()
