@@ -266,7 +266,8 @@ fn restore(cell: MatrixCell) {
         cell.carry_out(&format!("{line} --fenced node3"), 0);
         cell.power_on("node3");
         lab.follow_hint(
-            lab.kopsrun(&["recover"]).says(5, &["another etcd cluster"]),
+            lab.kopsrun(&["recover"])
+                .says(5, &["a different etcd cluster"]),
             "replace-node",
         );
     } else {
@@ -484,13 +485,18 @@ fn the_address_of_kube_vip_moves_before_its_node_leaves() {
         .until("node3 has the address", || holds("node3"));
     // The stand-in sends no gratuitous ARP, so the worker forgets its neighbours quickly.
     lab.sh("node4", r"systemd-run -q sh -c 'while sleep 1; do ip neigh flush to 10.99.0.200; done'
-        sed -i 's|server: .*|server: https://10.99.0.200:6443\n    tls-server-name: kubernetes|' /etc/kubernetes/kubelet.conf; systemctl restart kubelet");
+        sed -i.own 's|server: .*|server: https://10.99.0.200:6443\n    tls-server-name: kubernetes|' /etc/kubernetes/kubelet.conf; systemctl restart kubelet");
     let line = "replace-node node3 --with node7 --without-backup";
     cell.carry_out(line, 2);
     cell.cluster.until("node3 has it again", || holds("node3"));
     start_holder("node2");
     cell.carry_out(line, 0);
     assert!(holds("node2") && !holds("node3"));
+    // The checker knows no virtual addresses.
+    lab.sh(
+        "node4",
+        "cd /etc/kubernetes; mv kubelet.conf.own kubelet.conf; systemctl restart kubelet",
+    );
     let planes = ["node1", "node2", "node7"];
     cell.forget_host("node3", &planes, &["node4"]);
     cell.assert_whole(&planes, &["node4"]);
@@ -526,7 +532,7 @@ fn a_successor_has_another_address(layout: ClusterLayout) {
     cell.cluster
         .kubectl(&["wait", "nodes", "--all", "--for=condition=Ready"]);
     lab.kopsrun(&["recover"])
-        .says(0, &["3 of 3 voters", "4 of 4 nodes are ready"]);
+        .says(0, &["3 of 3 voters", "4 of 4 nodes are Ready"]);
 }
 
 #[test]

@@ -1,15 +1,15 @@
 ---
 # The kubelet stops a static pod when its manifest is gone, so manifests go first.
-- name: Take the manifests of static pods from the kubelet
+- name: Move the static pod manifests aside
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/manifests/{{ item }}.yaml", "/etc/kubernetes/{{ item }}.yaml.left"]
     removes: "/etc/kubernetes/manifests/{{ item }}.yaml"
   loop: "{{ node_leaves_pods }}"
   tags: stop
 
-# One that is stopped earlier leaves them running. So does one that has seen no API server since it started (see the role etcd_service):
-# after their grace period of 30 s they are killed, as it would have done.
-- name: Wait until it has ended them
+# A kubelet that is stopped too early leaves the pods running. So does one that has not reached an API server since it started
+# (see the role etcd_service). So they are killed after their grace period of 30 s, as the kubelet would do.
+- name: Wait for the static pods to stop
   shell: |
     names=$(for pod in {{ node_leaves_pods | join(' ') }}; do
       [ ! -e "/etc/kubernetes/$pod.yaml.left" ] || printf '%.15s|' "$pod"
@@ -20,12 +20,12 @@
       [ "$try" -lt 150 ] || kill -KILL $pids
       sleep 0.2
     done
-    echo "these processes of static pods don't end: $(echo $pids)" >&2
+    echo "static pod processes are still running: $(echo $pids)" >&2
     exit 1
   changed_when: false
   tags: stop
 
-- name: Look for the services
+- name: Check which services exist
   command:
     argv: ["systemctl", "cat", "{{ item }}.service"]
   loop: "{{ node_leaves }}"
@@ -35,10 +35,10 @@
   check_mode: false
   tags: stop
 
-- name: Note which of them are at work
+- name: Record which services are active or enabled
   shell: |
     if systemctl is-active -q "{{ item.item }}" || systemctl is-enabled -q "{{ item.item }}" 2>/dev/null; then
-      touch "/etc/kubernetes/{{ item.item }}.left"
+      mkdir -p /etc/kubernetes && touch "/etc/kubernetes/{{ item.item }}.left"
     fi
   loop: "{{ node_services_there.results }}"
   loop_control:
@@ -47,7 +47,7 @@
   changed_when: false
   tags: stop
 
-- name: Stop the services and keep them from starting
+- name: Stop and disable the services
   systemd:
     name: "{{ item.item }}.service"
     state: stopped
@@ -58,7 +58,7 @@
   when: item.rc == 0
   tags: stop
 
-- name: Give the kubelet the manifests back
+- name: Put the static pod manifests back
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/{{ item }}.yaml.left", "/etc/kubernetes/manifests/{{ item }}.yaml"]
     removes: "/etc/kubernetes/{{ item }}.yaml.left"
@@ -66,7 +66,7 @@
   loop: "{{ node_leaves_pods }}"
   tags: start
 
-- name: Start those again that were at work, now and at boot
+- name: Enable and start the recorded services
   shell: |
     set -e
     if [ -e "/etc/kubernetes/{{ item }}.left" ]; then
@@ -76,9 +76,9 @@
   loop: "{{ node_leaves }}"
   tags: start
 
-- name: End what the kubelet has left running
+- name: Stop the remaining pod processes
   shell: |
-    # The machine itself is a pod: then all its processes are of one.
+    # If the machine itself is a pod, all its processes would match: do nothing.
     ! grep -qs kubepods /proc/1/cgroup || exit 0
     left() { grep -ls kubepods /proc/[0-9]*/cgroup | cut -d/ -f3; }
     for try in $(seq 80); do
@@ -90,11 +90,11 @@
       esac
       sleep 0.5
     done
-    echo "processes of pods don't end: $(echo $pids)" >&2
+    echo "pod processes are still running: $(echo $pids)" >&2
     exit 1
   changed_when: false
   tags: end
 
-- name: Take Kubernetes' settings from the machine
+- name: Remove the Kubernetes configuration
   import_tasks: reset.yml
   tags: reset
