@@ -208,13 +208,13 @@ impl ModuleContext {
     pub fn blob(&self, name: &str) -> Result<BlobReader, ModuleFailure> {
         let mut wanted = self
             .blob_ref(name)
-            .ok_or_else(|| ModuleFailure::new(format!("the task brought no content named {name}")))?
+            .ok_or_else(|| ModuleFailure::new(format!("the task has no content named {name}")))?
             .clone();
         let input: Box<dyn Read + Send> = match &self.source {
             _ if wanted.inline.is_some() => {
                 let text = wanted.inline.take().unwrap_or_default();
                 let content = BASE64.decode(text).map_err(|error| {
-                    ModuleFailure::new(format!("the content named {name} is damaged: {error}"))
+                    ModuleFailure::new(format!("the content named {name} is corrupt: {error}"))
                 })?;
                 Box::new(io::Cursor::new(content))
             }
@@ -301,7 +301,9 @@ fn cancellation_failure() -> ModuleFailure {
 }
 
 fn connection_lost(error: &WireError) -> ModuleFailure {
-    ModuleFailure::new(format!("the channel to the controller broke: {error}"))
+    ModuleFailure::new(format!(
+        "the connection to the controller was lost: {error}"
+    ))
 }
 
 /// Expands `$NAME` and `${NAME}`; what isn't set stays as it is written, as in Python's `expandvars`.
@@ -357,10 +359,7 @@ impl Read for BlobReader {
                 if got != self.wanted.sha1 {
                     return Err(io::Error::new(
                         io::ErrorKind::InvalidData,
-                        format!(
-                            "its checksum is {got}, not {} as announced",
-                            self.wanted.sha1
-                        ),
+                        format!("its checksum is {got}, expected {}", self.wanted.sha1),
                     ));
                 }
             }
@@ -373,7 +372,7 @@ impl Read for BlobReader {
         if count == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "it ended early",
+                "the transfer ended early",
             ));
         }
         self.left -= count as u64;
@@ -507,7 +506,7 @@ impl TaskChannel {
     pub(crate) fn receive(&self, data: &[u8]) {
         let mut state = lock(&self.state);
         if state.received.len() as u64 + data.len() as u64 > WINDOW {
-            state.missing = Some("more data came than was asked for".to_owned());
+            state.missing = Some("more data was received than requested".to_owned());
         } else {
             state.received.extend(data);
         }

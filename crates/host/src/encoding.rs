@@ -57,7 +57,9 @@ impl TextEncoding {
                 .chars()
                 .any(|letter| escaped_byte(letter).is_some())
             {
-                return Err("it holds letters of the last private plane of Unicode".to_owned());
+                return Err(
+                    "it contains characters of the last Unicode private use plane".to_owned(),
+                );
             }
             text.push_str(chunk.valid());
             text.extend(
@@ -87,7 +89,7 @@ impl TextEncoding {
 
     /// Text of bytes; the error says where they are none.
     pub fn decode(self, bytes: &[u8]) -> Result<String, String> {
-        let wrong = |at: usize| format!("byte {at} isn't {}", self.name());
+        let wrong = |at: usize| format!("byte {at} is not valid {}", self.name());
         match self {
             Self::Utf8 => std::str::from_utf8(bytes)
                 .map(ToOwned::to_owned)
@@ -132,7 +134,7 @@ impl TextEncoding {
                     .filter(|byte| u32::from(*byte) < limit)
                     .ok_or_else(|| {
                         ModuleFailure::new(format!(
-                            "{letter:?} can't be written in {}",
+                            "{letter:?} cannot be encoded in {}",
                             self.name()
                         ))
                     })

@@ -26,7 +26,7 @@ impl ModuleFailure {
         let hint = match error.kind() {
             std::io::ErrorKind::PermissionDenied => " (does the task need `become: true`?)",
             std::io::ErrorKind::StorageFull => {
-                " (the disk is full; what was there before is untouched)"
+                " (the disk is full; the existing content is untouched)"
             }
             std::io::ErrorKind::ReadOnlyFilesystem => " (the file system is mounted read-only)",
             _ => "",

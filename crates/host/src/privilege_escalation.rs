@@ -83,7 +83,7 @@ pub(crate) fn start(who: &BecomeUser, program: &SharedProgram) -> Result<ChildAg
     {
         return Err(refuse(
             RefusalKind::Other,
-            "the become password has a line break in it".to_owned(),
+            "the become password contains a line break".to_owned(),
         ));
     }
     let tool = match method {
@@ -134,7 +134,7 @@ fn refuse(kind: RefusalKind, message: String) -> AgentRefusal {
 
 fn split(name: &str, line: &str) -> Result<Vec<String>, AgentRefusal> {
     crate::words::split(line).map_err(|_| {
-        let message = format!("{name} can't be taken apart: {line:?}");
+        let message = format!("cannot parse {name}: {line:?}");
         refuse(RefusalKind::Other, message)
     })
 }
@@ -143,7 +143,7 @@ fn missing_tool(method: BecomeMethod) -> AgentRefusal {
     match method {
         BecomeMethod::Sudo => refuse(
             RefusalKind::NoSudo,
-            "sudo isn't installed on this host: install it, set become_method: su, or connect as the user that is needed"
+            "sudo isn't installed on this host: install it, set become_method: su, or connect as the required user"
                 .to_owned(),
         ),
         BecomeMethod::Su => refuse(RefusalKind::NoSu, "su isn't installed on this host: set become_method: sudo".to_owned()),
@@ -204,7 +204,9 @@ impl BecomeAttempt<'_> {
             process.stdout.take(),
             process.stderr.take(),
         ) else {
-            return Err(self.other_refusal("no pipes").into());
+            return Err(self
+                .other_refusal("cannot open pipes to the process")
+                .into());
         };
         watch_errors(stderr, prompt, Arc::clone(&said), sender.clone());
         watch_output(stdout, sender);
@@ -218,7 +220,7 @@ impl BecomeAttempt<'_> {
                         stdout,
                     })
                     .map_err(BecomeRefusal::from),
-                None => Err(self.other_refusal("its input is closed").into()),
+                None => Err(self.other_refusal("its standard input is closed").into()),
             },
             Err(refused) => {
                 // It may run as root, out of reach; without input it ends by itself.
@@ -290,7 +292,7 @@ impl BecomeAttempt<'_> {
                     });
                     if let Some(Err(error)) = sent {
                         return Err(self
-                            .other_refusal(&format!("it doesn't take the password: {error}"))
+                            .other_refusal(&format!("cannot send the password: {error}"))
                             .into());
                     }
                 }
@@ -305,7 +307,7 @@ impl BecomeAttempt<'_> {
                     return Err(refuse(
                         RefusalKind::Timeout,
                         format!(
-                            "{} to {} did not answer within {} s; it said: {words:?}",
+                            "{} to {} did not answer within {} s; its output: {words:?}",
                             self.name(),
                             self.user.name,
                             STEP.as_secs()
@@ -327,11 +329,11 @@ impl BecomeAttempt<'_> {
             }
             Ok(Some(Frame::Control(ControlMessage::Hello(hello)))) => {
                 Err(self.other_refusal(&format!(
-                    "it became {} (uid {}) instead of uid {}",
+                    "the agent runs as {} (uid {}) instead of uid {}",
                     hello.user, hello.uid, self.user.uid
                 )))
             }
-            Ok(_) => Err(self.other_refusal("its agent ended at once")),
+            Ok(_) => Err(self.other_refusal("the agent exited immediately")),
             Err(error) => Err(self.other_refusal(&error.to_string())),
         }
     }
@@ -353,7 +355,7 @@ impl BecomeAttempt<'_> {
         ]) && !has(&["su: permission denied"])
         {
             let message = format!(
-                "{} became {user}, who can't execute the agent: {shown}",
+                "{} switched to {user}, but this user can't execute the agent: {shown}",
                 self.name()
             );
             return BecomeRefusal {
@@ -365,7 +367,7 @@ impl BecomeAttempt<'_> {
             BecomeMethod::Sudo if has(&["must have a tty"]) => refuse(
                 RefusalKind::SudoNeedsTerminal,
                 format!(
-                    "sudo wants a terminal (requiretty): put `Defaults:{me} !requiretty` into /etc/sudoers.d/kopsrun on the host"
+                    "sudo requires a terminal (requiretty): put `Defaults:{me} !requiretty` into /etc/sudoers.d/kopsrun on the host"
                 ),
             ),
             BecomeMethod::Sudo
@@ -398,7 +400,7 @@ impl BecomeAttempt<'_> {
             {
                 refuse(
                     RefusalKind::SuNeedsTerminal,
-                    "this su takes a password only from a terminal: set become_method: sudo"
+                    "su on this host reads a password only from a terminal: set become_method: sudo"
                         .to_owned(),
                 )
             }
@@ -434,7 +436,7 @@ impl BecomeAttempt<'_> {
         refuse(
             kind,
             format!(
-                "{} to {} asks for {whose} password: give it (--ask-become-pass or ansible_become_password)",
+                "{} to {} asks for {whose} password: use --ask-become-pass or set ansible_become_password",
                 self.name(),
                 self.user.name
             ),
@@ -484,7 +486,7 @@ fn shorten(words: &str) -> String {
         .join("; ");
     match text.char_indices().nth(400) {
         Some((end, _)) => format!("{}...", &text[..end]),
-        None if text.is_empty() => "it said nothing".to_owned(),
+        None if text.is_empty() => "no output".to_owned(),
         None => text,
     }
 }

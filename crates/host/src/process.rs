@@ -68,7 +68,7 @@ impl ProcessOutput {
             .into_iter()
             .map(|text| text.trim().to_owned())
             .find(|text| !text.is_empty())
-            .unwrap_or_else(|| format!("it ended with {}", self.rc));
+            .unwrap_or_else(|| format!("exit code {}", self.rc));
         Err(ModuleFailure::new(format!("{what}: {said}"))
             .with("rc", self.rc)
             .with("stdout", self.stdout_text())
@@ -156,11 +156,11 @@ impl<'a> HostProcess<'a> {
         match result {
             Ok(ProcessEnd::Normally(output)) => Ok(output),
             Ok(ProcessEnd::TooMuch) => Err(ModuleFailure::new(format!(
-                "{name} was ended because it wrote more than {} MiB: redirect its output to a file",
+                "{name} was killed because it wrote more than {} MiB: redirect its output to a file",
                 MAX_OUTPUT >> 20
             ))),
             Err(error) => Err(ModuleFailure::new(format!(
-                "cannot read what {name} writes: {error}"
+                "cannot read the output of {name}: {error}"
             ))),
         }
     }

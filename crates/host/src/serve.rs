@@ -178,7 +178,7 @@ impl AgentServer {
                 self.route(*id, &frame, |job| job.report_missing_blob(message.clone()));
             }
             Frame::Control(ControlMessage::Cancel { id }) if self.withdraw(*id) => {
-                let failure = ModuleFailure::new("it was cancelled before it began");
+                let failure = ModuleFailure::new("the task was cancelled before it started");
                 self.finish(*id, failure.into());
             }
             Frame::Control(ControlMessage::Cancel { id }) => {
@@ -194,7 +194,9 @@ impl AgentServer {
                 });
             }
             Frame::Control(_) => {
-                return Err(WireError::Malformed("only an agent says this".to_owned()));
+                return Err(WireError::Malformed(
+                    "the agent received a message that only an agent may send".to_owned(),
+                ));
             }
         }
         Ok(())
@@ -226,7 +228,9 @@ impl AgentServer {
         }
         if table.tasks.len() >= MAX_TASKS {
             drop(table);
-            let failure = ModuleFailure::new(format!("{MAX_TASKS} tasks run on this host already"));
+            let failure = ModuleFailure::new(format!(
+                "{MAX_TASKS} tasks are already running on this host"
+            ));
             self.finish(id, failure.into());
             return Ok(());
         }
@@ -263,7 +267,7 @@ impl AgentServer {
                 drop(table);
                 if let Err(error) = self.dispatch_task((task, job)) {
                     let failure = ModuleFailure::new(format!(
-                        "this host has no room for another task: {error}"
+                        "cannot start another task on this host: {error}"
                     ));
                     self.finish(id, failure.into());
                 }
@@ -362,7 +366,7 @@ impl AgentServer {
                 .or_else(|| panic.downcast_ref::<&str>().copied())
                 .unwrap_or("no reason given");
             ModuleFailure::new(format!(
-                "{} broke, which is a bug of kopsrun: {reason}",
+                "{} crashed, which is a bug in kopsrun: {reason}",
                 task.module
             ))
             .into()
@@ -375,7 +379,7 @@ impl AgentServer {
         let sent = self.send(&Frame::Control(ControlMessage::Done { id, outcome }));
         if let Err(WireError::TooLong(length)) = sent {
             let failure = ModuleFailure::new(format!(
-                "the result is {} MiB long, more than can be returned: write it to a file and fetch that",
+                "the result is {} MiB, too large to return: write it to a file and fetch that",
                 length >> 20
             ));
             self.send(&Frame::Control(ControlMessage::Done {
@@ -430,7 +434,10 @@ impl AgentServer {
             key,
             &AgentRefusal {
                 kind: RefusalKind::Lost,
-                message: format!("the agent of {} ended while its task ran{reason}", key.user),
+                message: format!(
+                    "the agent of user {} exited while its task was running{reason}",
+                    key.user
+                ),
             },
         );
     }

@@ -119,13 +119,13 @@ pub enum RefusalKind {
 /// Why a stream can't be read on.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    #[error("a frame of {0} bytes is longer than the {MAX_FRAME} that are allowed")]
+    #[error("a frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(u64),
-    #[error("a frame of the unknown kind {0:#04x}")]
+    #[error("unknown frame type {0:#04x}")]
     UnknownKind(u8),
-    #[error("a frame that can't be understood: {0}")]
+    #[error("malformed frame: {0}")]
     Malformed(String),
-    #[error("{MAX_NOISE} bytes came and no agent among them; it began with: {0}")]
+    #[error("no agent greeting in the first {MAX_NOISE} bytes; the output began with: {0}")]
     NoMagic(String),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -205,23 +205,23 @@ fn pack(body: &[u8]) -> Option<Vec<u8>> {
 
 /// The body that was packed; never more than a body of this kind may have.
 fn unpack(kind: u8, packed: &[u8]) -> Result<Vec<u8>, WireError> {
-    let malformed = |reason: &str| WireError::Malformed(format!("compressed badly: {reason}"));
+    let malformed = |reason: &str| WireError::Malformed(format!("invalid compression: {reason}"));
     let (length, packed) = packed
         .split_first_chunk::<4>()
-        .ok_or_else(|| malformed("no length"))?;
+        .ok_or_else(|| malformed("the length is missing"))?;
     let length = u32::from_be_bytes(*length);
     if length as usize > limit(kind) {
         return Err(WireError::TooLong(length.into()));
     }
     // LZ4 makes nothing 256 times shorter: a longer promise is a lie that would cost memory.
     if length as usize / 256 > packed.len() {
-        return Err(malformed("its length can't be true"));
+        return Err(malformed("the declared length is impossible"));
     }
     let mut body = vec![0; length as usize];
     let unpacked = lz4_flex::block::decompress_into(packed, &mut body)
         .map_err(|error| malformed(&error.to_string()))?;
     if unpacked != body.len() {
-        return Err(malformed("it ended early"));
+        return Err(malformed("the data ended early"));
     }
     Ok(body)
 }

@@ -47,7 +47,7 @@ impl WordSyntax {
             let kept = match (letter, quote) {
                 ('\\', _) if self.escapes(next, quote) => {
                     letters.next();
-                    Some(next.ok_or_else(|| ("a backslash ends the line".to_owned(), column))?)
+                    Some(next.ok_or_else(|| ("the line ends with a backslash".to_owned(), column))?)
                 }
                 (_, Some(open)) if letter == open => {
                     quote = None;

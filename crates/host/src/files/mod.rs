@@ -308,7 +308,7 @@ pub fn resolve(link: &Path) -> io::Result<PathBuf> {
     }
     Err(io::Error::new(
         io::ErrorKind::InvalidInput,
-        format!("{} is a link that leads back to itself", link.display()),
+        format!("{} is a symbolic link loop", link.display()),
     ))
 }
 
@@ -379,7 +379,7 @@ fn temporary_beside(target: &Path) -> io::Result<(File, PathBuf)> {
 fn no_free_name() -> io::Error {
     io::Error::new(
         io::ErrorKind::AlreadyExists,
-        "no free name for a temporary file",
+        "cannot find an unused name for a temporary file",
     )
 }
 
@@ -387,7 +387,7 @@ fn file_name(path: &Path) -> io::Result<&OsStr> {
     path.file_name().ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidInput,
-            format!("{} names no file", path.display()),
+            format!("{} has no file name", path.display()),
         )
     })
 }

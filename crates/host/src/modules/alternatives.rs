@@ -31,23 +31,23 @@ const PRIORITY: i64 = 50;
 impl Module for AlternativesArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "alternatives",
-        "Says which of several programs a name means.",
+        "Manages alternatives with update-alternatives.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "Name of the group: editor.").required(),
-            ArgSpec::new("path", ArgKind::Path, "The program."),
-            ArgSpec::new("link", ArgKind::Path, "The link that leads to it; needed for a group that isn't there yet."),
-            ArgSpec::new("priority", ArgKind::Int, "What it counts in automatic mode; 50 for a new one."),
+            ArgSpec::new("name", ArgKind::Str, "Name of the link group, such as editor.").required(),
+            ArgSpec::new("path", ArgKind::Path, "Path of the program."),
+            ArgSpec::new("link", ArgKind::Path, "Path of the symbolic link. Required if the group does not exist yet."),
+            ArgSpec::new("priority", ArgKind::Int, "Priority in automatic mode. A new alternative gets 50 by default."),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
-                "present: it is one of the group; selected: it is the one; auto: the one with the highest priority is; absent: it isn't there.",
+                "present: add it to the group. selected: add and select it. auto: add it and select by highest priority. absent: remove it.",
             )
             .choices(&["present", "selected", "auto", "absent"])
             .default("selected"),
-            ArgSpec::new("subcommands", ArgKind::List, "Links that go with it: each with name, link and path.")
+            ArgSpec::new("subcommands", ArgKind::List, "Secondary links, each with name, link and path.")
                 .aliases(&["slaves"])
                 .with_elements(ArgKind::Dict),
-            ArgSpec::new("family", ArgKind::Str, "Group of similar alternatives, on Red Hat."),
+            ArgSpec::new("family", ArgKind::Str, "Family of similar alternatives (Red Hat only)."),
         ],
     )
     .with_return_values(&[ReturnSpec::new("diff", "State, path, priority and link before and after, in diff mode.")]);
@@ -55,21 +55,21 @@ impl Module for AlternativesArgs {
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.path.is_none() && self.family.is_none() {
             return Err(ModuleFailure::new(
-                "alternatives: one of path and family is needed",
+                "alternatives: one of path and family is required",
             ));
         }
         let program = ["update-alternatives", "alternatives"]
             .iter()
             .find_map(|name| cx.find_program(name))
             .ok_or_else(|| {
-                ModuleFailure::new("there is no program update-alternatives on this host")
+                ModuleFailure::new("update-alternatives is not installed on this host")
             })?;
         if self.family.is_some()
             && program.ends_with("update-alternatives")
             && Path::new("/etc/debian_version").exists()
         {
             return Err(ModuleFailure::new(
-                "family is for Red Hat: update-alternatives of Debian has no families",
+                "family works only on Red Hat: Debian's update-alternatives has no families",
             ));
         }
         let tool = UpdateAlternatives {

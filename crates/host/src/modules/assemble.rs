@@ -30,36 +30,32 @@ const OWN: [ArgSpec; 7] = [
     ArgSpec::new(
         "src",
         ArgKind::Path,
-        "Directory with the fragments; they go in the order of their names.",
+        "Directory with the fragments. They are joined in the order of their names.",
     )
     .required(),
-    ArgSpec::new("dest", ArgKind::Path, "The file.").required(),
-    ArgSpec::new(
-        "delimiter",
-        ArgKind::Str,
-        "What goes between two fragments.",
-    ),
+    ArgSpec::new("dest", ArgKind::Path, "Path of the file to write.").required(),
+    ArgSpec::new("delimiter", ArgKind::Str, "Text to put between fragments."),
     ArgSpec::new(
         "regexp",
         ArgKind::Str,
-        "Only fragments in whose names this expression (Python's) is found.",
+        "Use only fragments whose names match this Python regular expression.",
     ),
     ArgSpec::new(
         "ignore_hidden",
         ArgKind::Bool,
-        "Not fragments whose names begin with a dot.",
+        "Skip fragments whose names begin with a dot.",
     )
     .default("no"),
     ArgSpec::new(
         "remote_src",
         ArgKind::Bool,
-        "src is on the host; otherwise on the controller.",
+        "Whether src is on the host instead of the controller.",
     )
     .default("yes"),
     ArgSpec::new(
         "decrypt",
         ArgKind::Bool,
-        "Decrypt vaulted fragments at the controller.",
+        "Decrypt vault-encrypted fragments on the controller.",
     )
     .default("yes"),
 ];
@@ -68,16 +64,18 @@ const ALL: [ArgSpec; 18] =
     join::<7, 11, 18>(OWN, join::<8, 3, 11>(ownership::ARGS, replace_file::ARGS));
 
 impl Module for AssembleArgs {
-    const SPEC: ModuleSpec = ModuleSpec::new("assemble", "Makes one file of fragments.", &ALL)
-        .with_return_values(&[
-            ReturnSpec::new("dest, src", "The file and the directory of the pieces."),
-            ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
-            ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
-            ReturnSpec::new(
-                "owner, group, uid, gid, mode, size, state",
-                "Whose the file is, its mode, its length and its kind.",
-            ),
-        ]);
+    const SPEC: ModuleSpec =
+        ModuleSpec::new("assemble", "Assembles one file from fragments.", &ALL).with_return_values(
+            &[
+                ReturnSpec::new("dest, src", "The file and the directory of the fragments."),
+                ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
+                ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
+                ReturnSpec::new(
+                    "owner, group, uid, gid, mode, size, state",
+                    "Ownership, mode, size and type of the file.",
+                ),
+            ],
+        );
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let src = cx.expand(&self.src);

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 const DIR: ArgSpec = ArgSpec::new(
     "_async_dir",
     ArgKind::Path,
-    "Directory of the files with results.",
+    "Directory of the result files.",
 )
 .default("~/.ansible_async");
 /// How often a waiting `async_status` looks.
@@ -42,7 +42,7 @@ impl Module for BackgroundArgs {
         &[
             ArgSpec::new("module", ArgKind::Str, "The module.").required(),
             ArgSpec::new("args", ArgKind::Raw, "Its arguments.").required(),
-            ArgSpec::new("limit", ArgKind::Int, "Seconds that it may take.").required(),
+            ArgSpec::new("limit", ArgKind::Int, "Time limit in seconds.").required(),
             DIR,
         ],
     )
@@ -54,7 +54,7 @@ impl Module for BackgroundArgs {
             .recursive(true)
             .mode(0o700)
             .create(&dir)
-            .map_err(|error| ModuleFailure::io("cannot make", &dir, &error))?;
+            .map_err(|error| ModuleFailure::io("cannot create", &dir, &error))?;
         let task = ModuleTask {
             module: self.module,
             args: self.args,
@@ -62,7 +62,7 @@ impl Module for BackgroundArgs {
             ..ModuleTask::default()
         };
         let (jid, file) = launch(task, self.limit, &dir).map_err(|error| {
-            ModuleFailure::new(format!("the task can't go on by itself: {error}"))
+            ModuleFailure::new(format!("cannot start the task in the background: {error}"))
         })?;
         Ok(ModuleOutcome::changed(true)
             .with("ansible_job_id", jid)
@@ -133,27 +133,32 @@ pub struct AsyncStatus {
 impl Module for AsyncStatus {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "async_status",
-        "Tells whether a task that was started with async has ended, and its result.",
+        "Returns the status and result of a task that was started with async.",
         &[
-            ArgSpec::new("jid", ArgKind::Str, "The job, as ansible_job_id names it.").required(),
+            ArgSpec::new("jid", ArgKind::Str, "The job id, from ansible_job_id.").required(),
             ArgSpec::new(
                 "mode",
                 ArgKind::Str,
-                "Ask, or remove the file with the result.",
+                "status: return the job's status. cleanup: remove its result file.",
             )
             .choices(&["status", "cleanup"])
             .default("status"),
-            ArgSpec::new("_wait", ArgKind::Float, "Seconds to wait for the end.").default("0"),
+            ArgSpec::new(
+                "_wait",
+                ArgKind::Float,
+                "Seconds to wait for the job to finish.",
+            )
+            .default("0"),
             DIR,
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("ansible_job_id", "The job."),
+        ReturnSpec::new("ansible_job_id", "The job id."),
         ReturnSpec::new("started, finished", "1 or 0."),
-        ReturnSpec::new("erased", "With mode cleanup: the file that is gone."),
+        ReturnSpec::new("erased", "With mode cleanup: the removed file."),
         ReturnSpec::new(
             "stdout, stderr",
-            "And all else that the task returned, once it has finished.",
+            "Returned once the task has finished, with all its other results.",
         ),
     ]);
 
@@ -187,7 +192,7 @@ impl AsyncStatus {
         let plain = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '_';
         if self.jid.is_empty() || self.jid.starts_with('.') || !self.jid.chars().all(plain) {
             return Err(ModuleFailure::new(format!(
-                "{:?} is not the id of a job",
+                "{:?} is not a valid job id",
                 self.jid
             )));
         }

@@ -22,9 +22,9 @@ const REMOVES: ArgSpec = ArgSpec::new(
 const CMD: ArgSpec = ArgSpec::new(
     "cmd",
     ArgKind::Str,
-    "The command line, instead of free form.",
+    "The command line, as an alternative to free form.",
 );
-const STDIN: ArgSpec = ArgSpec::new("stdin", ArgKind::Str, "What the command reads.");
+const STDIN: ArgSpec = ArgSpec::new("stdin", ArgKind::Str, "Standard input of the command.");
 const NEWLINE: ArgSpec = ArgSpec::new(
     "stdin_add_newline",
     ArgKind::Bool,
@@ -34,7 +34,7 @@ const NEWLINE: ArgSpec = ArgSpec::new(
 const STRIP: ArgSpec = ArgSpec::new(
     "strip_empty_ends",
     ArgKind::Bool,
-    "Leave out line breaks at the end of the output.",
+    "Strip line breaks from the end of the output.",
 )
 .default("yes");
 
@@ -68,14 +68,14 @@ pub struct ShellArgs {
 
 /// What `command` and `shell` return.
 const RETURNS: &[ReturnSpec] = &[
-    ReturnSpec::new("cmd", "What ran."),
+    ReturnSpec::new("cmd", "The command that ran."),
     ReturnSpec::new("rc", "Its exit code."),
     ReturnSpec::new(
         "stdout, stdout_lines, stderr, stderr_lines",
-        "What it wrote.",
+        "Output of the command.",
     ),
     ReturnSpec::new("start, end, delta", "When it ran, and how long."),
-    ReturnSpec::new("msg", "Why it failed, or what was skipped."),
+    ReturnSpec::new("msg", "Why the command failed or was skipped."),
 ];
 
 impl Module for CommandArgs {
@@ -87,7 +87,7 @@ impl Module for CommandArgs {
             ArgSpec::new(
                 "argv",
                 ArgKind::List,
-                "The program and its arguments, instead of a line.",
+                "The program and its arguments as a list, instead of a command line.",
             ),
             CHDIR,
             CREATES,
@@ -140,7 +140,7 @@ impl Module for ShellArgs {
             ArgSpec::new(
                 "executable",
                 ArgKind::Path,
-                "The shell, with its full path; /bin/sh if not said.",
+                "Full path of the shell. Default: /bin/sh.",
             ),
             STDIN,
             NEWLINE,

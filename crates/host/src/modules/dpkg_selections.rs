@@ -27,7 +27,7 @@ impl Module for DpkgSelections {
             .args(["--get-selections", &self.name])
             .system()
             .run()?
-            .check("cannot ask dpkg for its selections")?;
+            .check("cannot read the dpkg selections")?;
         // NAME[:ARCH] SELECTION; nothing of a package that was never installed.
         let text = output.stdout_text();
         let before = text

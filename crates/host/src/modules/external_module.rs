@@ -47,23 +47,23 @@ pub struct ExternalModuleArgs {
 impl Module for ExternalModuleArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_program",
-        "Runs a module that kopsrun doesn't bring.",
+        "Runs a module that is not built into kopsrun.",
         &[
             ArgSpec::new(
                 "style",
                 ArgKind::Str,
-                "How it gets its arguments: in its text, in a file of JSON, or in a file of pairs.",
+                "How the arguments are passed: in its source, in a JSON file, or in a key=value file.",
             )
             .choices(&["packed", "json", "pairs"])
             .required(),
             ArgSpec::new("args", ArgKind::Raw, "Its arguments.").required(),
             ArgSpec::new("name", ArgKind::Str, "Name of its file.").required(),
-            ArgSpec::new("at", ArgKind::Int, "Where in its text they belong."),
-            ArgSpec::new("interpreter", ArgKind::Str, "The Python that runs it."),
+            ArgSpec::new("at", ArgKind::Int, "Offset in the source at which the arguments are inserted."),
+            ArgSpec::new("interpreter", ArgKind::Str, "The Python interpreter that runs it."),
             ArgSpec::new(
                 "source",
                 ArgKind::Str,
-                "Its text, when it doesn't come as content.",
+                "Its source, if that is not sent as content.",
             ),
         ],
     );
@@ -79,7 +79,9 @@ impl Module for ExternalModuleArgs {
             cx.process(self.python(cx)?).stdin(text).run()?
         } else {
             let place = ScratchDirectory::new(true).map_err(|error| {
-                ModuleFailure::new(format!("there is no directory for the module: {error}"))
+                ModuleFailure::new(format!(
+                    "cannot create a temporary directory for the module: {error}"
+                ))
             })?;
             let path = place.join(self.file_name());
             write(&path, 0o700, &program)?;
@@ -112,9 +114,9 @@ impl ExternalModuleArgs {
 
     /// The text with the arguments in their place: JSON as a literal of Python.
     fn with_arguments(&self, program: &[u8]) -> Result<Vec<u8>, ModuleFailure> {
-        let (before, after) = program.split_at_checked(self.at).ok_or_else(|| {
-            ModuleFailure::new("the module's text is shorter than it was said to be")
-        })?;
+        let (before, after) = program
+            .split_at_checked(self.at)
+            .ok_or_else(|| ModuleFailure::new("the module's source is shorter than expected"))?;
         let json = ascii(&json!({ "ANSIBLE_MODULE_ARGS": self.args }).to_string());
         let literal = format!("'{}'", json.replace('\\', "\\\\").replace('\'', "\\'"));
         Ok([before, literal.as_bytes(), after].concat())
@@ -149,7 +151,7 @@ impl ExternalModuleArgs {
             })
             .ok_or_else(|| {
                 ModuleFailure::new(format!(
-                    "the module {} needs Python, and this host has none; set ansible_python_interpreter if it has",
+                    "the module {} needs Python, but none was found on this host; if it is installed, set ansible_python_interpreter",
                     self.name
                 ))
             })
@@ -173,7 +175,7 @@ fn reads_python(program: &[u8]) -> bool {
 /// The program's content, from the last task that ran it or from the controller.
 fn fetch_program(cx: &ModuleContext) -> Result<Arc<[u8]>, ModuleFailure> {
     let wanted = cx.blob_ref("content").map(|blob| blob.sha1.clone());
-    let wanted = wanted.ok_or_else(|| ModuleFailure::new("the task brought no program"))?;
+    let wanted = wanted.ok_or_else(|| ModuleFailure::new("the task contains no module program"))?;
     let lock = || PROGRAMS.lock().unwrap_or_else(PoisonError::into_inner);
     let kept = lock().iter().find(|(sha1, _)| *sha1 == wanted).cloned();
     if let Some((_, content)) = kept {
@@ -182,7 +184,7 @@ fn fetch_program(cx: &ModuleContext) -> Result<Arc<[u8]>, ModuleFailure> {
     let mut content = Vec::new();
     cx.blob("content")?
         .read_to_end(&mut content)
-        .map_err(|error| ModuleFailure::new(format!("the module didn't arrive: {error}")))?;
+        .map_err(|error| ModuleFailure::new(format!("cannot receive the module: {error}")))?;
     let content: Arc<[u8]> = content.into();
     let mut kept = lock();
     kept.push_back((wanted, Arc::clone(&content)));

@@ -18,13 +18,13 @@ impl Module for FetchArgs {
     /// What the host does of it; where the file goes is the controller's matter.
     const SPEC: ModuleSpec = ModuleSpec::new(
         "fetch",
-        "Sends a file of the host.",
+        "Fetches a file from the host.",
         &[
-            ArgSpec::new("src", ArgKind::Path, "The file.").required(),
+            ArgSpec::new("src", ArgKind::Path, "Path of the file on the host.").required(),
             ArgSpec::new(
                 "fail_on_missing",
                 ArgKind::Bool,
-                "Fail when the file isn't there.",
+                "Fail if the file does not exist.",
             )
             .default("yes"),
         ],

@@ -21,23 +21,23 @@ const COLONS: &[&str] = &["passwd", "shadow", "group", "gshadow"];
 impl Module for GetentArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "getent",
-        "Reads a database of the system (passwd, group, hosts…) into the fact getent_DATABASE.",
+        "Reads a system database (passwd, group, hosts…) into the fact getent_DATABASE.",
         &[
             ArgSpec::new("database", ArgKind::Str, "The database.").required(),
-            ArgSpec::new("key", ArgKind::Str, "Only this entry."),
+            ArgSpec::new("key", ArgKind::Str, "Return only this entry."),
             ArgSpec::new(
                 "service",
                 ArgKind::Str,
-                "Ask only this service of the name switch.",
+                "Query only this name service (NSS).",
             ),
-            ArgSpec::new("split", ArgKind::Str, "What separates the fields."),
-            ArgSpec::new("fail_key", ArgKind::Bool, "Fail when the key isn't there.")
+            ArgSpec::new("split", ArgKind::Str, "The field separator."),
+            ArgSpec::new("fail_key", ArgKind::Bool, "Fail if the key does not exist.")
                 .default("yes"),
         ],
     )
     .with_return_values(&[ReturnSpec::new(
         "ansible_facts",
-        "getent_DATABASE: keys and the list of their fields.",
+        "getent_DATABASE: each key with the list of its fields.",
     )]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {

@@ -25,44 +25,44 @@ impl Module for GroupArgs {
         "group",
         "Adds, changes and removes groups.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The group.").required(),
-            ArgSpec::new("gid", ArgKind::Int, "Its number."),
-            ArgSpec::new("state", ArgKind::Str, "There or not.")
+            ArgSpec::new("name", ArgKind::Str, "Name of the group.").required(),
+            ArgSpec::new("gid", ArgKind::Int, "The GID."),
+            ArgSpec::new("state", ArgKind::Str, "Whether the group should exist.")
                 .choices(&["present", "absent"])
                 .default("present"),
             ArgSpec::new(
                 "system",
                 ArgKind::Bool,
-                "With a number for system groups, when it is new.",
+                "Create a new group as a system group.",
             )
             .default("no"),
             ArgSpec::new(
                 "non_unique",
                 ArgKind::Bool,
-                "The number may be another group's too.",
+                "Allow a GID that another group already has.",
             )
             .default("no"),
             ArgSpec::new(
                 "force",
                 ArgKind::Bool,
-                "With state absent: even if it is somebody's primary group.",
+                "With state absent: remove the group even if it is a user's primary group.",
             )
             .default("no"),
             ArgSpec::new(
                 "local",
                 ArgKind::Bool,
-                "Only in this host's files: lgroupadd and its like, of libuser.",
+                "Change only local files, with lgroupadd and the other libuser tools.",
             )
             .default("no"),
-            ArgSpec::new("gid_min", ArgKind::Int, "Smallest number for a new group."),
-            ArgSpec::new("gid_max", ArgKind::Int, "Greatest number for a new group."),
+            ArgSpec::new("gid_min", ArgKind::Int, "Lowest GID for a new group."),
+            ArgSpec::new("gid_max", ArgKind::Int, "Highest GID for a new group."),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("name, state", "As given."),
+        ReturnSpec::new("name, state", "The values of these arguments."),
         ReturnSpec::new(
             "gid, system",
-            "Its number, and as given: of a group that is there.",
+            "The GID and the value of system, if the group exists.",
         ),
     ]);
 

@@ -29,13 +29,13 @@ enum HostnameStorage {
 impl Module for HostnameArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "hostname",
-        "Sets the name of the host: with hostnamectl where systemd runs, else with hostname and the file that the distribution has for it.",
+        "Sets the hostname. Uses hostnamectl with systemd, otherwise hostname and the distribution's hostname file.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The name.").required(),
+            ArgSpec::new("name", ArgKind::Str, "The hostname.").required(),
             ArgSpec::new(
                 "use",
                 ArgKind::Str,
-                "How; found out if not said. debian, systemd and generic: hostnamectl; alpine: /etc/hostname; openrc: /etc/conf.d/hostname; redhat: /etc/sysconfig/network; sles: /etc/HOSTNAME.",
+                "The method, detected by default. debian, systemd and generic: hostnamectl; alpine: /etc/hostname; openrc: /etc/conf.d/hostname; redhat: /etc/sysconfig/network; sles: /etc/HOSTNAME.",
             )
             .choices(&[
                 "alpine", "debian", "generic", "openrc", "redhat", "sles", "systemd",
@@ -43,15 +43,15 @@ impl Module for HostnameArgs {
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("name", "The name."),
-        ReturnSpec::new("ansible_facts", "The facts about the name, as they are now."),
+        ReturnSpec::new("name", "The hostname."),
+        ReturnSpec::new("ansible_facts", "The updated hostname facts."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let name = self.name.trim();
         if name.is_empty() || name.len() > 253 || name.contains(char::is_whitespace) {
             return Err(ModuleFailure::new(format!(
-                "{:?} is no name of a host",
+                "{:?} is not a valid hostname",
                 self.name
             )));
         }
@@ -133,7 +133,7 @@ impl HostnameStorage {
                 .args(["set-hostname", name])
                 .system()
                 .run()?
-                .check("cannot set the name of the host")?;
+                .check("cannot set the hostname")?;
             return Ok(());
         }
         if now {
@@ -141,7 +141,7 @@ impl HostnameStorage {
                 .arg(name)
                 .system()
                 .run()?
-                .check("cannot set the name of the host")?;
+                .check("cannot set the hostname")?;
         }
         if at_boot { self.write(name) } else { Ok(()) }
     }

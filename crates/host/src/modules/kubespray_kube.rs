@@ -24,27 +24,27 @@ pub struct KubeArgs {
 impl Module for KubeArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "kube",
-        "Applies and deletes objects of Kubernetes with the kubectl of the host. `changed` is always false, as in kubespray.",
+        "Applies and deletes Kubernetes objects with the host's kubectl. `changed` is always false, as in kubespray.",
         &[
             ArgSpec::new("name", ArgKind::Str, "Name of an object."),
-            ArgSpec::new("filename", ArgKind::List, "Files with objects.")
+            ArgSpec::new("filename", ArgKind::List, "Manifest files.")
                 .aliases(&["files", "file", "filenames"]),
             ArgSpec::new("namespace", ArgKind::Str, "Namespace."),
-            ArgSpec::new("resource", ArgKind::Str, "Kind of the object, as kubectl takes it."),
-            ArgSpec::new("label", ArgKind::Str, "Selector of labels."),
+            ArgSpec::new("resource", ArgKind::Str, "Resource type, as in kubectl."),
+            ArgSpec::new("label", ArgKind::Str, "Label selector."),
             ArgSpec::new("server", ArgKind::Str, "URL of the API server."),
-            ArgSpec::new("kubeconfig", ArgKind::Str, "File with the credentials."),
-            ArgSpec::new("kubectl", ArgKind::Str, "The program, if it isn't in PATH."),
-            ArgSpec::new("force", ArgKind::Bool, "Delete without looking first.").default("no"),
-            ArgSpec::new("wait", ArgKind::Bool, "Wait until it is done.").default("no"),
-            ArgSpec::new("all", ArgKind::Bool, "All objects of the resource.").default("no"),
-            ArgSpec::new("log_level", ArgKind::Int, "How much kubectl says.").default("0"),
-            ArgSpec::new("state", ArgKind::Str, "What is to be.")
+            ArgSpec::new("kubeconfig", ArgKind::Str, "Path of the kubeconfig."),
+            ArgSpec::new("kubectl", ArgKind::Str, "Path of kubectl, if it isn't in PATH."),
+            ArgSpec::new("force", ArgKind::Bool, "Delete without checking first that the object exists.").default("no"),
+            ArgSpec::new("wait", ArgKind::Bool, "Wait until the operation has finished.").default("no"),
+            ArgSpec::new("all", ArgKind::Bool, "Select all objects of the resource type.").default("no"),
+            ArgSpec::new("log_level", ArgKind::Int, "Verbosity of kubectl.").default("0"),
+            ArgSpec::new("state", ArgKind::Str, "The desired state.")
                 .choices(&[
                     "present", "absent", "latest", "reloaded", "stopped", "exists",
                 ])
                 .default("present"),
-            ArgSpec::new("recursive", ArgKind::Bool, "Also files in directories below.").default("no"),
+            ArgSpec::new("recursive", ArgKind::Bool, "Also read files in subdirectories.").default("no"),
         ],
     )
     .without_check_mode();
@@ -58,7 +58,7 @@ impl Module for KubeArgs {
             }
             "stopped" => {
                 return Err(ModuleFailure::new(
-                    "state: stopped isn't supported: kubectl has no such command any more; scale to 0 or use state: absent",
+                    "state: stopped isn't supported: kubectl no longer has that command; scale to 0 or use state: absent",
                 ));
             }
             _ => self.apply(cx)?,
@@ -124,7 +124,7 @@ impl KubeArgs {
         let resource = self
             .resource
             .clone()
-            .ok_or_else(|| ModuleFailure::new("resource is needed where there is no filename"))?;
+            .ok_or_else(|| ModuleFailure::new("resource is required if filename is not given"))?;
         let mut words = vec![resource];
         words.extend(self.name.clone());
         words.extend(
@@ -147,7 +147,7 @@ impl KubeArgs {
             Some(path) => cx.expand(path),
             None => cx.find_program("kubectl").ok_or_else(|| {
                 ModuleFailure::new(
-                    "there is no kubectl on this host: install it, or give kubectl its path",
+                    "kubectl is not installed on this host: install it, or set the argument kubectl to its path",
                 )
             })?,
         };

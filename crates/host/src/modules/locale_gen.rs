@@ -22,20 +22,20 @@ const SUPPORTED: &str = "/usr/share/i18n/SUPPORTED";
 impl Module for LocaleGen {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "locale_gen",
-        "Makes and removes locales, by /etc/locale.gen and the program locale-gen.",
+        "Generates and removes locales with /etc/locale.gen and locale-gen.",
         &[
             ArgSpec::new(
                 "name",
                 ArgKind::List,
-                "The locales, with their character set: en_GB.UTF-8.",
+                "The locales with their character set, such as en_GB.UTF-8.",
             )
             .required(),
-            ArgSpec::new("state", ArgKind::Str, "There or not.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the locales should exist.")
                 .choices(&["absent", "present"])
                 .default("present"),
         ],
     )
-    .with_return_values(&[ReturnSpec::new("mechanism", "How: glibc.")]);
+    .with_return_values(&[ReturnSpec::new("mechanism", "The mechanism used: glibc.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let path = Path::new(FILE);

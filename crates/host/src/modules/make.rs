@@ -21,34 +21,37 @@ pub struct MakeArgs {
 impl Module for MakeArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "make",
-        "Runs targets of a Makefile that make says are not up to date.",
+        "Runs Makefile targets that are not up to date.",
         &[
-            ArgSpec::new("chdir", ArgKind::Path, "Where make runs.").required(),
+            ArgSpec::new("chdir", ArgKind::Path, "Directory to run make in.").required(),
             ArgSpec::new(
                 "target",
                 ArgKind::Str,
-                "The target; without it the first one of the file.",
+                "The target. Default: the first target of the Makefile.",
             ),
-            ArgSpec::new("targets", ArgKind::List, "Several targets."),
+            ArgSpec::new("targets", ArgKind::List, "A list of targets."),
             ArgSpec::new(
                 "params",
                 ArgKind::Dict,
-                "Variables for make; one without a value is only named.",
+                "Variables for make. One without a value is passed by name only.",
             ),
-            ArgSpec::new("file", ArgKind::Path, "Another Makefile."),
+            ArgSpec::new("file", ArgKind::Path, "Path of the Makefile."),
             ArgSpec::new(
                 "make",
                 ArgKind::Path,
-                "Another make; gmake or make if not said.",
+                "The make program. Default: gmake or make.",
             ),
-            ArgSpec::new("jobs", ArgKind::Int, "How many jobs run at the same time."),
+            ArgSpec::new("jobs", ArgKind::Int, "Number of parallel jobs."),
         ],
     )
     .rules(&[ArgRule::Exclusive(&["target", "targets"])])
     .with_return_values(&[
         ReturnSpec::new("command", "The command line."),
-        ReturnSpec::new("stdout", "What make wrote; stderr too."),
-        ReturnSpec::new("chdir, target, targets, params, file, jobs", "As given."),
+        ReturnSpec::new("stdout", "Output of make. stderr is returned too."),
+        ReturnSpec::new(
+            "chdir, target, targets, params, file, jobs",
+            "The values of these arguments.",
+        ),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -58,7 +61,7 @@ impl Module for MakeArgs {
                 .iter()
                 .find_map(|name| cx.find_program(name))
                 .ok_or_else(|| {
-                    ModuleFailure::new("there is no program make on this host: install it first")
+                    ModuleFailure::new("make is not installed on this host: install it first")
                 })?,
         };
         let mut command = vec![make.to_string_lossy().into_owned()];

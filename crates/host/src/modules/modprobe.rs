@@ -19,23 +19,23 @@ pub struct ModprobeArgs {
 impl Module for ModprobeArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "modprobe",
-        "Loads and unloads modules of the kernel, and keeps what is loaded at boot.",
+        "Loads and unloads kernel modules, and configures loading at boot.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The module.").required(),
-            ArgSpec::new("state", ArgKind::Str, "Loaded or not.")
+            ArgSpec::new("name", ArgKind::Str, "Name of the kernel module.").required(),
+            ArgSpec::new("state", ArgKind::Str, "Whether the module should be loaded.")
                 .choices(&["absent", "present"])
                 .default("present"),
-            ArgSpec::new("params", ArgKind::Str, "Parameters, as modprobe takes them.").default(""),
+            ArgSpec::new("params", ArgKind::Str, "Module parameters, as for modprobe.").default(""),
             ArgSpec::new(
                 "persistent",
                 ArgKind::Str,
-                "Whether it is loaded at boot (/etc/modules-load.d, /etc/modprobe.d); disabled: as it is.",
+                "Whether to load it at boot (/etc/modules-load.d, /etc/modprobe.d). disabled: leave this unchanged.",
             )
             .choices(&["disabled", "present", "absent"])
             .default("disabled"),
         ],
     )
-.with_return_values(&[ReturnSpec::new("name, params, state", "As given.")]);
+.with_return_values(&[ReturnSpec::new("name, params, state", "The values of these arguments.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let mut changed = false;

@@ -24,49 +24,49 @@ pub struct PackageArgs {
 impl Module for PackageArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "package",
-        "Installs, upgrades and removes packages with the host's own package manager: what apt, dnf5, dnf or yum makes of the arguments. One that this manager doesn't take is refused on the host.",
+        "Installs, upgrades and removes packages with the host's package manager: apt, dnf5, dnf or yum. An argument that this manager does not support fails on the host.",
         &[
             ArgSpec::new(
                 "name",
                 ArgKind::List,
-                "Packages, as the package manager names them.",
+                "Package names, as the package manager knows them.",
             ),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
-                "Installed (present, if not said), not there (absent), newest (latest), or what else the module knows.",
+                "present (default): install. absent: remove. latest: upgrade. Other states of the package manager's module work too.",
             ),
-            ArgSpec::new("use", ArgKind::Str, "The module.")
+            ArgSpec::new("use", ArgKind::Str, "The package manager module to use.")
                 .choices(&["auto", "apt", "dnf", "dnf4", "dnf5", "yum"])
                 .default("auto"),
             ArgSpec::new(
                 "update_cache",
                 ArgKind::Bool,
-                "Fetch the lists of packages first.",
+                "Update the package lists first.",
             ),
             ArgSpec::new(
                 "cache_valid_time",
                 ArgKind::Int,
-                "Seconds for which fetched lists are good (apt).",
+                "Seconds for which the package lists stay valid (apt).",
             ),
             ArgSpec::new(
                 "install_recommends",
                 ArgKind::Bool,
-                "Also what is recommended (apt).",
+                "Also install recommended packages (apt).",
             ),
             ArgSpec::new(
                 "purge",
                 ArgKind::Bool,
-                "Settings of removed packages go as well (apt).",
+                "Also delete the configuration files of removed packages (apt).",
             ),
             ArgSpec::new(
                 "only_upgrade",
                 ArgKind::Bool,
-                "Only what is installed already (apt).",
+                "Only upgrade packages that are already installed (apt).",
             ),
-            ArgSpec::new("force", ArgKind::Bool, "As the argument of apt."),
-            ArgSpec::new("dpkg_options", ArgKind::Str, "Options of dpkg (apt)."),
-            ArgSpec::new("policy_rc_d", ArgKind::Int, "As the argument of apt."),
+            ArgSpec::new("force", ArgKind::Bool, "As in the apt module."),
+            ArgSpec::new("dpkg_options", ArgKind::Str, "Options for dpkg (apt)."),
+            ArgSpec::new("policy_rc_d", ArgKind::Int, "As in the apt module."),
             ArgSpec::new(
                 "default_release",
                 ArgKind::Str,
@@ -75,47 +75,43 @@ impl Module for PackageArgs {
             ArgSpec::new(
                 "allow_unauthenticated",
                 ArgKind::Bool,
-                "Packages without a signature (apt).",
+                "Allow unsigned packages (apt).",
             ),
             ArgSpec::new(
                 "allow_change_held_packages",
                 ArgKind::Bool,
-                "Also packages that are on hold (apt).",
+                "Allow changes to packages that are on hold (apt).",
             ),
             ArgSpec::new(
                 "autoremove",
                 ArgKind::Bool,
-                "Also remove what nothing needs any more.",
+                "Also remove unused dependencies.",
             ),
             ArgSpec::new(
                 "allow_downgrade",
                 ArgKind::Bool,
-                "An older version may be asked for.",
+                "Allow a downgrade to the requested version.",
             ),
             ArgSpec::new(
                 "lock_timeout",
                 ArgKind::Int,
-                "Seconds to wait for another package manager.",
+                "Seconds to wait for the package manager's lock.",
             ),
             ArgSpec::new(
                 "enablerepo",
                 ArgKind::List,
-                "Repositories to use besides (dnf, yum).",
+                "Additional repositories to enable (dnf, yum).",
             ),
             ArgSpec::new(
                 "disablerepo",
                 ArgKind::List,
-                "Repositories not to use (dnf, yum).",
+                "Repositories to disable (dnf, yum).",
             ),
-            ArgSpec::new(
-                "exclude",
-                ArgKind::List,
-                "Packages to leave out (dnf, yum).",
-            ),
+            ArgSpec::new("exclude", ArgKind::List, "Packages to exclude (dnf, yum)."),
             ArgSpec::new(
                 "disable_gpg_check",
                 ArgKind::Bool,
-                "Packages without a signature (dnf, yum).",
+                "Do not check package signatures (dnf, yum).",
             ),
         ],
     );

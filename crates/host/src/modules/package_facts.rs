@@ -16,12 +16,12 @@ const RPM: &[&str] = &["rpm", "dnf", "dnf5", "yum", "zypper"];
 impl Module for PackageFacts {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "package_facts",
-        "Lists installed packages as the fact packages: those of dpkg, and those of rpm.",
+        "Lists the installed dpkg and rpm packages in the fact packages.",
         &[
             ArgSpec::new(
                 "manager",
                 ArgKind::List,
-                "Whose packages: those of apt and rpm are read, others are failures.",
+                "Package managers to query. Only apt and rpm are supported.",
             )
             .choices(&[
                 "auto",
@@ -44,7 +44,7 @@ impl Module for PackageFacts {
             ArgSpec::new(
                 "strategy",
                 ArgKind::Str,
-                "The first manager that is there, or all.",
+                "Query the first package manager found, or all.",
             )
             .choices(&["first", "all"])
             .default("first"),
@@ -67,7 +67,7 @@ impl Module for PackageFacts {
                 .args(["-W", format])
                 .system()
                 .run()?
-                .check("cannot list the packages of dpkg")?;
+                .check("cannot list the dpkg packages")?;
             add_dpkg(&output.stdout_text(), &mut packages);
         }
         let more = self.strategy == "all" || !found;
@@ -79,12 +79,12 @@ impl Module for PackageFacts {
                 .args(["-qa", "--qf", format])
                 .system()
                 .run()?
-                .check("cannot list the packages of rpm")?;
+                .check("cannot list the rpm packages")?;
             add_rpm(&output.stdout_text(), &mut packages);
         }
         if !found {
             return Err(ModuleFailure::new(format!(
-                "Could not detect a supported package manager from the following list: {:?}: kopsrun knows dpkg-query and rpm, and this host lacks them",
+                "Could not detect a supported package manager from the following list: {:?}: kopsrun needs dpkg-query or rpm on the host",
                 self.manager
             )));
         }

@@ -25,18 +25,13 @@ pub struct PamLimits {
 impl Module for PamLimits {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "pam_limits",
-        "Keeps a limit of users in limits.conf.",
+        "Manages a user limit in limits.conf.",
         &[
-            ArgSpec::new(
-                "domain",
-                ArgKind::Str,
-                "User, @group, * or a range of numbers.",
-            )
-            .required(),
+            ArgSpec::new("domain", ArgKind::Str, "User, @group, * or a range of ids.").required(),
             ArgSpec::new("limit_type", ArgKind::Str, "hard, soft, or - for both.")
                 .choices(&["hard", "soft", "-"])
                 .required(),
-            ArgSpec::new("limit_item", ArgKind::Str, "What is limited.")
+            ArgSpec::new("limit_item", ArgKind::Str, "The resource to limit.")
                 .choices(&[
                     "core",
                     "data",
@@ -68,12 +63,23 @@ impl Module for PamLimits {
             ArgSpec::new(
                 "backup",
                 ArgKind::Bool,
-                "Keep the old file, with the time in its name.",
+                "Keep a timestamped backup of the old file.",
             )
             .default("no"),
-            ArgSpec::new("use_min", ArgKind::Bool, "A smaller limit stays.").default("no"),
-            ArgSpec::new("use_max", ArgKind::Bool, "A greater limit stays.").default("no"),
-            ArgSpec::new("dest", ArgKind::Path, "The file.").default("/etc/security/limits.conf"),
+            ArgSpec::new(
+                "use_min",
+                ArgKind::Bool,
+                "Keep the existing limit if it is lower.",
+            )
+            .default("no"),
+            ArgSpec::new(
+                "use_max",
+                ArgKind::Bool,
+                "Keep the existing limit if it is higher.",
+            )
+            .default("no"),
+            ArgSpec::new("dest", ArgKind::Path, "Path of the limits file.")
+                .default("/etc/security/limits.conf"),
             ArgSpec::new("comment", ArgKind::Str, "Comment at the end of the line.").default(""),
         ],
     )
@@ -82,7 +88,7 @@ impl Module for PamLimits {
         ReturnSpec::new("msg", "The line of the limit."),
         ReturnSpec::new(
             "backup_file",
-            "The copy, with backup when something changed.",
+            "Path of the backup file, with backup: true and a change.",
         ),
     ]);
 
@@ -128,7 +134,7 @@ impl PamLimits {
             return Ok(());
         }
         Err(ModuleFailure::new(format!(
-            "Argument value is not valid: {:?}; it is unlimited, infinity, -1, or a number from 0 (for nice and priority: from -20 to 19)",
+            "Argument value is not valid: {:?}; expected unlimited, infinity, -1, or a number from 0 (for nice and priority: from -20 to 19)",
             self.value
         )))
     }

@@ -14,9 +14,17 @@ impl Module for PingArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "ping",
         "Checks that the agent runs and answers.",
-        &[ArgSpec::new("data", ArgKind::Str, "What to answer; `crash` fails.").default("pong")],
+        &[ArgSpec::new(
+            "data",
+            ArgKind::Str,
+            "The value to return. `crash` makes the task fail.",
+        )
+        .default("pong")],
     )
-    .with_return_values(&[ReturnSpec::new("ping", "pong, or what data says.")]);
+    .with_return_values(&[ReturnSpec::new(
+        "ping",
+        "The value of data, pong by default.",
+    )]);
 
     fn run(self, _cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.data == "crash" {

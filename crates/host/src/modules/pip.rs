@@ -30,66 +30,66 @@ pub struct PipArgs {
 impl Module for PipArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "pip",
-        "Installs and removes packages of Python.",
+        "Installs and removes Python packages.",
         &[
             ArgSpec::new(
                 "name",
                 ArgKind::List,
                 "Packages, with versions (a==1, a>=1,<2), paths, or URLs.",
             ),
-            ArgSpec::new("version", ArgKind::Str, "Version of the one package."),
+            ArgSpec::new("version", ArgKind::Str, "Version to install, for a single package."),
             ArgSpec::new(
                 "requirements",
                 ArgKind::Str,
-                "A file of requirements on the host.",
+                "Path of a requirements file on the host.",
             ),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
-                "Installed, newest, installed again, not there.",
+                "present: install. latest: upgrade. forcereinstall: reinstall. absent: remove.",
             )
             .choices(&["absent", "forcereinstall", "latest", "present"])
             .default("present"),
             ArgSpec::new(
                 "virtualenv",
                 ArgKind::Path,
-                "A virtual environment, made if it isn't there.",
+                "Path of a virtual environment. It is created if it does not exist.",
             ),
             ArgSpec::new(
                 "virtualenv_command",
                 ArgKind::Path,
-                "What makes it. Where there is no virtualenv, python3 -m venv does.",
+                "Command that creates the virtual environment. If virtualenv is missing, python3 -m venv is used.",
             )
             .default("virtualenv"),
             ArgSpec::new(
                 "virtualenv_python",
                 ArgKind::Str,
-                "The Python in it; only for virtualenv.",
+                "Python interpreter of the virtual environment. Only for the virtualenv command.",
             ),
             ArgSpec::new(
                 "virtualenv_site_packages",
                 ArgKind::Bool,
-                "It sees the packages of the system.",
+                "Give the virtual environment access to the system's packages.",
             )
             .default("no"),
             ArgSpec::new(
                 "executable",
                 ArgKind::Path,
-                "The pip: a path, or a name as pip3.11.",
+                "The pip to use: a path, or a name such as pip3.11.",
             ),
-            ArgSpec::new("extra_args", ArgKind::Str, "More arguments of pip."),
+            ArgSpec::new("extra_args", ArgKind::Str, "Extra arguments for pip."),
             ArgSpec::new(
                 "editable",
                 ArgKind::Bool,
-                "Install in place, for development.",
+                "Install in editable mode, for development.",
             )
             .default("no"),
-            ArgSpec::new("chdir", ArgKind::Path, "The directory to be in."),
-            ArgSpec::new("umask", ArgKind::Str, "The umask meanwhile, octal."),
+            ArgSpec::new("chdir", ArgKind::Path, "Directory to run in."),
+            ArgSpec::new("umask", ArgKind::Str, "The umask during the task, in octal."),
             ArgSpec::new(
                 "break_system_packages",
                 ArgKind::Bool,
-                "Also where the system's own package manager is in charge.",
+                "Allow changes to a Python installation that the system's package manager controls.",
             )
             .default("no"),
         ],
@@ -100,12 +100,12 @@ impl Module for PipArgs {
         ArgRule::Exclusive(&["executable", "virtualenv"]),
     ])
     .with_return_values(&[
-        ReturnSpec::new("cmd", "What pip was called with."),
+        ReturnSpec::new("cmd", "The pip command that ran."),
         ReturnSpec::new(
             "name",
-            "As given; so are version, state, requirements and virtualenv.",
+            "The value of the argument. version, state, requirements and virtualenv are returned too.",
         ),
-        ReturnSpec::new("stdout", "What pip wrote; stderr likewise."),
+        ReturnSpec::new("stdout", "Output of pip. stderr is returned too."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -250,7 +250,7 @@ impl PipArgs {
         }
         command.push(env.to_string_lossy().into_owned());
         let output = self.start(cx, &command)?;
-        let output = output.check("cannot make the virtual environment (virtualenv_command)")?;
+        let output = output.check("cannot create the virtual environment (virtualenv_command)")?;
         Ok(output.stdout_text())
     }
 

@@ -31,18 +31,18 @@ pub(crate) const ARGS: [ArgSpec; 3] = [
     ArgSpec::new(
         "backup",
         ArgKind::Bool,
-        "Keep the old file, with the time in its name.",
+        "Keep a timestamped backup of the old file.",
     )
     .default("no"),
     ArgSpec::new(
         "validate",
         ArgKind::Str,
-        "Command that checks the new content before it counts; %s is its file.",
+        "Command that validates the new content before it replaces the file. %s stands for the file to check.",
     ),
     ArgSpec::new(
         "unsafe_writes",
         ArgKind::Bool,
-        "Overwrite a file that can't be replaced, such as one that is mounted into a container.",
+        "Overwrite the file in place if it cannot be replaced atomically, such as a file mounted into a container.",
     )
     .default("no"),
 ];
@@ -71,7 +71,11 @@ impl RewriteOptions {
         match blocked {
             // A directory that isn't there yet may be made by an earlier task.
             None | Some(rustix::io::Errno::NOENT) => Ok(()),
-            Some(error) => Err(ModuleFailure::io("cannot write in", dir, &error.into())),
+            Some(error) => Err(ModuleFailure::io(
+                "cannot write to the directory",
+                dir,
+                &error.into(),
+            )),
         }
     }
 
@@ -123,7 +127,7 @@ impl RewriteOptions {
     ) -> Result<Option<PathBuf>, ModuleFailure> {
         if self.validate.is_some() || self.backup {
             return Err(ModuleFailure::new(format!(
-                "the directory of {} can't be written to, so neither backup nor validate are possible",
+                "the directory of {} is not writable, so backup and validate are not possible",
                 dest.display()
             )));
         }
@@ -142,7 +146,7 @@ impl RewriteOptions {
             .and_then(|()| file.sync_all())
             .map_err(|error| failed(&error))?;
         cx.warn(format!(
-            "{} was overwritten in place: its directory can't be written to",
+            "{} was overwritten in place: its directory is not writable",
             dest.display()
         ));
         Ok(None)
@@ -197,7 +201,7 @@ impl RewriteOptions {
             return Ok(());
         }
         Err(ModuleFailure::new(format!(
-            "failed to validate: `{command}` ended with {}; the old file is untouched",
+            "failed to validate: `{command}` exited with code {}; the old file is untouched",
             output.rc
         ))
         .with("exit_status", output.rc)
@@ -294,7 +298,7 @@ pub(crate) fn write_failure(
     };
     let limit = match error.kind() {
         ErrorKind::StorageFull => "no space left",
-        ErrorKind::QuotaExceeded => "the quota is used up",
+        ErrorKind::QuotaExceeded => "disk quota exceeded",
         _ => {
             let failure = ModuleFailure::io("cannot write", dest, error);
             return ModuleFailure {
@@ -323,7 +327,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, ModuleFailure> {
         .map_err(|error| ModuleFailure::io("cannot read", path, &error))?;
     if content.len() as u64 > MAX_EDITED {
         return Err(ModuleFailure::new(format!(
-            "{} is longer than {} MiB, too long to be edited",
+            "{} is larger than {} MiB, too large to edit",
             path.display(),
             MAX_EDITED >> 20
         )));
@@ -350,7 +354,7 @@ pub(crate) fn content_diff(path: &Path, before: &[u8], after: &[u8]) -> Value {
 
 /// What stands for content that isn't shown.
 pub(crate) fn measure(size: u64) -> String {
-    format!("({size} bytes that aren't shown: binary or long)\n")
+    format!("({size} bytes not shown: binary or too large)\n")
 }
 
 #[cfg(test)]

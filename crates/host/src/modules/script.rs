@@ -25,12 +25,12 @@ pub struct ScriptArgs {
 impl Module for ScriptArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "script",
-        "Runs a script of the controller on the host.",
+        "Copies a script from the controller to the host and runs it.",
         &[
             ArgSpec::new(
                 "cmd",
                 ArgKind::Str,
-                "The script and its arguments, instead of free form.",
+                "The script and its arguments, as an alternative to free form.",
             ),
             ArgSpec::new("chdir", ArgKind::Path, "Directory to run in."),
             ArgSpec::new(
@@ -46,12 +46,12 @@ impl Module for ScriptArgs {
             ArgSpec::new(
                 "executable",
                 ArgKind::Str,
-                "The program that runs it, instead of its first line.",
+                "Interpreter to use instead of the one in the script's first line.",
             ),
             ArgSpec::new(
                 "decrypt",
                 ArgKind::Bool,
-                "Decrypt a script that is in a vault.",
+                "Decrypt a vault-encrypted script.",
             )
             .default("yes"),
             ArgSpec::new(
@@ -89,7 +89,9 @@ impl Module for ScriptArgs {
         }
         let name = self._original_basename.as_deref().unwrap_or("script");
         let place = ScratchDirectory::new(self.executable.is_none()).map_err(|error| {
-            ModuleFailure::new(format!("there is no directory for the script: {error}"))
+            ModuleFailure::new(format!(
+                "cannot create a temporary directory for the script: {error}"
+            ))
         })?;
         let path = place.join(name.rsplit('/').next().unwrap_or("script"));
         write(cx, &path).map_err(|error| ModuleFailure::io("cannot write", &path, &error))?;

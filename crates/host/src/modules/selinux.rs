@@ -24,26 +24,26 @@ const KERNEL: &str = "/sys/fs/selinux";
 impl Module for SelinuxArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "selinux",
-        "Sets the mode and the policy of SELinux, now as far as the kernel lets, and at boot.",
+        "Sets the SELinux mode and policy for boot, and immediately if the kernel allows it.",
         &[
-            ArgSpec::new("state", ArgKind::Str, "The mode.")
+            ArgSpec::new("state", ArgKind::Str, "The SELinux mode.")
                 .choices(&["enforcing", "permissive", "disabled"])
                 .required(),
             ArgSpec::new(
                 "policy",
                 ArgKind::Str,
-                "The policy; needed unless disabled.",
+                "The SELinux policy. Required unless state is disabled.",
             ),
             ArgSpec::new(
                 "update_kernel_param",
                 ArgKind::Bool,
-                "Set the parameter selinux of the kernel at boot too, with grubby.",
+                "Also set the kernel boot parameter selinux, with grubby.",
             )
             .default("no"),
             ArgSpec::new(
                 "configfile",
                 ArgKind::Path,
-                "The file of what counts at boot.",
+                "Path of the SELinux configuration file.",
             )
             .aliases(&["conf", "file"])
             .default("/etc/selinux/config"),
@@ -55,10 +55,13 @@ impl Module for SelinuxArgs {
     ])
     .with_return_values(&[
         ReturnSpec::new("msg", "What was changed."),
-        ReturnSpec::new("configfile", "The file."),
-        ReturnSpec::new("policy", "The policy."),
-        ReturnSpec::new("state", "The mode."),
-        ReturnSpec::new("reboot_required", "Whether it counts only after a restart."),
+        ReturnSpec::new("configfile", "Path of the SELinux configuration file."),
+        ReturnSpec::new("policy", "The SELinux policy."),
+        ReturnSpec::new("state", "The SELinux mode."),
+        ReturnSpec::new(
+            "reboot_required",
+            "Whether the change needs a reboot to take effect.",
+        ),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -127,7 +130,7 @@ impl Module for SelinuxArgs {
             reboot = true;
         }
         if reboot && now == SelinuxState::Off && self.state != "disabled" {
-            cx.warn("SELinux is off: it comes with the next start of the host, which may label all files");
+            cx.warn("SELinux is disabled: it will be enabled at the next reboot, which may relabel all files");
         }
         let mut outcome = ModuleOutcome::changed(!said.is_empty())
             .msg(said.join(", "))
@@ -159,7 +162,7 @@ impl Module for SelinuxArgs {
                 ])
                 .args(["--update-kernel", "ALL"])
                 .run()?
-                .check("unable to update the parameters of the kernel")?;
+                .check("unable to update the kernel parameters")?;
         }
         Ok(outcome)
     }
@@ -191,7 +194,7 @@ impl SelinuxArgs {
             .grubby(cx)?
             .args(["--info", "ALL"])
             .run()?
-            .check("unable to read the parameters of the kernel")?;
+            .check("unable to read the kernel parameters")?;
         let wanted = format!("selinux={}", u8::from(self.state != "disabled"));
         let text = output.stdout_text();
         Ok(text

@@ -14,7 +14,7 @@ const BAD: &[&str] = &["not-found", "masked", "failed"];
 impl Module for ServiceFacts {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "service_facts",
-        "Lists services as the fact services: those of systemd, and those of the old init.",
+        "Lists systemd and SysV init services in the fact services.",
         &[],
     )
     .with_return_values(&[ReturnSpec::new(
@@ -67,7 +67,7 @@ fn list(cx: &ModuleContext, args: &[&str]) -> Result<String, ModuleFailure> {
         .args(args)
         .system()
         .run()?
-        .check("cannot list the units of systemd")?;
+        .check("cannot list the systemd units")?;
     Ok(output.stdout_text())
 }
 

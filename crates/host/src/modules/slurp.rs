@@ -20,15 +20,15 @@ pub struct SlurpArgs {
 impl Module for SlurpArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "slurp",
-        "Reads a file of the host.",
-        &[ArgSpec::new("src", ArgKind::Path, "The file.")
+        "Reads a file on the host.",
+        &[ArgSpec::new("src", ArgKind::Path, "Path of the file.")
             .aliases(&["path"])
             .required()],
     )
     .with_return_values(&[
         ReturnSpec::new("content", "The content in Base64."),
         ReturnSpec::new("encoding", "base64."),
-        ReturnSpec::new("source", "The file."),
+        ReturnSpec::new("source", "Path of the file."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -56,7 +56,7 @@ impl Module for SlurpArgs {
             .map_err(|error| ModuleFailure::io("unable to slurp file:", &path, &error))?;
         if content.len() as u64 > MAX_SIZE {
             return Err(ModuleFailure::new(format!(
-                "{} is longer than {} MiB: use fetch, which writes it to a file",
+                "{} is larger than {} MiB: use fetch, which writes it to a file",
                 path.display(),
                 MAX_SIZE >> 20
             )));

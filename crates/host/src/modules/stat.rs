@@ -24,34 +24,34 @@ pub struct StatArgs {
 impl Module for StatArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "stat",
-        "Tells what a path is: kind, owner, mode, times, checksum.",
+        "Returns the status of a path: type, owner, mode, times, checksum.",
         &[
             ArgSpec::new("path", ArgKind::Path, "The path.")
                 .aliases(&["dest", "name"])
                 .required(),
-            ArgSpec::new("follow", ArgKind::Bool, "Of what a symbolic link leads to.").default("no"),
-            ArgSpec::new("get_checksum", ArgKind::Bool, "With the checksum of a file.").default("yes"),
-            ArgSpec::new("checksum_algorithm", ArgKind::Str, "Which checksum.")
+            ArgSpec::new("follow", ArgKind::Bool, "Follow symbolic links.").default("no"),
+            ArgSpec::new("get_checksum", ArgKind::Bool, "Return the checksum of a file.").default("yes"),
+            ArgSpec::new("checksum_algorithm", ArgKind::Str, "The checksum algorithm.")
                 .aliases(&["checksum", "checksum_algo"])
                 .choices(&["md5", "sha1", "sha224", "sha256", "sha384", "sha512"])
                 .default("sha1"),
             ArgSpec::new(
                 "get_mime",
                 ArgKind::Bool,
-                "With the kind of content, as the program file tells it (unknown where there is none).",
+                "Return the MIME type from the file command (unknown if that is not installed).",
             )
             .aliases(&["mime", "mime_type", "mime-type"])
             .default("yes"),
             ArgSpec::new(
                 "get_attributes",
                 ArgKind::Bool,
-                "With the flags that chattr sets.",
+                "Return the file attributes that chattr sets.",
             )
             .aliases(&["attr", "attributes"])
             .default("yes"),
         ],
     )
-.with_return_values(&[ReturnSpec::new("stat", "exists, and of what is there path, mode, isreg, isdir, islnk, size, uid, gid, pw_name, gr_name, mtime, checksum, mimetype, attributes and more.")]);
+.with_return_values(&[ReturnSpec::new("stat", "exists and, if the path exists, path, mode, isreg, isdir, islnk, size, uid, gid, pw_name, gr_name, mtime, checksum, mimetype, attributes and more.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let path = cx.expand(&self.path);

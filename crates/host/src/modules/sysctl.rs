@@ -20,27 +20,32 @@ pub struct SysctlArgs {
 impl Module for SysctlArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "sysctl",
-        "Keeps settings of the kernel in a file of sysctl, and sets them.",
+        "Manages kernel parameters in a sysctl file, and applies them.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The setting, with dots.")
+            ArgSpec::new("name", ArgKind::Str, "Name of the parameter, with dots.")
                 .aliases(&["key"])
                 .required(),
             ArgSpec::new("value", ArgKind::Str, "Its value.").aliases(&["val"]),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is in the file.")
-                .choices(&["present", "absent"])
-                .default("present"),
+            ArgSpec::new(
+                "state",
+                ArgKind::Str,
+                "Whether the parameter should be in the file.",
+            )
+            .choices(&["present", "absent"])
+            .default("present"),
             ArgSpec::new(
                 "ignoreerrors",
                 ArgKind::Bool,
-                "Settings that this kernel doesn't have are fine.",
+                "Ignore parameters that this kernel does not have.",
             )
             .default("no"),
-            ArgSpec::new("reload", ArgKind::Bool, "Load the file when it changed.").default("yes"),
-            ArgSpec::new("sysctl_file", ArgKind::Path, "The file.").default("/etc/sysctl.conf"),
+            ArgSpec::new("reload", ArgKind::Bool, "Reload the file if it changed.").default("yes"),
+            ArgSpec::new("sysctl_file", ArgKind::Path, "Path of the sysctl file.")
+                .default("/etc/sysctl.conf"),
             ArgSpec::new(
                 "sysctl_set",
                 ArgKind::Bool,
-                "Set the value now, if it is another.",
+                "Also set the value in the running kernel, if it differs.",
             )
             .default("no"),
         ],
@@ -99,7 +104,7 @@ impl SysctlArgs {
         let value = self.value.as_deref().map(str::trim).unwrap_or_default();
         if self.state == "present" && value.is_empty() {
             return Err(ModuleFailure::new(
-                "value cannot be blank (or left out) where state is present",
+                "value cannot be blank (or omitted) with state present",
             ));
         }
         Ok(match value {

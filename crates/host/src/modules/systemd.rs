@@ -20,32 +20,33 @@ const ENABLED: &[&str] = &[
 ];
 
 const STATES: &[&str] = &["started", "stopped", "restarted", "reloaded"];
-const STATE: ArgSpec = ArgSpec::new("state", ArgKind::Str, "Running or not.").choices(STATES);
+const STATE: ArgSpec =
+    ArgSpec::new("state", ArgKind::Str, "The desired state of the unit.").choices(STATES);
 const ENABLED_ARG: ArgSpec = ArgSpec::new("enabled", ArgKind::Bool, "Start at boot.");
 
 /// What `service` of Ansible hands on to `systemd_service` as it is.
 const ONLY_SYSTEMD: [ArgSpec; 6] = [
-    ArgSpec::new("masked", ArgKind::Bool, "Impossible to start."),
+    ArgSpec::new("masked", ArgKind::Bool, "Mask the unit, so that it cannot be started."),
     ArgSpec::new(
         "daemon_reload",
         ArgKind::Bool,
-        "Read the unit files again first.",
+        "Reload the unit files first (daemon-reload).",
     )
     .aliases(&["daemon-reload"])
     .default("no"),
     ArgSpec::new(
         "daemon_reexec",
         ArgKind::Bool,
-        "Start systemd itself again first.",
+        "Re-execute systemd first (daemon-reexec).",
     )
     .aliases(&["daemon-reexec"])
     .default("no"),
-    ArgSpec::new("no_block", ArgKind::Bool, "Don't wait until it is done.").default("no"),
-    ArgSpec::new("force", ArgKind::Bool, "Replace links that are in the way."),
+    ArgSpec::new("no_block", ArgKind::Bool, "Do not wait for the operation to finish.").default("no"),
+    ArgSpec::new("force", ArgKind::Bool, "Replace conflicting symbolic links."),
     ArgSpec::new(
         "scope",
         ArgKind::Str,
-        "Whose systemd: the system's, the one of the user as whom the task runs, or the unit files of all users.",
+        "system: the system manager. user: the manager of the user who runs the task. global: the unit files of all users.",
     )
     .choices(&["system", "user", "global"])
         .default("system"),
@@ -78,13 +79,13 @@ enum SystemdScope {
 impl Module for SystemdArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "systemd_service",
-        "Starts, stops, enables and masks units of systemd.",
+        "Starts, stops, enables and masks systemd units.",
         &join::<3, 6, 9>(
             [
                 ArgSpec::new(
                     "name",
                     ArgKind::Str,
-                    "The unit; .service if it has no suffix.",
+                    "Name of the unit. Without a suffix, .service is assumed.",
                 )
                 .aliases(&["service", "unit"]),
                 STATE,
@@ -96,8 +97,8 @@ impl Module for SystemdArgs {
     .aliases(&["systemd"])
     .rules(&[ArgRule::OneOf(&["name", "daemon_reload", "daemon_reexec"])])
     .with_return_values(&[
-        ReturnSpec::new("status", "What systemctl show says of the unit."),
-        ReturnSpec::new("name, state, enabled", "As given."),
+        ReturnSpec::new("status", "The unit's properties, from systemctl show."),
+        ReturnSpec::new("name, state, enabled", "The values of these arguments."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -105,7 +106,7 @@ impl Module for SystemdArgs {
         if self.daemon_reexec && !cx.check() {
             systemctl
                 .call(&["daemon-reexec"])?
-                .check("cannot start systemd again")?;
+                .check("cannot re-execute systemd")?;
         }
         if self.daemon_reload && !cx.check() {
             systemctl
@@ -244,7 +245,7 @@ impl<'a> SystemctlCommand<'a> {
     fn new(cx: &'a ModuleContext, scope: SystemdScope) -> Result<Self, ModuleFailure> {
         if !Path::new("/run/systemd/system").is_dir() {
             return Err(ModuleFailure::new(
-                "systemd doesn't run on this host, and services of other kinds aren't supported",
+                "systemd doesn't run on this host, and other init systems aren't supported",
             ));
         }
         Ok(Self { cx, scope })
@@ -271,7 +272,7 @@ impl<'a> SystemctlCommand<'a> {
     fn show(&self, name: &str) -> Result<UnitStatus, ModuleFailure> {
         let output = self
             .call(&["show", "--no-pager", "--", name])?
-            .check("cannot ask for the state of the unit")?;
+            .check("cannot get the state of the unit")?;
         Ok(parse_properties(&output.stdout_text()))
     }
 
@@ -362,25 +363,25 @@ impl Module for ServiceArgs {
         "Starts, stops and enables services.",
         &join::<8, 6, 14>(
             [
-                ArgSpec::new("name", ArgKind::Str, "The service."),
+                ArgSpec::new("name", ArgKind::Str, "Name of the service."),
                 STATE,
                 ENABLED_ARG,
                 ArgSpec::new(
                     "use",
                     ArgKind::Str,
-                    "Service manager; what the old names mean, systemd does.",
+                    "The service manager. systemd is used for every value.",
                 )
                 .choices(&["auto", "systemd", "service", "sysvinit"])
                 .default("auto"),
                 ArgSpec::new(
                     "sleep",
                     ArgKind::Int,
-                    "Seconds between stop and start; systemd needs none.",
+                    "Seconds between stop and start; no effect with systemd.",
                 ),
                 ArgSpec::new(
                     "pattern",
                     ArgKind::Str,
-                    "For init scripts without status; systemd needs none.",
+                    "For init scripts without a status command; no effect with systemd.",
                 ),
                 ArgSpec::new(
                     "arguments",
@@ -410,8 +411,8 @@ impl Module for ServiceArgs {
         ]),
     ])
     .with_return_values(&[
-        ReturnSpec::new("status", "What systemctl show says of the unit."),
-        ReturnSpec::new("name, state, enabled", "As given."),
+        ReturnSpec::new("status", "The unit's properties, from systemctl show."),
+        ReturnSpec::new("name, state, enabled", "The values of these arguments."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {

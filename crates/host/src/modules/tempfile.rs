@@ -21,31 +21,38 @@ pub struct TempfileArgs {
 impl Module for TempfileArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "tempfile",
-        "Makes a temporary file or directory, which only its maker can open.",
+        "Creates a temporary file or directory that only its owner can access.",
         &[
-            ArgSpec::new("state", ArgKind::Str, "What to make.")
-                .choices(&["file", "directory"])
-                .default("file"),
+            ArgSpec::new(
+                "state",
+                ArgKind::Str,
+                "Whether to create a file or a directory.",
+            )
+            .choices(&["file", "directory"])
+            .default("file"),
             ArgSpec::new(
                 "path",
                 ArgKind::Path,
-                "Directory that it is made in; if not said, the system's for temporary files.",
+                "Parent directory. Default: the system's temporary directory.",
             ),
-            ArgSpec::new("prefix", ArgKind::Str, "What its name begins with.").default("ansible."),
-            ArgSpec::new("suffix", ArgKind::Str, "What its name ends with.").default(""),
+            ArgSpec::new("prefix", ArgKind::Str, "Prefix of the name.").default("ansible."),
+            ArgSpec::new("suffix", ArgKind::Str, "Suffix of the name.").default(""),
         ],
     )
     .without_check_mode()
-    .with_return_values(&[ReturnSpec::new("path", "What was made.")]);
+    .with_return_values(&[ReturnSpec::new(
+        "path",
+        "Path of the new file or directory.",
+    )]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dir = match &self.path {
             Some(path) => cx.expand(path),
             None => default_directory(cx)?,
         };
-        let path = self
-            .make(&dir)
-            .map_err(|error| ModuleFailure::io("cannot make a temporary file in", &dir, &error))?;
+        let path = self.make(&dir).map_err(|error| {
+            ModuleFailure::io("cannot create a temporary file in", &dir, &error)
+        })?;
         let mut outcome = ModuleOutcome::changed(true).with("path", path.to_string_lossy());
         outcome.data.extend(describe(&path));
         Ok(outcome)
@@ -70,7 +77,10 @@ impl TempfileArgs {
                 Err(error) => return Err(error),
             }
         }
-        Err(io::Error::new(ErrorKind::AlreadyExists, "no free name"))
+        Err(io::Error::new(
+            ErrorKind::AlreadyExists,
+            "cannot find an unused name",
+        ))
     }
 }
 
@@ -99,7 +109,9 @@ fn default_directory(cx: &ModuleContext) -> Result<PathBuf, ModuleFailure> {
             dir.is_dir() && access(dir, Access::WRITE_OK | Access::EXEC_OK).is_ok()
         })
         .ok_or_else(|| {
-            ModuleFailure::new("no directory for temporary files: none of $TMPDIR, /tmp and /var/tmp can be written to")
+            ModuleFailure::new(
+                "no directory for temporary files: none of $TMPDIR, /tmp and /var/tmp is writable",
+            )
         })
 }
 

@@ -24,10 +24,10 @@ const ADJTIME: &str = "/etc/adjtime";
 impl Module for TimezoneArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "timezone",
-        "Sets the time zone: with timedatectl where systemd runs, else by /etc/localtime and /etc/timezone.",
+        "Sets the time zone. Uses timedatectl with systemd, otherwise /etc/localtime and /etc/timezone.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The zone: Europe/Berlin, Etc/UTC."),
-            ArgSpec::new("hwclock", ArgKind::Str, "What the hardware clock shows.")
+            ArgSpec::new("name", ArgKind::Str, "The time zone, such as Europe/Berlin or Etc/UTC."),
+            ArgSpec::new("hwclock", ArgKind::Str, "Whether the hardware clock uses UTC or local time.")
                 .aliases(&["rtc"])
                 .choices(&["local", "UTC"]),
         ],
@@ -35,7 +35,7 @@ impl Module for TimezoneArgs {
     .rules(&[ArgRule::OneOf(&["hwclock", "name"])])
     .with_return_values(&[ReturnSpec::new(
         "diff",
-        "Zone and clock before and after, of what was asked for.",
+        "The requested settings, before and after.",
     )]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -72,7 +72,7 @@ fn check_zone(name: &str) -> Result<(), ModuleFailure> {
         return Ok(());
     }
     Err(ModuleFailure::new(format!(
-        "given timezone {name:?} is not available: there is no file {ZONES}/{name} on this host (the package tzdata brings them)"
+        "given timezone {name:?} is not available: there is no file {ZONES}/{name} on this host (the package tzdata provides the zones)"
     )))
 }
 
@@ -118,7 +118,7 @@ fn set_zone(cx: &ModuleContext, name: &str, systemd: bool) -> Result<(), ModuleF
     }
     let link = Path::new(LOCALTIME);
     files::symlink(&Path::new(ZONES).join(name), link)
-        .map_err(|error| ModuleFailure::io("cannot make the link", link, &error))?;
+        .map_err(|error| ModuleFailure::io("cannot create the link", link, &error))?;
     // Debian has the name in a file as well.
     if Path::new(NAME_FILE).exists() || Path::new("/etc/debian_version").exists() {
         put(Path::new(NAME_FILE), &format!("{name}\n"))?;
@@ -132,7 +132,7 @@ fn set_clock(cx: &ModuleContext, clock: &str, systemd: bool) -> Result<(), Modul
             .args(["set-local-rtc", if clock == "local" { "yes" } else { "no" }])
             .system()
             .run()?
-            .check("cannot set what the hardware clock shows")?;
+            .check("cannot set the hardware clock mode")?;
         return Ok(());
     }
     let option = if clock == "local" {
@@ -144,7 +144,7 @@ fn set_clock(cx: &ModuleContext, clock: &str, systemd: bool) -> Result<(), Modul
         .args(["--systohc", option])
         .system()
         .run()?
-        .check("cannot set what the hardware clock shows")?;
+        .check("cannot set the hardware clock mode")?;
     Ok(())
 }
 

@@ -59,7 +59,7 @@ impl SharedProgram {
         Err(refuse(
             RefusalKind::NoProgram,
             format!(
-                "the other user can't execute the agent, and there is no directory for a copy ({})",
+                "the become user can't execute the agent, and no directory is usable for a copy of it ({})",
                 reasons.join("; ")
             ),
         ))

@@ -351,7 +351,7 @@ impl PatternTranslator<'_> {
     fn limit(&self, code: u32) -> Result<(), String> {
         if self.bytes && code > 0x7f {
             return Err(format!(
-                "the byte \\x{code:02x} can't be searched for by its number: write the letter"
+                "the escape \\x{code:02x} is not supported for non-ASCII bytes: write the character itself"
             ));
         }
         Ok(())

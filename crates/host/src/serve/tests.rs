@@ -280,7 +280,7 @@ fn a_huge_result_is_a_clear_failure() {
         outcome.data["msg"]
             .as_str()
             .expect("text")
-            .contains("more than can be returned")
+            .contains("too large to return")
     );
 }
 

@@ -197,7 +197,10 @@ fn check_rule(
         ArgRule::Together(names) if surely(names) > 0 && given(names) < names.len() => wrong(
             CheckMoment::Together,
             names[0],
-            format!("these arguments belong together: {}", names.join(", ")),
+            format!(
+                "these arguments must be given together: {}",
+                names.join(", ")
+            ),
             format!("parameters are required together: {}", names.join(", ")),
         ),
         ArgRule::If(name, value, needed)
@@ -253,7 +256,7 @@ fn unknown(spec: &ModuleSpec, name: &str) -> ArgumentProblem {
     };
     let left_out = spec.left_out.iter().find(|(known, _)| *known == name);
     let message = match left_out {
-        Some((_, why)) => format!("{} doesn't take {name} here: {why}", spec.name),
+        Some((_, why)) => format!("{} doesn't support {name} in kopsrun: {why}", spec.name),
         None => format!("{} has no argument {name}{hint} ({list})", spec.name),
     };
     let mut supported = known.clone();

@@ -134,7 +134,7 @@ impl ServicePolicy {
             Ok(_) => {
                 let aside = PathBuf::from(format!("{POLICY}.kopsrun-{}", files::random_hex()));
                 fs::rename(path, &aside)
-                    .map_err(|error| ModuleFailure::io("cannot put aside", path, &error))?;
+                    .map_err(|error| ModuleFailure::io("cannot move aside", path, &error))?;
                 Some(aside)
             }
             Err(_) => None,

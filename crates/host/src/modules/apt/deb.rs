@@ -49,7 +49,7 @@ impl AptArgs {
         let fields: Vec<&str> = text.trim().split('\t').collect();
         let [package, version, architecture] = fields[..] else {
             return Err(ModuleFailure::new(format!(
-                "Unable to install package: {} names no package",
+                "Unable to install package: {} has no package name",
                 full.display()
             )));
         };

@@ -57,101 +57,101 @@ const ARGS: &[ArgSpec] = &[
     ArgSpec::new(
         "name",
         ArgKind::List,
-        "Packages; also name=version, name>=version, name/release, and wildcards in names and versions.",
+        "Package names. Also name=version, name>=version, name/release, and wildcards in names and versions.",
     )
     .aliases(&["package", "pkg"]),
     ArgSpec::new(
         "state",
         ArgKind::Str,
-        "Installed (present), newest (latest), not there (absent), with what it takes to build them (build-dep), or as present with broken dependencies repaired (fixed).",
+        "present: install. latest: upgrade. absent: remove. build-dep: install build dependencies. fixed: install and repair broken dependencies.",
     )
     .choices(&["absent", "build-dep", "fixed", "latest", "present"])
     .default("present"),
     ArgSpec::new(
         "update_cache",
         ArgKind::Bool,
-        "Fetch the lists of packages first. A repository that can't be reached is a failure.",
+        "Update the package lists first. The task fails if a repository is unreachable.",
     )
     .aliases(&["update-cache"]),
     ArgSpec::new(
         "update_cache_retries",
         ArgKind::Int,
-        "How often fetching is tried again.",
+        "Number of retries for updating the package lists.",
     )
     .default("5"),
     ArgSpec::new(
         "update_cache_retry_max_delay",
         ArgKind::Int,
-        "Seconds that are waited at most before the next try; the first time it is one, then twice as many each time.",
+        "Maximum delay between retries, in seconds. The delay starts at 1 second and doubles each time.",
     )
     .default("12"),
     ArgSpec::new(
         "cache_valid_time",
         ArgKind::Int,
-        "Seconds for which fetched lists are good. Not 0: update_cache, unless that is no.",
+        "Seconds for which the package lists stay valid. A value other than 0 implies update_cache, unless that is no.",
     )
     .default("0"),
     ArgSpec::new(
         "upgrade",
         ArgKind::Str,
-        "Upgrade all packages: without removing any (yes, safe), or as far as it goes (full, dist). Always by apt-get, also where aptitude is there.",
+        "Upgrade all packages. yes, safe: never remove a package. full, dist: remove packages if needed. Always uses apt-get, not aptitude.",
     )
     .choices(&["dist", "full", "no", "safe", "yes"])
     .default("no"),
     ArgSpec::new(
         "install_recommends",
         ArgKind::Bool,
-        "Also what is recommended; as apt is set up if not said.",
+        "Also install recommended packages. Default: as configured in apt.",
     )
     .aliases(&["install-recommends"]),
     ArgSpec::new(
         "purge",
         ArgKind::Bool,
-        "Settings of removed packages go as well.",
+        "Also delete the configuration files of removed packages.",
     )
     .default("no"),
     ArgSpec::new(
         "autoremove",
         ArgKind::Bool,
-        "Also remove what nothing needs any more; works alone as well.",
+        "Also remove unused dependencies. Works without name too.",
     )
     .default("no"),
     ArgSpec::new(
         "autoclean",
         ArgKind::Bool,
-        "Without name: remove downloaded packages that can't be downloaded any more.",
+        "Without name: remove cached package files that can no longer be downloaded.",
     )
     .default("no"),
     ArgSpec::new(
         "clean",
         ArgKind::Bool,
-        "Remove all downloaded packages first; always a change.",
+        "Remove all cached package files first. Always reports a change.",
     )
     .default("no"),
     ArgSpec::new(
         "deb",
         ArgKind::Path,
-        "A package file on the host, or its URL, which the host's curl downloads. What it depends on is installed too.",
+        "Path of a .deb file on the host, or a URL for the host's curl to download. Dependencies are installed too.",
     ),
     ArgSpec::new("default_release", ArgKind::Str, "The release to prefer.")
         .aliases(&["default-release"]),
     ArgSpec::new(
         "allow_change_held_packages",
         ArgKind::Bool,
-        "Also packages that are on hold.",
+        "Allow changes to packages that are on hold.",
     )
     .default("no"),
     ArgSpec::new(
         "allow_downgrade",
         ArgKind::Bool,
-        "An older version may be asked for.",
+        "Allow a downgrade to the requested version.",
     )
     .aliases(&["allow-downgrade", "allow_downgrades", "allow-downgrades"])
     .default("no"),
     ArgSpec::new(
         "allow_unauthenticated",
         ArgKind::Bool,
-        "Packages without a signature.",
+        "Allow unsigned packages.",
     )
     .aliases(&["allow-unauthenticated"])
     .default("no"),
@@ -164,36 +164,36 @@ const ARGS: &[ArgSpec] = &[
     ArgSpec::new(
         "force",
         ArgKind::Bool,
-        "Neither signatures, certificates of servers, holds nor what is essential count. Can destroy the system.",
+        "Ignore signatures, server certificates, holds and the protection of essential packages. This can destroy the system.",
     )
     .default("no"),
     ArgSpec::new(
         "force_apt_get",
         ArgKind::Bool,
-        "Has no effect: apt-get does it always.",
+        "Has no effect: apt-get is always used.",
     )
     .default("no"),
     ArgSpec::new(
         "only_upgrade",
         ArgKind::Bool,
-        "Only what is installed already.",
+        "Only upgrade packages that are already installed.",
     )
     .default("no"),
     ArgSpec::new(
         "dpkg_options",
         ArgKind::Str,
-        "Options of dpkg without dashes, with commas between them.",
+        "Comma-separated dpkg options, without leading dashes.",
     )
     .default("force-confdef,force-confold"),
     ArgSpec::new(
         "policy_rc_d",
         ArgKind::Int,
-        "What /usr/sbin/policy-rc.d ends with meanwhile; 101: packages don't start their services.",
+        "Exit code of /usr/sbin/policy-rc.d during the task. With 101, packages do not start their services.",
     ),
     ArgSpec::new(
         "lock_timeout",
         ArgKind::Int,
-        "Seconds to wait for another apt or dpkg.",
+        "Seconds to wait for the apt or dpkg lock.",
     )
     .default("60"),
 ];
@@ -201,31 +201,28 @@ const ARGS: &[ArgSpec] = &[
 impl Module for AptArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "apt",
-        "Installs, upgrades and removes packages of Debian.",
+        "Installs, upgrades and removes Debian packages.",
         ARGS,
     )
     .rules(&[ArgRule::Exclusive(&["deb", "name", "upgrade"])])
     .with_return_values(&[
-        ReturnSpec::new(
-            "cache_updated",
-            "Whether the lists of packages were fetched.",
-        ),
+        ReturnSpec::new("cache_updated", "Whether the package lists were updated."),
         ReturnSpec::new(
             "cache_update_time",
-            "When they were last, in seconds since 1970; 0: never.",
+            "Time of the last update, in seconds since 1970. 0 means never.",
         ),
         ReturnSpec::new(
             "stdout",
-            "What apt-get wrote, where it was started; stderr likewise.",
+            "Output of apt-get, if it ran. stderr is returned too.",
         ),
-        ReturnSpec::new("msg", "The same, of an upgrade."),
-        ReturnSpec::new("diff", "What apt-get announces, in diff mode."),
+        ReturnSpec::new("msg", "Output of apt-get for an upgrade."),
+        ReturnSpec::new("diff", "The changes that apt-get lists, in diff mode."),
     ]);
 
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if cx.find_program("apt-get").is_none() {
             return Err(ModuleFailure::new(
-                "apt-get isn't on this host: apt works on Debian and its kin",
+                "apt-get is not installed on this host: apt works only on Debian-based systems",
             ));
         }
         self.allow_downgrade |= self.force;

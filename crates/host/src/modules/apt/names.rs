@@ -185,7 +185,7 @@ fn choose(
 }
 
 fn with_update_cache_hint(message: String) -> ModuleFailure {
-    ModuleFailure::new(message + " (update_cache: true fetches the lists of packages first)")
+    ModuleFailure::new(message + " (update_cache: true updates the package lists first)")
 }
 
 fn policies(
@@ -206,7 +206,7 @@ fn policies(
         .args(packages)
         .system()
         .run()?
-        .check("cannot ask apt which versions there are")?;
+        .check("cannot get the available versions from apt")?;
     Ok(parse_policies(&output.stdout_text()))
 }
 

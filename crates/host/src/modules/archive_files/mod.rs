@@ -33,17 +33,17 @@ pub struct ArchiveArgs {
 }
 
 const OWN: [ArgSpec; 8] = [
-    ArgSpec::new("path", ArgKind::List, "Files, directories and patterns; absolute.")
+    ArgSpec::new("path", ArgKind::List, "Absolute paths or patterns of files and directories.")
         .with_elements(ArgKind::Path)
         .required(),
-    ArgSpec::new("dest", ArgKind::Path, "The archive. Needed for more than one file."),
-    ArgSpec::new("format", ArgKind::Str, "How it is compressed; tar isn't. A single file is compressed without an archive around it, but for tar and zip.")
+    ArgSpec::new("dest", ArgKind::Path, "Path of the archive. Required for more than one file."),
+    ArgSpec::new("format", ArgKind::Str, "Compression format; tar is uncompressed. A single file is only compressed, not archived, except with tar and zip.")
         .choices(&["bz2", "gz", "tar", "xz", "zip"])
         .default("gz"),
-    ArgSpec::new("exclude_path", ArgKind::List, "Paths and patterns to leave out of those in path (not of what is below them).").with_elements(ArgKind::Path),
-    ArgSpec::new("exclusion_patterns", ArgKind::List, "Patterns of names in the archive to leave out.").with_elements(ArgKind::Path),
-    ArgSpec::new("force_archive", ArgKind::Bool, "An archive also of a single file.").default("no"),
-    ArgSpec::new("remove", ArgKind::Bool, "Remove what was archived, directories with all that is in them.").default("no"),
+    ArgSpec::new("exclude_path", ArgKind::List, "Paths and patterns to remove from the list in path. Files below a listed directory are not affected.").with_elements(ArgKind::Path),
+    ArgSpec::new("exclusion_patterns", ArgKind::List, "Patterns of names to exclude from the archive.").with_elements(ArgKind::Path),
+    ArgSpec::new("force_archive", ArgKind::Bool, "Create an archive even for a single file.").default("no"),
+    ArgSpec::new("remove", ArgKind::Bool, "Remove the archived files, and archived directories with all their content.").default("no"),
     ArgSpec::new("unsafe_writes", ArgKind::Bool, "Has no effect.").default("no"),
 ];
 
@@ -52,17 +52,17 @@ const ALL: [ArgSpec; 16] = join(OWN, ownership::ARGS);
 impl Module for ArchiveArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "archive",
-        "Archives files and directories of the host. gz, bz2 and xz need the host's program of that kind, zip its zip and unzip.",
+        "Archives files and directories on the host. gz, bz2 and xz need that compressor on the host, and zip needs zip and unzip.",
         &ALL,
     )
     .with_return_values(&[
-        ReturnSpec::new("archived", "What is in it."),
-        ReturnSpec::new("arcroot", "The directory that names in it are relative to."),
-        ReturnSpec::new("missing", "Paths that aren't there."),
-        ReturnSpec::new("expanded_paths, expanded_exclude_paths", "What the patterns stand for."),
-        ReturnSpec::new("dest", "The archive."),
+        ReturnSpec::new("archived", "The archived files."),
+        ReturnSpec::new("arcroot", "The directory that names in the archive are relative to."),
+        ReturnSpec::new("missing", "Paths that do not exist."),
+        ReturnSpec::new("expanded_paths, expanded_exclude_paths", "The paths that the patterns matched."),
+        ReturnSpec::new("dest", "Path of the archive."),
         ReturnSpec::new("dest_state", "archive, compress (one file without an archive), incomplete (some paths are missing) or absent."),
-        ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Whose the archive is, its mode, its length and its kind."),
+        ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Ownership, mode, size and type of the archive."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -160,7 +160,7 @@ impl PackJob<'_> {
         let there = match fs::metadata(self.dest) {
             Ok(meta) if meta.is_dir() => {
                 return Err(ModuleFailure::new(format!(
-                    "dest {} is a directory; it has to be the archive itself",
+                    "dest {} is a directory; it must be the path of the archive file",
                     self.dest.display()
                 )));
             }
@@ -240,7 +240,7 @@ impl PackJob<'_> {
             let is_dir = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir());
             if is_dir && self.dest.starts_with(path) {
                 return Err(ModuleFailure::new(format!(
-                    "{} was archived and isn't removed, because the archive is in it",
+                    "{} was archived but not removed, because it contains the archive",
                     path.display()
                 )));
             }

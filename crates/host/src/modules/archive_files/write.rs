@@ -22,7 +22,7 @@ impl WorkDirectory {
         DirBuilder::new()
             .mode(0o700)
             .create(&path)
-            .map_err(|error| ModuleFailure::io("cannot write in", dir, &error))?;
+            .map_err(|error| ModuleFailure::io("cannot write to the directory", dir, &error))?;
         Ok(Self(path))
     }
 }
@@ -100,7 +100,7 @@ fn program_of<'a>(
 ) -> Result<crate::HostProcess<'a>, ModuleFailure> {
     let path = cx.find_program(name).ok_or_else(|| {
         let package = if name == "xz" { "xz-utils (or xz)" } else { name };
-        ModuleFailure::new(format!("there is no {name} on this host, which this format needs: install the package {package}"))
+        ModuleFailure::new(format!("{name} is needed for this format but is missing on this host: install the package {package}"))
     })?;
     Ok(cx.process(path))
 }
@@ -163,7 +163,7 @@ impl Read for CountingWriter {
         if count == 0 && self.left > 0 && !buffer.is_empty() {
             return Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                "it became shorter while it was read",
+                "the file shrank while it was being read",
             ));
         }
         Ok(count)
@@ -182,7 +182,7 @@ fn zip(
         let name = member.name.as_os_str().as_bytes();
         if name.contains(&b'\n') {
             return Err(ModuleFailure::new(format!(
-                "{:?}: zip can't take names with line breaks",
+                "{:?}: zip does not support names with line breaks",
                 member.path
             )));
         }

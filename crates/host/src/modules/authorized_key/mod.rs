@@ -32,50 +32,50 @@ pub struct AuthorizedKey {
 impl Module for AuthorizedKey {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "authorized_key",
-        "Adds and removes public keys with which people may log in as a user.",
+        "Adds and removes a user's authorized SSH keys.",
         &[
-            ArgSpec::new("user", ArgKind::Str, "The user whose file it is.").required(),
+            ArgSpec::new("user", ArgKind::Str, "The user whose authorized_keys file is changed.").required(),
             ArgSpec::new(
                 "key",
                 ArgKind::Str,
-                "One or more public keys, one a line; or an http(s) address of them, which the host's curl reads.",
+                "Public keys, one per line, or an http(s) URL from which the host's curl downloads them.",
             )
             .required(),
             ArgSpec::new(
                 "path",
                 ArgKind::Path,
-                "Another file than .ssh/authorized_keys in the user's home.",
+                "File to use instead of .ssh/authorized_keys in the user's home directory.",
             ),
             ArgSpec::new(
                 "manage_dir",
                 ArgKind::Bool,
-                "Make the directory of the file, and give it to the user with mode 0700.",
+                "Create the file's directory, owned by the user and with mode 0700.",
             )
             .default("yes"),
-            ArgSpec::new("state", ArgKind::Str, "Whether the keys are in the file.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the keys should be in the file.")
                 .choices(&["absent", "present"])
                 .default("present"),
             ArgSpec::new(
                 "key_options",
                 ArgKind::Str,
-                "Options before the keys, instead of those that they have.",
+                "Options to put before the keys. They replace the keys' own options.",
             ),
             ArgSpec::new("exclusive", ArgKind::Bool, "Remove all other keys.").default("no"),
-            ArgSpec::new("comment", ArgKind::Str, "Comment of the keys, instead of their own."),
+            ArgSpec::new("comment", ArgKind::Str, "Comment for the keys. It replaces their own comment."),
             ArgSpec::new(
                 "validate_certs",
                 ArgKind::Bool,
-                "Check the certificate of the server that the keys come from.",
+                "Verify the TLS certificate of the server that provides the keys.",
             )
             .default("yes"),
-            ArgSpec::new("follow", ArgKind::Bool, "Where the file is a link: write what it leads to.")
+            ArgSpec::new("follow", ArgKind::Bool, "If the file is a symbolic link, write to its target.")
                 .default("no"),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("keyfile", "The file."),
-        ReturnSpec::new("state", "As given; with path what the file is, beside its mode, owner, group and size."),
-        ReturnSpec::new("user, key, key_options, path, exclusive, comment, manage_dir, follow, validate_certs", "As given."),
+        ReturnSpec::new("keyfile", "Path of the file."),
+        ReturnSpec::new("state", "The value of the argument. With path: the file type, returned with mode, owner, group and size."),
+        ReturnSpec::new("user, key, key_options, path, exclusive, comment, manage_dir, follow, validate_certs", "The values of these arguments."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -93,7 +93,7 @@ impl Module for AuthorizedKey {
             }
             (None, None) => {
                 return Err(ModuleFailure::new(format!(
-                    "Failed to lookup user {}: there is no such user on this host (make it first with the module user)",
+                    "Failed to lookup user {}: there is no such user on this host (create it first with the user module)",
                     self.user
                 )));
             }

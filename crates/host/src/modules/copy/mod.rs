@@ -57,28 +57,28 @@ const SHARED: [ArgSpec; 11] = join(ownership::ARGS, replace_file::ARGS);
 const DEST: ArgSpec = ArgSpec::new(
     "dest",
     ArgKind::Path,
-    "File of the host; a directory when src is one, or when it ends with a slash.",
+    "Destination on the host. It is a directory if src is one, or if it ends with a slash.",
 )
 .required();
 
 const FORCE: ArgSpec = ArgSpec::new(
     "force",
     ArgKind::Bool,
-    "Replace a file that is there and differs.",
+    "Replace an existing file whose content differs.",
 )
 .default("yes");
 
 const FOLLOW: ArgSpec = ArgSpec::new(
     "follow",
     ArgKind::Bool,
-    "Where dest is a link, write what it leads to; otherwise the link becomes a file.",
+    "If dest is a symbolic link, write to its target. Otherwise a file replaces the link.",
 )
 .default("no");
 
 const DIRECTORY_MODE: ArgSpec = ArgSpec::new(
     "directory_mode",
     ArgKind::Mode,
-    "Mode of the directories that are made.",
+    "Mode of newly created directories.",
 );
 
 const BASENAME: ArgSpec = ArgSpec::new(
@@ -93,20 +93,16 @@ const COPY_ARGS: [ArgSpec; 22] = join(
         ArgSpec::new(
             "src",
             ArgKind::Path,
-            "File or directory of the controller; of the host with remote_src.",
+            "File or directory on the controller, or on the host with remote_src.",
         ),
-        ArgSpec::new(
-            "content",
-            ArgKind::Str,
-            "The content itself, instead of src.",
-        ),
+        ArgSpec::new("content", ArgKind::Str, "Text to write, instead of src."),
         ArgSpec::new("remote_src", ArgKind::Bool, "src is on the host.").default("no"),
         FORCE.aliases(&["thirsty"]),
         FOLLOW,
         ArgSpec::new(
             "local_follow",
             ArgKind::Bool,
-            "Copy what links in a source tree lead to, not the links.",
+            "Copy the targets of symbolic links in the source tree, not the links.",
         )
         .default("yes"),
         DIRECTORY_MODE,
@@ -118,7 +114,7 @@ const COPY_ARGS: [ArgSpec; 22] = join(
         ArgSpec::new(
             "decrypt",
             ArgKind::Bool,
-            "Decrypt a vaulted src at the controller.",
+            "Decrypt a vault-encrypted src on the controller.",
         )
         .default("yes"),
         BASENAME,
@@ -129,41 +125,65 @@ const COPY_ARGS: [ArgSpec; 22] = join(
 const TEMPLATE_ARGS: [ArgSpec; 27] = join(
     [
         DEST,
-        ArgSpec::new("src", ArgKind::Path, "Template of the controller.").required(),
+        ArgSpec::new(
+            "src",
+            ArgKind::Path,
+            "Path of the template on the controller.",
+        )
+        .required(),
         FORCE,
         FOLLOW,
         DIRECTORY_MODE,
         BASENAME,
-        ArgSpec::new("newline_sequence", ArgKind::Str, "What ends a line.")
+        ArgSpec::new("newline_sequence", ArgKind::Str, "Line ending of the file.")
             .choices(&["\\n", "\\r", "\\r\\n", "\n", "\r", "\r\n"])
             .default("\\n"),
         ArgSpec::new(
             "trim_blocks",
             ArgKind::Bool,
-            "Remove the line end after a block.",
+            "Remove the first line break after a block.",
         )
         .default("yes"),
         ArgSpec::new(
             "lstrip_blocks",
             ArgKind::Bool,
-            "Remove blanks before a block.",
+            "Remove spaces and tabs before a block.",
         )
         .default("no"),
-        ArgSpec::new("block_start_string", ArgKind::Str, "What begins a block.").default("{%"),
-        ArgSpec::new("block_end_string", ArgKind::Str, "What ends a block.").default("%}"),
+        ArgSpec::new(
+            "block_start_string",
+            ArgKind::Str,
+            "String that starts a block.",
+        )
+        .default("{%"),
+        ArgSpec::new(
+            "block_end_string",
+            ArgKind::Str,
+            "String that ends a block.",
+        )
+        .default("%}"),
         ArgSpec::new(
             "variable_start_string",
             ArgKind::Str,
-            "What begins a value.",
+            "String that starts an expression.",
         )
         .default("{{"),
-        ArgSpec::new("variable_end_string", ArgKind::Str, "What ends a value.").default("}}"),
+        ArgSpec::new(
+            "variable_end_string",
+            ArgKind::Str,
+            "String that ends an expression.",
+        )
+        .default("}}"),
         ArgSpec::new(
             "comment_start_string",
             ArgKind::Str,
-            "What begins a comment.",
+            "String that starts a comment.",
         ),
-        ArgSpec::new("comment_end_string", ArgKind::Str, "What ends a comment."),
+        ArgSpec::new(
+            "comment_end_string",
+            ArgKind::Str,
+            "String that ends a comment.",
+        ),
         ArgSpec::new("output_encoding", ArgKind::Str, "Encoding of the file.").default("utf-8"),
     ],
     with_preserve(SHARED),
@@ -180,12 +200,12 @@ impl Module for CopyArgs {
         ModuleSpec::new("copy", "Copies files and content to the host.", &COPY_ARGS)
             .rules(&[ArgRule::Exclusive(&["src", "content"])])
             .with_return_values(&[
-                ReturnSpec::new("dest, src", "The file, and where its content came from."),
+                ReturnSpec::new("dest, src", "Destination and source paths."),
                 ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
-                ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
+                ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
                 ReturnSpec::new(
                     "owner, group, uid, gid, mode, size, state",
-                    "Whose the file is, its mode, its length and its kind.",
+                    "Ownership, mode, size and type of the file.",
                 ),
             ]);
 
@@ -216,16 +236,16 @@ pub struct TemplateArgs(CopyArgs);
 impl Module for TemplateArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "template",
-        "Renders a template of the controller to a file of the host.",
+        "Renders a template from the controller to a file on the host.",
         &TEMPLATE_ARGS,
     )
     .with_return_values(&[
-        ReturnSpec::new("dest, src", "The file, and the template."),
+        ReturnSpec::new("dest, src", "Paths of the file and the template."),
         ReturnSpec::new("checksum, md5sum", "SHA-1 and MD5 of the content."),
-        ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
         ReturnSpec::new(
             "owner, group, uid, gid, mode, size, state",
-            "Whose the file is, its mode, its length and its kind.",
+            "Ownership, mode, size and type of the file.",
         ),
     ]);
 

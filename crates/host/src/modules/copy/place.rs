@@ -23,21 +23,21 @@ pub(super) fn file(
     }
     let Some(name) = copy._original_basename.as_deref() else {
         return Err(ModuleFailure::new(format!(
-            "{} is a directory: content needs the name of a file in it",
+            "{} is a directory: with content, dest must be the path of a file",
             dest.display()
         )));
     };
     // The name is one that the controller took from a path.
     let name = Path::new(name)
         .file_name()
-        .ok_or_else(|| ModuleFailure::new(format!("{name:?} is no name of a file")))?;
+        .ok_or_else(|| ModuleFailure::new(format!("{name:?} is not a valid file name")))?;
     if !is_dir {
         make(cx, &dest, copy.directory_mode.as_deref(), wanted)?;
     }
     let file = dest.join(name);
     if file.is_dir() {
         return Err(ModuleFailure::new(format!(
-            "{} is a directory; a file of that name can't be copied there",
+            "{} is a directory and cannot be replaced by a file",
             file.display()
         )));
     }
@@ -54,17 +54,17 @@ fn check_parent(cx: &ModuleContext, dest: &Path) -> Result<(), ModuleFailure> {
             dir.display()
         ))),
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(ModuleFailure::io("cannot look into", dir, &error))
+            Err(ModuleFailure::io("cannot access", dir, &error))
         }
         Err(_) if cx.check() => {
             cx.warn(format!(
-                "{} isn't there, unless an earlier task makes it",
+                "{} does not exist, unless an earlier task creates it",
                 dir.display()
             ));
             Ok(())
         }
         Err(_) => Err(ModuleFailure::new(format!(
-            "destination directory {} does not exist (make it with `file: state=directory`, or end dest with a slash)",
+            "destination directory {} does not exist (create it with `file: state=directory`, or end dest with a slash)",
             dir.display()
         ))),
     }
@@ -86,7 +86,7 @@ pub(super) fn make(
     }
     create(cx, dir, mode, wanted)?;
     files::sync_parent(dir)
-        .map_err(|error| ModuleFailure::io("cannot make the directory", dir, &error))
+        .map_err(|error| ModuleFailure::io("cannot create the directory", dir, &error))
 }
 
 /// Makes one directory; its name is still to be made durable.
@@ -97,7 +97,7 @@ pub(super) fn create(
     wanted: &ResolvedOwnership,
 ) -> Result<(), ModuleFailure> {
     let failed =
-        |error: &std::io::Error| ModuleFailure::io("cannot make the directory", dir, error);
+        |error: &std::io::Error| ModuleFailure::io("cannot create the directory", dir, error);
     let own = OwnershipArgs::default().with_mode(mode.map(ToOwned::to_owned));
     let own = own.resolve(cx)?;
     match DirBuilder::new().mode(0o700).create(dir) {

@@ -19,7 +19,7 @@ const ARGS: [ArgSpec; 18] = join(
         ArgSpec::new(
             "dirs",
             ArgKind::Raw,
-            "Directories below dest, outer ones first.",
+            "Directories below dest, parents first.",
         )
         .required(),
         ArgSpec::new(
@@ -31,7 +31,7 @@ const ARGS: [ArgSpec; 18] = join(
         ArgSpec::new(
             "modes",
             ArgKind::Raw,
-            "Modes of the files, where each has its own.",
+            "Modes of the files, if they differ per file.",
         ),
         super::FORCE,
         super::FOLLOW,
@@ -61,7 +61,7 @@ struct WrongFile<'a> {
 impl Module for ReceivedTree {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_copy_tree",
-        "Copies a directory of the controller. Returns only whether anything changed.",
+        "Copies a directory from the controller. Returns only whether anything changed.",
         &ARGS,
     );
 
@@ -179,5 +179,5 @@ fn receive_all(
 }
 
 fn placement_failure((path, error): (PathBuf, io::Error)) -> ModuleFailure {
-    ModuleFailure::io("cannot put in place", &path, &error)
+    ModuleFailure::io("cannot move into place", &path, &error)
 }

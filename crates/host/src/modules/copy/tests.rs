@@ -88,7 +88,7 @@ fn a_directory_takes_the_file_under_its_name() {
     assert_eq!(fs::read(below.join("x.conf")).expect("there"), b"1");
     assert_eq!((mode(dir.path().join("new")), mode(&below)), (0o750, 0o750));
     let refused = copy(dir.path(), json!({}), b"1");
-    assert!(message(&refused).contains("needs the name of a file"));
+    assert!(message(&refused).contains("dest must be the path of a file"));
     let refused = copy(&dir.path().join("no/such/file"), json!({}), b"1");
     assert!(message(&refused).contains("destination directory"));
     fs::create_dir(dir.path().join("taken")).expect("made");

@@ -185,6 +185,6 @@ impl TreeWalk<'_> {
             return Ok(());
         }
         files::symlink(content, dest)
-            .map_err(|error| ModuleFailure::io("cannot make the link", dest, &error))
+            .map_err(|error| ModuleFailure::io("cannot create the link", dest, &error))
     }
 }

@@ -36,45 +36,45 @@ pub struct CronArgs {
 impl Module for CronArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "cron",
-        "Keeps jobs and variables in a crontab. A job is known by its name, which stands in a comment before it.",
+        "Manages jobs and variables in a crontab. A job is identified by its name, stored in a comment above it.",
         &[
             ArgSpec::new("name", ArgKind::Str, "Name of the job, or of the variable with env.").required(),
-            ArgSpec::new("user", ArgKind::Str, "Whose crontab; in a cron_file, as whom the job runs."),
+            ArgSpec::new("user", ArgKind::Str, "The user whose crontab is changed. With cron_file: the user who runs the job."),
             ArgSpec::new("job", ArgKind::Str, "The command, or the value of the variable.")
                 .aliases(&["value"]),
             ArgSpec::new(
                 "cron_file",
                 ArgKind::Path,
-                "A file with a column for the user instead of a crontab; below /etc/cron.d unless absolute.",
+                "Use this cron file, which has a user column, instead of a crontab. A relative path is below /etc/cron.d.",
             ),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is there.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the job or variable should exist.")
                 .choices(&["absent", "present"])
                 .default("present"),
             ArgSpec::new(
                 "backup",
                 ArgKind::Bool,
-                "Keep a copy of what was there, in the directory for temporary files.",
+                "Keep a backup of the old crontab in the temporary directory.",
             )
             .default("no"),
             ArgSpec::new("minute", ArgKind::Str, "0-59, *, */2 and so on.").default("*"),
             ArgSpec::new("hour", ArgKind::Str, "0-23.").default("*"),
             ArgSpec::new("day", ArgKind::Str, "Day of the month, 1-31.").aliases(&["dom"]).default("*"),
             ArgSpec::new("month", ArgKind::Str, "1-12.").default("*"),
-            ArgSpec::new("weekday", ArgKind::Str, "0-6, from Sunday.").aliases(&["dow"]).default("*"),
-            ArgSpec::new("special_time", ArgKind::Str, "A name instead of a time.").choices(&[
+            ArgSpec::new("weekday", ArgKind::Str, "Day of the week, 0-6. Sunday is 0.").aliases(&["dow"]).default("*"),
+            ArgSpec::new("special_time", ArgKind::Str, "A named schedule, instead of the time fields.").choices(&[
                 "reboot", "yearly", "annually", "monthly", "weekly", "daily", "hourly",
             ]),
             ArgSpec::new("disabled", ArgKind::Bool, "Comment the job out.").default("no"),
-            ArgSpec::new("env", ArgKind::Bool, "It is a variable, not a job.").default("no"),
-            ArgSpec::new("insertafter", ArgKind::Str, "A new variable stands after this one."),
-            ArgSpec::new("insertbefore", ArgKind::Str, "A new variable stands before this one."),
+            ArgSpec::new("env", ArgKind::Bool, "Manage a variable instead of a job.").default("no"),
+            ArgSpec::new("insertafter", ArgKind::Str, "Insert a new variable after this variable."),
+            ArgSpec::new("insertbefore", ArgKind::Str, "Insert a new variable before this variable."),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("jobs", "Names of the jobs that are there afterwards."),
-        ReturnSpec::new("envs", "Names of the variables that are there afterwards."),
+        ReturnSpec::new("jobs", "Names of the jobs after the task."),
+        ReturnSpec::new("envs", "Names of the variables after the task."),
         ReturnSpec::new("cron_file", "The file, if one was given."),
-        ReturnSpec::new("backup_file", "The copy, with backup when something changed."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true and a change."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -152,25 +152,25 @@ impl CronArgs {
         ];
         if self.special_time.is_some() && fields.iter().any(|field| *field != "*") {
             return refuse(
-                "special_time takes the place of minute, hour, day, month and weekday: give one or the others",
+                "special_time cannot be combined with minute, hour, day, month or weekday",
             );
         }
         if self.cron_file.is_some() && present && self.user.is_none() {
-            return refuse("cron_file needs user: its lines say as whom a job runs");
+            return refuse("cron_file needs user: each line names the user who runs the job");
         }
         if present && self.job.is_none() {
             return refuse("job is needed to add a job or a variable (state: present)");
         }
         if (self.insertafter.is_some() || self.insertbefore.is_some()) && !(self.env && present) {
             return refuse(
-                "insertafter and insertbefore are for variables: env: true, state: present",
+                "insertafter and insertbefore work only with env: true and state: present",
             );
         }
         if self.insertafter.is_some() && self.insertbefore.is_some() {
             return refuse("only one of insertafter and insertbefore can be given");
         }
         if self.env && self.name.contains(' ') {
-            return refuse("the name of a variable has no blanks");
+            return refuse("a variable name must not contain spaces");
         }
         Ok(())
     }
@@ -190,7 +190,7 @@ impl CronArgs {
             .all(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter))
         {
             cx.warn(format!(
-                "Filename portion of cron_file ({name:?}) should consist solely of upper- and lower-case letters, digits, underscores, and hyphens: cron leaves others out"
+                "Filename portion of cron_file ({name:?}) should consist solely of upper- and lower-case letters, digits, underscores, and hyphens: cron ignores other files"
             ));
         }
         CrontabLocation::File(path)
@@ -292,7 +292,7 @@ fn crontab<'c>(
 ) -> Result<crate::HostProcess<'c>, ModuleFailure> {
     let program = cx.find_program("crontab").ok_or_else(|| {
         ModuleFailure::new(
-            "there is no program crontab on this host: install cron first, or give cron_file",
+            "crontab is not installed on this host: install cron first, or set cron_file",
         )
     })?;
     let process = cx.process(program);
@@ -312,7 +312,7 @@ fn install(cx: &ModuleContext, user: Option<&str>, text: &str) -> Result<(), Mod
         .stdin(text.as_bytes().to_vec())
         .system()
         .run()?
-        .check("cannot install the crontab; the old one stays")?;
+        .check("cannot install the crontab; the old one is unchanged")?;
     Ok(())
 }
 

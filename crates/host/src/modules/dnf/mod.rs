@@ -64,47 +64,47 @@ const fn words(name: &'static str, doc: &'static str) -> ArgSpec {
 }
 
 const ARGS: &[ArgSpec] = &[
-    words("name", "Packages: names, name-version, @group, files of the host, URLs; * for all, where state is latest.").aliases(&["pkg"]),
-    ArgSpec::new("state", ArgKind::Str, "Installed (present), newest (latest), not there (absent). Not said: present, or with autoremove absent.")
+    words("name", "Packages: names, name-version, @group, files on the host, or URLs. With state latest, * means all.").aliases(&["pkg"]),
+    ArgSpec::new("state", ArgKind::Str, "present: install. latest: upgrade. absent: remove. Default: present, or absent with autoremove.")
         .choices(&["absent", "present", "installed", "removed", "latest"]),
-    flag("allow_downgrade", "An older version may be asked for."),
-    flag("allowerasing", "Others may be removed to install these."),
-    flag("autoremove", "Remove what nothing needs any more; alone, or with state absent."),
-    ArgSpec::new("best", ArgKind::Bool, "The newest version or none. Not said: as the system is set up."),
+    flag("allow_downgrade", "Allow a downgrade to the requested version."),
+    flag("allowerasing", "Allow removing other packages to resolve dependencies."),
+    flag("autoremove", "Remove unused dependencies. Use it alone or with state absent."),
+    ArgSpec::new("best", ArgKind::Bool, "Install the newest version or fail. Default: as configured on the host."),
     ArgSpec::new("nobest", ArgKind::Bool, "The opposite of best."),
-    flag("bugfix", "With state latest: only updates that mend bugs."),
-    flag("cacheonly", "Fetch no lists."),
-    ArgSpec::new("conf_file", ArgKind::Path, "Another file of settings."),
-    ArgSpec::new("disable_excludes", ArgKind::Str, "Whose excludes don't count: all, main, or a repository."),
-    flag("disable_gpg_check", "Packages need no signature."),
-    words("disable_plugin", "Plugins not to use."),
-    words("disablerepo", "Repositories not to use."),
+    flag("bugfix", "With state latest: install only bug fix updates."),
+    flag("cacheonly", "Use only cached metadata."),
+    ArgSpec::new("conf_file", ArgKind::Path, "Path of another dnf configuration file."),
+    ArgSpec::new("disable_excludes", ArgKind::Str, "Ignore the excludes of: all, main, or a repository."),
+    flag("disable_gpg_check", "Do not check package signatures."),
+    words("disable_plugin", "Plugins to disable."),
+    words("disablerepo", "Repositories to disable."),
     ArgSpec::new("download_dir", ArgKind::Path, "Where download_only puts the packages."),
-    flag("download_only", "Fetch the packages and don't install them."),
-    words("enable_plugin", "Plugins to use besides."),
-    words("enablerepo", "Repositories to use besides."),
-    words("exclude", "Packages to leave out."),
+    flag("download_only", "Download the packages without installing them."),
+    words("enable_plugin", "Additional plugins to enable."),
+    words("enablerepo", "Additional repositories to enable."),
+    words("exclude", "Packages to exclude."),
     ArgSpec::new("install_repoquery", ArgKind::Bool, "Has no effect.").default("yes"),
-    ArgSpec::new("install_weak_deps", ArgKind::Bool, "Also what is only recommended.").default("yes"),
-    ArgSpec::new("installroot", ArgKind::Path, "Another root directory.").default("/"),
-    ArgSpec::new("list", ArgKind::Str, "Only tell what there is: installed, available, updates, repos, or a package."),
-    ArgSpec::new("lock_timeout", ArgKind::Int, "Seconds to wait for another dnf.").default("30"),
+    ArgSpec::new("install_weak_deps", ArgKind::Bool, "Also install weak dependencies.").default("yes"),
+    ArgSpec::new("installroot", ArgKind::Path, "Root directory to install into.").default("/"),
+    ArgSpec::new("list", ArgKind::Str, "Only list: installed, available, updates, repos, or a package."),
+    ArgSpec::new("lock_timeout", ArgKind::Int, "Seconds to wait for the dnf lock.").default("30"),
     ArgSpec::new("releasever", ArgKind::Str, "The release to take packages from."),
-    flag("security", "With state latest: only updates that mend security."),
-    flag("skip_broken", "Leave out what isn't there or can't be installed."),
-    ArgSpec::new("sslverify", ArgKind::Bool, "Check certificates of servers.").default("yes"),
-    flag("update_cache", "Fetch the lists first, however young they are.").aliases(&["expire-cache"]),
-    flag("update_only", "With state latest: only what is installed."),
-    ArgSpec::new("use_backend", ArgKind::Str, "The program; auto: dnf, dnf5 or yum, the first that is there.")
+    flag("security", "With state latest: install only security updates."),
+    flag("skip_broken", "Skip packages that are unavailable or cannot be installed."),
+    ArgSpec::new("sslverify", ArgKind::Bool, "Verify the TLS certificates of repository servers.").default("yes"),
+    flag("update_cache", "Update the metadata first, even if it is recent.").aliases(&["expire-cache"]),
+    flag("update_only", "With state latest: only upgrade installed packages."),
+    ArgSpec::new("use_backend", ArgKind::Str, "The program to use. auto: the first of dnf, dnf5 and yum that is installed.")
         .choices(&["auto", "dnf", "dnf4", "dnf5", "yum", "yum4"])
         .default("auto"),
-    ArgSpec::new("validate_certs", ArgKind::Bool, "Has no effect: sslverify is the one.").default("yes"),
+    ArgSpec::new("validate_certs", ArgKind::Bool, "Has no effect: use sslverify.").default("yes"),
 ];
 
 impl Module for DnfArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "dnf",
-        "Installs, upgrades and removes packages of Red Hat's systems. Tested with dnf 4.14; dnf 5 has never been asked.",
+        "Installs, upgrades and removes packages on Red Hat-based systems. Tested with dnf 4.14, not with dnf 5.",
         ARGS,
     )
     .aliases(&["yum", "dnf4", "dnf5"])
@@ -114,8 +114,8 @@ impl Module for DnfArgs {
     ])
     .with_return_values(&[
         ReturnSpec::new("results", "`Installed: NEVRA`, `Removed: NEVRA`, `Downloaded: NEVRA`."),
-        ReturnSpec::new("rc", "0, or 1 of a failure."),
-        ReturnSpec::new("failures", "Packages that there are not, of a failure."),
+        ReturnSpec::new("rc", "0 on success, 1 on failure."),
+        ReturnSpec::new("failures", "On failure: the packages that are not available."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -160,7 +160,7 @@ impl DnfArgs {
             .copied()
             .ok_or_else(|| {
                 ModuleFailure::new(format!(
-                    "{} isn't on this host: dnf works on Red Hat's systems and their kin",
+                    "{} is not installed on this host: dnf works only on Red Hat-based systems",
                     candidates.join(" or ")
                 ))
             })
@@ -241,7 +241,7 @@ impl DnfCommand<'_> {
         if self.module.update_cache {
             if !self.cx.check() {
                 self.dnf(&["makecache"], &[])?
-                    .check("cannot fetch the lists")?;
+                    .check("cannot update the package metadata")?;
             }
             return Ok(dnf_result(false, Vec::new()).msg("Cache updated"));
         }

@@ -55,13 +55,13 @@ impl FileJob<'_> {
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {
                     return Err(
                         ModuleFailure::io("cannot remove", path, &error).with_context(
-                            "something is mounted there or below it (unmount it first)",
+                            "a file system is mounted at or below this path (unmount it first)",
                         ),
                     );
                 }
                 Err(error) => return Err(ModuleFailure::io("cannot remove", path, &error)),
                 Ok(()) => files::sync_parent(path).map_err(|error| {
-                    ModuleFailure::io("cannot make the removal durable of", path, &error)
+                    ModuleFailure::io("cannot sync the directory after removing", path, &error)
                 })?,
             }
         }

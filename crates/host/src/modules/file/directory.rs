@@ -47,7 +47,7 @@ impl FileJob<'_> {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 self.make(above, &mut OwnershipDiff::default())?;
             }
-            Err(error) => return Err(ModuleFailure::io("cannot look into", above, &error)),
+            Err(error) => return Err(ModuleFailure::io("cannot access", above, &error)),
         }
         if self.cx.check() {
             return Ok(());

@@ -39,7 +39,7 @@ impl FileJob<'_> {
         if self.file.follow && !meant.exists() {
             if !self.wanted.is_empty() {
                 self.cx.warn(format!(
-                    "{} leads to nothing whose mode or owner could be set; follow: false sets the owner of the link itself",
+                    "{} is a broken link, so mode and owner cannot be set on its target; follow: false sets the owner of the link itself",
                     path.display()
                 ));
             }
@@ -78,7 +78,7 @@ impl FileJob<'_> {
         }
         if self.cx.check() {
             self.cx.warn(format!(
-                "{} isn't there, unless an earlier task makes it",
+                "{} does not exist, unless an earlier task creates it",
                 full.display()
             ));
             return Ok(());
@@ -101,7 +101,7 @@ impl FileJob<'_> {
         if !self.file.force {
             return Err(failure_with_path(
                 format!(
-                    "refusing to convert from {} to {what} for {} (force: true does it)",
+                    "refusing to convert from {} to {what} for {} (force: true allows it)",
                     state_of(old),
                     path.display()
                 ),

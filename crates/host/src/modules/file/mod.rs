@@ -49,52 +49,52 @@ const ARGS: [ArgSpec; 20] = join(
         ArgSpec::new(
             "state",
             ArgKind::Str,
-            "What it is to be. If not said, what it is now, or a file (a directory with recurse).",
+            "The desired state. Default: the current state, or file for a missing path (directory with recurse).",
         )
         .choices(&["absent", "directory", "file", "hard", "link", "touch"]),
         ArgSpec::new(
             "src",
             ArgKind::Path,
-            "What a link leads to: text of a symbolic link, path of a hard one.",
+            "Target of the link: the text of a symbolic link, or the path for a hard link.",
         ),
         ArgSpec::new(
             "recurse",
             ArgKind::Bool,
-            "Mode, owner and group also of everything in the directory.",
+            "Also set mode, owner and group on everything in the directory.",
         )
         .default("no"),
         ArgSpec::new(
             "force",
             ArgKind::Bool,
-            "Make a link that leads nowhere, or in the place of a file or an empty directory.",
+            "Create the link even if its target is missing, or if a file or an empty directory must be replaced.",
         )
         .default("no"),
         ArgSpec::new(
             "follow",
             ArgKind::Bool,
-            "Where the path is a link, change what it leads to.",
+            "If the path is a symbolic link, change its target.",
         )
         .default("yes"),
         ArgSpec::new(
             "modification_time",
             ArgKind::Str,
-            "preserve, now, or a time in the format given (now for touch, else preserve).",
+            "preserve, now, or a time in the given format. Default: now for touch, otherwise preserve.",
         ),
         ArgSpec::new(
             "modification_time_format",
             ArgKind::Str,
-            "How modification_time is written.",
+            "Format of modification_time.",
         )
         .default(TIME_FORMAT),
         ArgSpec::new(
             "access_time",
             ArgKind::Str,
-            "preserve, now, or a time in the format given (now for touch, else preserve).",
+            "preserve, now, or a time in the given format. Default: now for touch, otherwise preserve.",
         ),
         ArgSpec::new(
             "access_time_format",
             ArgKind::Str,
-            "How access_time is written.",
+            "Format of access_time.",
         )
         .default(TIME_FORMAT),
         ArgSpec::new(
@@ -115,17 +115,17 @@ const ARGS: [ArgSpec; 20] = join(
 impl Module for FileArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "file",
-        "Makes, removes and links files and directories, and sets their modes and owners.",
+        "Creates, removes and links files and directories, and sets their modes and owners.",
         &ARGS,
     )
     .with_return_values(&[
         ReturnSpec::new(
             "path, dest",
-            "The file: path for what is there, dest for what was made.",
+            "Path of the file. It is returned as dest for touch and links, otherwise as path.",
         ),
         ReturnSpec::new(
             "owner, group, uid, gid, mode, size, state",
-            "Whose the file is, its mode, its length and its kind.",
+            "Ownership, mode, size and type of the file.",
         ),
     ]);
 
@@ -134,7 +134,7 @@ impl Module for FileArgs {
         let state = self.state(&path)?;
         if self.recurse && state != "directory" {
             return Err(failure_with_path(
-                "recurse needs state: directory (the path is no directory now)",
+                "recurse needs state: directory (the path is not a directory)",
                 &path,
             ));
         }
@@ -235,7 +235,7 @@ impl FileJob<'_> {
             found => {
                 let state = found.as_ref().map_or("absent", state_of);
                 let hint = if found.is_none() {
-                    " (state: touch makes an empty file; copy and template make one with content)"
+                    " (state: touch creates an empty file; copy and template create one with content)"
                 } else {
                     ""
                 };

@@ -48,7 +48,7 @@ pub(super) fn patterns(
                 .map(NamePattern::Regex)
                 .map_err(|error| {
                     ModuleFailure::new(format!(
-                        "a pattern is no regular expression: {error}: {text}"
+                        "a pattern is not a valid regular expression: {error}: {text}"
                     ))
                 })
         })
@@ -94,7 +94,7 @@ pub(super) fn measure(
         .ok_or_else(|| {
             let letters: String = units.iter().map(|(letter, _)| letter).collect();
             ModuleFailure::new(format!(
-                "failed to process {name}: {text:?} is no number with one of the letters {letters} behind it"
+                "failed to process {name}: {text:?} is not a number followed by one of the units {letters}"
             ))
             .with(name, text)
         })
@@ -107,7 +107,9 @@ pub(super) fn mode(value: Option<&Value>) -> Result<Option<u32>, ModuleFailure> 
         Some(Value::String(text)) if text.is_empty() => Ok(None),
         Some(Value::String(text)) => match FileMode::parse(text) {
             Some(mode) => Ok(Some(mode.apply(0, false))),
-            None => Err(ModuleFailure::new(format!("mode {text:?} is no file mode"))),
+            None => Err(ModuleFailure::new(format!(
+                "mode {text:?} is not a valid file mode"
+            ))),
         },
         Some(other) => Err(ModuleFailure::new(format!(
             "argument 'mode' is not a string and conversion is not allowed, value is {other}: put it in quotes"

@@ -41,90 +41,111 @@ pub struct FindArgs {
 }
 
 const ARGS: &[ArgSpec] = &[
-    ArgSpec::new("paths", ArgKind::List, "Directories to look in.")
+    ArgSpec::new("paths", ArgKind::List, "Directories to search.")
         .aliases(&["name", "path"])
         .with_elements(ArgKind::Path)
         .required(),
     ArgSpec::new(
         "patterns",
         ArgKind::List,
-        "Patterns of file names, one of which must fit (* with none).",
+        "File name patterns. At least one must match. Default: *.",
     )
     .aliases(&["pattern"])
     .default(""),
-    ArgSpec::new("excludes", ArgKind::List, "Patterns of which none may fit.")
-        .aliases(&["exclude"]),
+    ArgSpec::new(
+        "excludes",
+        ArgKind::List,
+        "Exclude names that match one of these patterns.",
+    )
+    .aliases(&["exclude"]),
     ArgSpec::new(
         "contains",
         ArgKind::Str,
-        "Expression (Python's) that must fit at the start of a line; only files have it.",
+        "Python regular expression that must match at the start of a line. Applies only to files.",
     ),
     ArgSpec::new(
         "read_whole_file",
         ArgKind::Bool,
-        "contains may fit anywhere, over the ends of lines.",
+        "Match contains against the whole file, across lines.",
     )
     .default("no"),
-    ArgSpec::new("file_type", ArgKind::Str, "What to find.")
+    ArgSpec::new("file_type", ArgKind::Str, "The type of file to find.")
         .choices(&["any", "directory", "file", "link"])
         .default("file"),
     ArgSpec::new(
         "age",
         ArgKind::Str,
-        "Older than this (10, 5m, 2h, 3d, 1w); younger where it is negative.",
+        "Minimum age (10, 5m, 2h, 3d, 1w). A negative value is a maximum age.",
     ),
-    ArgSpec::new("age_stamp", ArgKind::Str, "The time that age means.")
-        .choices(&["atime", "ctime", "mtime"])
-        .default("mtime"),
+    ArgSpec::new(
+        "age_stamp",
+        ArgKind::Str,
+        "The timestamp that age is compared with.",
+    )
+    .choices(&["atime", "ctime", "mtime"])
+    .default("mtime"),
     ArgSpec::new(
         "size",
         ArgKind::Str,
-        "Not smaller than this (10, 5k, 2m, 1g, 1t); not larger where it is negative.",
+        "Minimum size (10, 5k, 2m, 1g, 1t). A negative value is a maximum size.",
     ),
-    ArgSpec::new("recurse", ArgKind::Bool, "Also in directories below.").default("no"),
-    ArgSpec::new("hidden", ArgKind::Bool, "Also names that begin with a dot.").default("no"),
+    ArgSpec::new("recurse", ArgKind::Bool, "Also search subdirectories.").default("no"),
+    ArgSpec::new(
+        "hidden",
+        ArgKind::Bool,
+        "Include names that begin with a dot.",
+    )
+    .default("no"),
     ArgSpec::new(
         "follow",
         ArgKind::Bool,
-        "Go into directories through links.",
+        "Follow symbolic links to directories.",
     )
     .default("no"),
-    ArgSpec::new("get_checksum", ArgKind::Bool, "With the SHA-1 of files.").default("no"),
+    ArgSpec::new(
+        "get_checksum",
+        ArgKind::Bool,
+        "Return the SHA-1 of each file.",
+    )
+    .default("no"),
     ArgSpec::new(
         "use_regex",
         ArgKind::Bool,
-        "Patterns are expressions (Python's), to fit at the start of the name.",
+        "Treat patterns as Python regular expressions that match at the start of the name.",
     )
     .default("no"),
     ArgSpec::new(
         "depth",
         ArgKind::Int,
-        "How many levels to go down; 1 is no further.",
+        "Maximum search depth. 1 searches no subdirectories.",
     ),
     ArgSpec::new(
         "mode",
         ArgKind::Raw,
-        "Only what has this mode, octal or symbolic, as text.",
+        "Find only this mode, given as an octal or symbolic string.",
     ),
     ArgSpec::new(
         "exact_mode",
         ArgKind::Bool,
-        "The mode must be just this; otherwise one bit of it is enough.",
+        "The mode must match exactly. Otherwise one matching bit is enough.",
     )
     .default("yes"),
     ArgSpec::new(
         "encoding",
         ArgKind::Str,
-        "Encoding of files, for contains (utf-8 if not said).",
+        "File encoding for contains. Default: utf-8.",
     ),
-    ArgSpec::new("limit", ArgKind::Int, "Stop after so many."),
+    ArgSpec::new("limit", ArgKind::Int, "Stop after this many matches."),
 ];
 
 impl Module for FindArgs {
     const SPEC: ModuleSpec = ModuleSpec::new("find", "Finds files, directories and links.", ARGS)
         .with_return_values(&[
-            ReturnSpec::new("files", "What was found, each as stat tells it."),
-            ReturnSpec::new("matched, examined", "How many were found, and looked at."),
+            ReturnSpec::new("files", "The matches, each with the fields of stat."),
+            ReturnSpec::new(
+                "matched, examined",
+                "The numbers of matched and of examined paths.",
+            ),
             ReturnSpec::new("skipped_paths", "Directories that can't be read, and why."),
         ]);
 
@@ -184,7 +205,7 @@ impl FindArgs {
             .map(|text| {
                 PythonRegex::text(text, RegexFlags::default()).map_err(|error| {
                     ModuleFailure::new(format!(
-                        "contains is no regular expression: {error}: {text}"
+                        "contains is not a valid regular expression: {error}: {text}"
                     ))
                 })
             })

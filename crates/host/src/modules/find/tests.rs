@@ -125,10 +125,10 @@ fn what_makes_no_sense_is_refused() {
         (json!({"size": "k"}), "failed to process size"),
         (json!({"limit": 0}), "limit cannot be 0"),
         (json!({"mode": 420}), "not a string"),
-        (json!({"contains": "("}), "no regular expression"),
+        (json!({"contains": "("}), "not a valid regular expression"),
         (
             json!({"patterns": "(", "use_regex": true}),
-            "no regular expression",
+            "not a valid regular expression",
         ),
     ] {
         let mut args = args;

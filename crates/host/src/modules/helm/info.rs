@@ -18,24 +18,28 @@ pub struct HelmInfo {
 impl Module for HelmInfo {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "helm_info",
-        "Tells what a release of helm is. Returns status, when there is one. Tested with helm 3.19 and Kubernetes 1.34.",
+        "Gets information about a Helm release. Returns status if the release exists. Tested with helm 3.19 and Kubernetes 1.34.",
         &join::<4, 7, 11>(
             [
-                ArgSpec::new("release_name", ArgKind::Str, "The release.")
+                ArgSpec::new("release_name", ArgKind::Str, "Name of the release.")
                     .aliases(&["name"])
                     .required(),
-                ArgSpec::new("release_namespace", ArgKind::Str, "Its namespace.")
-                    .aliases(&["namespace"])
-                    .required(),
+                ArgSpec::new(
+                    "release_namespace",
+                    ArgKind::Str,
+                    "Namespace of the release.",
+                )
+                .aliases(&["namespace"])
+                .required(),
                 ArgSpec::new(
                     "release_state",
                     ArgKind::List,
-                    "Only in these states: all, deployed, failed, pending, superseded, uninstalled, uninstalling.",
+                    "Only releases in these states: all, deployed, failed, pending, superseded, uninstalled, uninstalling.",
                 ),
                 ArgSpec::new(
                     "get_all_values",
                     ArgKind::Bool,
-                    "Also values that the chart has of itself.",
+                    "Also return the chart's default values.",
                 )
                 .default("no"),
             ],

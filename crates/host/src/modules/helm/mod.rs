@@ -30,27 +30,24 @@ const CONNECTION: [ArgSpec; 7] = [
     ArgSpec::new(
         "binary_path",
         ArgKind::Path,
-        "The program, if it isn't in PATH.",
+        "Path of helm, if it isn't in PATH.",
     ),
     ArgSpec::new(
         "kubeconfig",
         ArgKind::Raw,
-        "File of the host with the credentials, or its content as a mapping.",
+        "Path of a kubeconfig on the host, or its content as a mapping.",
     )
     .aliases(&["kubeconfig_path"]),
-    ArgSpec::new("context", ArgKind::Str, "Context of the file.").aliases(&["kube_context"]),
-    ArgSpec::new("host", ArgKind::Str, "URL of the server."),
-    ArgSpec::new("api_key", ArgKind::Str, "Token."),
-    ArgSpec::new(
-        "ca_cert",
-        ArgKind::Path,
-        "Certificates of authorities, PEM.",
-    )
-    .aliases(&["ssl_ca_cert"]),
+    ArgSpec::new("context", ArgKind::Str, "The kubeconfig context to use.")
+        .aliases(&["kube_context"]),
+    ArgSpec::new("host", ArgKind::Str, "URL of the API server."),
+    ArgSpec::new("api_key", ArgKind::Str, "Token for the API server."),
+    ArgSpec::new("ca_cert", ArgKind::Path, "CA certificates, in PEM format.")
+        .aliases(&["ssl_ca_cert"]),
     ArgSpec::new(
         "validate_certs",
         ArgKind::Bool,
-        "Check the certificate of the server.",
+        "Verify the server's TLS certificate.",
     )
     .aliases(&["verify_ssl"])
     .default("yes"),
@@ -71,7 +68,9 @@ impl<'c> HelmCommand<'c> {
         let program = match &connection.binary_path {
             Some(path) => cx.expand(path),
             None => cx.find_program("helm").ok_or_else(|| {
-                ModuleFailure::new("there is no helm on this host: install it, or give binary_path")
+                ModuleFailure::new(
+                    "helm is not installed on this host: install it, or set binary_path",
+                )
             })?,
         };
         let scratch = RequestDirectory::new()?;
@@ -87,7 +86,7 @@ impl<'c> HelmCommand<'c> {
             }
             Some(_) => {
                 return Err(ModuleFailure::new(
-                    "kubeconfig is the path of a file, or a mapping",
+                    "kubeconfig must be a file path or a mapping",
                 ));
             }
         };
@@ -163,7 +162,7 @@ impl<'c> HelmCommand<'c> {
             return Ok(Value::Null);
         }
         serde_json::from_str(&text).map_err(|error| {
-            ModuleFailure::new(format!("helm wrote something that isn't JSON: {error}"))
+            ModuleFailure::new(format!("the output of helm is not valid JSON: {error}"))
         })
     }
 

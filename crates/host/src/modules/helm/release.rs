@@ -63,98 +63,106 @@ const fn flag(name: &'static str, doc: &'static str) -> ArgSpec {
 }
 
 const OWN: [ArgSpec; 27] = [
-    ArgSpec::new("release_name", ArgKind::Str, "The release.")
+    ArgSpec::new("release_name", ArgKind::Str, "Name of the release.")
         .aliases(&["name"])
         .required(),
-    ArgSpec::new("release_namespace", ArgKind::Str, "Its namespace.")
-        .aliases(&["namespace"])
-        .required(),
-    ArgSpec::new("release_state", ArgKind::Str, "Whether it is there.")
-        .aliases(&["state"])
-        .choices(&["absent", "present"])
-        .default("present"),
+    ArgSpec::new(
+        "release_namespace",
+        ArgKind::Str,
+        "Namespace of the release.",
+    )
+    .aliases(&["namespace"])
+    .required(),
+    ArgSpec::new(
+        "release_state",
+        ArgKind::Str,
+        "Whether the release should exist.",
+    )
+    .aliases(&["state"])
+    .choices(&["absent", "present"])
+    .default("present"),
     ArgSpec::new(
         "chart_ref",
         ArgKind::Path,
-        "The chart: REPOSITORY/NAME, a URL, or a path of the host. Needed where it is present.",
+        "The chart: REPOSITORY/NAME, a URL, or a path on the host. Required with state present.",
     ),
     ArgSpec::new(
         "chart_repo_url",
         ArgKind::Str,
-        "URL of the chart's repository, when helm doesn't know it.",
+        "URL of the chart repository, if it has not been added to helm.",
     ),
     ArgSpec::new("chart_version", ArgKind::Str, "Version of the chart."),
     ArgSpec::new("release_values", ArgKind::Dict, "Values for the chart.").aliases(&["values"]),
-    ArgSpec::new(
-        "values_files",
-        ArgKind::List,
-        "Files of the host with values.",
-    ),
+    ArgSpec::new("values_files", ArgKind::List, "Values files on the host."),
     ArgSpec::new(
         "set_values",
         ArgKind::List,
         "Single values: value (a.b=c), value_type (raw, string, json, file).",
     )
     .with_elements(ArgKind::Dict),
+    flag("update_repo_cache", "Update the chart repositories first."),
     flag(
-        "update_repo_cache",
-        "Ask the repositories for new charts first.",
+        "create_namespace",
+        "Create the namespace if it does not exist.",
     ),
-    flag("create_namespace", "Make the namespace."),
-    flag("atomic", "Take back what fails."),
-    flag("wait", "Wait until everything runs, or is gone."),
-    ArgSpec::new(
-        "wait_timeout",
-        ArgKind::Raw,
-        "How long, as 5m; old, for timeout.",
-    ),
-    ArgSpec::new("timeout", ArgKind::Str, "How long, as 5m."),
+    flag("atomic", "Roll back if the installation or upgrade fails."),
+    flag("wait", "Wait until all resources are ready, or deleted."),
+    ArgSpec::new("wait_timeout", ArgKind::Raw, "Old name of timeout."),
+    ArgSpec::new("timeout", ArgKind::Str, "How long to wait, such as 5m."),
     flag(
         "force",
-        "Replace what can't be changed; go on although nothing differs.",
+        "Replace resources that cannot be updated, and upgrade even if nothing differs.",
     ),
     ArgSpec::new(
         "purge",
         ArgKind::Bool,
-        "With state absent: keep no history.",
+        "With state absent: delete the release history too.",
     )
     .default("yes"),
-    flag("replace", "Use the name of a removed release again."),
-    flag("disable_hook", "Without hooks."),
-    flag("dependency_update", "Fetch what the chart depends on.").aliases(&["dep_up"]),
-    flag("skip_crds", "Without definitions of kinds."),
-    ArgSpec::new("history_max", ArgKind::Int, "How many revisions are kept."),
+    flag("replace", "Reuse the name of a removed release."),
+    flag("disable_hook", "Do not run hooks."),
+    flag(
+        "dependency_update",
+        "Update the chart's dependencies first.",
+    )
+    .aliases(&["dep_up"]),
+    flag("skip_crds", "Do not install CRDs."),
+    ArgSpec::new(
+        "history_max",
+        ArgKind::Int,
+        "Maximum number of revisions to keep.",
+    ),
     ArgSpec::new(
         "post_renderer",
         ArgKind::Str,
-        "A program that changes what is rendered.",
+        "A program that modifies the rendered manifests.",
     ),
     flag(
         "insecure_skip_tls_verify",
-        "Don't check the certificate of the chart's server.",
+        "Do not verify the TLS certificate of the chart server.",
     )
     .aliases(&["skip_tls_certs_check"]),
     ArgSpec::new(
         "reset_values",
         ArgKind::Bool,
-        "Begin with the chart's values.",
+        "Start from the chart's default values.",
     )
     .default("yes"),
     ArgSpec::new(
         "reuse_values",
         ArgKind::Bool,
-        "Begin with the last release's values.",
+        "Start from the last release's values.",
     ),
     flag(
         "reset_then_reuse_values",
-        "Begin with the chart's values and the last release's over them.",
+        "Start from the chart's default values, then apply the last release's values.",
     ),
 ];
 
 impl Module for HelmRelease {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "helm",
-        "Keeps a release of a chart, by the helm 3 of the host. A change is another chart, version or value. Returns status, command, stdout, stderr. Tested with helm 3.19 and Kubernetes 1.34.",
+        "Manages a Helm release with helm 3 on the host. A different chart, version or value is a change. Returns status, command, stdout, stderr. Tested with helm 3.19 and Kubernetes 1.34.",
         &join::<27, 7, 34>(OWN, CONNECTION),
     )
     .rules(&[
@@ -368,7 +376,7 @@ impl HelmRelease {
                 "file" => "--set-file",
                 other => {
                     return Err(ModuleFailure::new(format!(
-                        "value_type is raw, string, json or file; got {other:?}"
+                        "value_type must be raw, string, json or file; got {other:?}"
                     )));
                 }
             };

@@ -24,41 +24,45 @@ pub struct HelmRepository {
 impl Module for HelmRepository {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "helm_repository",
-        "Keeps a repository of charts in the list of helm.",
+        "Adds and removes Helm chart repositories.",
         &join::<8, 7, 15>(
             [
-                ArgSpec::new("repo_name", ArgKind::Str, "Its name.")
+                ArgSpec::new("repo_name", ArgKind::Str, "Name of the repository.")
                     .aliases(&["name"])
                     .required(),
-                ArgSpec::new("repo_url", ArgKind::Str, "Its URL.").aliases(&["url"]),
-                ArgSpec::new("repo_state", ArgKind::Str, "Whether it is there.")
-                    .aliases(&["state"])
-                    .choices(&["absent", "present"])
-                    .default("present"),
-                ArgSpec::new("repo_username", ArgKind::Str, "User.").aliases(&["username"]),
+                ArgSpec::new("repo_url", ArgKind::Str, "URL of the repository.").aliases(&["url"]),
+                ArgSpec::new(
+                    "repo_state",
+                    ArgKind::Str,
+                    "Whether the repository should exist.",
+                )
+                .aliases(&["state"])
+                .choices(&["absent", "present"])
+                .default("present"),
+                ArgSpec::new("repo_username", ArgKind::Str, "User name.").aliases(&["username"]),
                 ArgSpec::new(
                     "repo_password",
                     ArgKind::Str,
-                    "Password; helm gets it by standard input.",
+                    "Password. It is passed to helm on standard input.",
                 )
                 .aliases(&["password"]),
                 ArgSpec::new(
                     "pass_credentials",
                     ArgKind::Bool,
-                    "Other domains get user and password as well.",
+                    "Also send the credentials to other domains.",
                 )
                 .default("no"),
                 ArgSpec::new(
                     "force_update",
                     ArgKind::Bool,
-                    "Replace one of that name with another URL.",
+                    "Replace a repository that has this name but a different URL.",
                 )
                 .aliases(&["force"])
                 .default("no"),
                 ArgSpec::new(
                     "insecure_skip_tls_verify",
                     ArgKind::Bool,
-                    "Don't check the certificate of the server.",
+                    "Do not verify the server's TLS certificate.",
                 )
                 .aliases(&["skip_tls_certs_check"])
                 .default("no"),

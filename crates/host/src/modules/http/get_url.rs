@@ -31,17 +31,17 @@ pub struct GetUrl {
 }
 
 const OWN: [ArgSpec; 6] = [
-    ArgSpec::new("dest", ArgKind::Path, "File, or directory that it goes into.").required(),
+    ArgSpec::new("dest", ArgKind::Path, "Destination file or directory.").required(),
     ArgSpec::new(
         "checksum",
         ArgKind::Str,
-        "ALGORITHM:HASH or ALGORITHM:URL of a list of them (md5, sha1, sha224, sha256, sha384, sha512).",
+        "ALGORITHM:HASH, or ALGORITHM:URL of a checksum file (md5, sha1, sha224, sha256, sha384, sha512).",
     )
     .default(""),
-    ArgSpec::new("timeout", ArgKind::Int, "Seconds to connect, and without a byte.").default("10"),
-    ArgSpec::new("tmp_dest", ArgKind::Path, "Directory for the file while it comes."),
-    ArgSpec::new("backup", ArgKind::Bool, "Keep the old file, with the time in its name.").default("no"),
-    ArgSpec::new("validate", ArgKind::Str, "Command that checks the new content; %s is its file."),
+    ArgSpec::new("timeout", ArgKind::Int, "Timeout in seconds, for connecting and for a stalled transfer.").default("10"),
+    ArgSpec::new("tmp_dest", ArgKind::Path, "Directory for the temporary download file."),
+    ArgSpec::new("backup", ArgKind::Bool, "Keep a timestamped backup of the old file.").default("no"),
+    ArgSpec::new("validate", ArgKind::Str, "Command that validates the new content. %s stands for the file."),
 ];
 
 const ALL: [ArgSpec; 33] = join::<14, 19, 33>(join::<6, 8, 14>(OWN, ownership::ARGS), ARGS);
@@ -49,27 +49,27 @@ const ALL: [ArgSpec; 33] = join::<14, 19, 33>(join::<6, 8, 14>(OWN, ownership::A
 impl Module for GetUrl {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "get_url",
-        "Downloads a file to the host, with the curl of the host.",
+        "Downloads a file to the host with the host's curl.",
         &ALL,
     )
     .with_return_values(&[
         ReturnSpec::new(
             "dest, src, url",
-            "The file, the temporary one, and the address after redirections.",
+            "The file, the temporary file, and the URL after redirects.",
         ),
         ReturnSpec::new(
             "checksum_src, checksum_dest, md5sum",
-            "Of what came, and of what was there.",
+            "Checksums of the download and of the existing file.",
         ),
         ReturnSpec::new(
             "status_code, msg, elapsed",
-            "What the server answered, and in how many seconds.",
+            "The server's response, and the elapsed seconds.",
         ),
-        ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
-        ReturnSpec::new("secontext", "The context of SELinux, where that is on."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
+        ReturnSpec::new("secontext", "The SELinux context, if SELinux is enabled."),
         ReturnSpec::new(
             "owner, group, uid, gid, mode, size, state",
-            "Whose the file is, its mode, its length and its kind.",
+            "Ownership, mode, size and type of the file.",
         ),
     ]);
 
@@ -275,7 +275,7 @@ impl GetUrl {
                 return Ok(dest.to_path_buf());
             }
             return Err(ModuleFailure::new(format!(
-                "Destination {} does not exist (make it with `file: state=directory`)",
+                "Destination {} does not exist (create it with `file: state=directory`)",
                 dir.display()
             )));
         }
@@ -299,7 +299,7 @@ impl GetUrl {
         let value = value.trim();
         if !ALGORITHMS.contains(&algorithm.as_str()) {
             return Err(ModuleFailure::new(format!(
-                "checksum: the algorithm {algorithm:?} isn't known (known: {})",
+                "checksum: unknown algorithm {algorithm:?} (known: {})",
                 ALGORITHMS.join(", ")
             )));
         }
@@ -326,7 +326,7 @@ impl GetUrl {
         let connection = self.connection.with_url(url);
         self.send_request(cx, &connection, "GET", &output, None)?;
         let text = fs::read_to_string(&output).map_err(|error| {
-            ModuleFailure::new(format!("the list {url} can't be read: {error}"))
+            ModuleFailure::new(format!("cannot read the checksum file {url}: {error}"))
         })?;
         let name = file_name(&self.connection.url).unwrap_or_default();
         find_hash(&text, name).ok_or_else(|| {

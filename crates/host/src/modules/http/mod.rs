@@ -39,66 +39,65 @@ struct HttpConnection {
 
 /// The arguments, for specifications.
 const ARGS: [ArgSpec; 19] = [
-    ArgSpec::new(
-        "url",
-        ArgKind::Str,
-        "What to ask for: http, https, ftp or file.",
-    )
-    .required(),
-    ArgSpec::new("headers", ArgKind::Dict, "Headers of the request."),
+    ArgSpec::new("url", ArgKind::Str, "The URL: http, https, ftp or file.").required(),
+    ArgSpec::new("headers", ArgKind::Dict, "Request headers."),
     ArgSpec::new("url_username", ArgKind::Str, "User name.").aliases(&["username", "user"]),
     ArgSpec::new("url_password", ArgKind::Str, "Password.").aliases(&["password"]),
     ArgSpec::new(
         "force_basic_auth",
         ArgKind::Bool,
-        "Has no effect: the password is sent at once anyway.",
+        "Has no effect: the password is always sent with the first request.",
     )
     .default("no"),
     ArgSpec::new(
         "validate_certs",
         ArgKind::Bool,
-        "Check the certificate of the server.",
+        "Verify the server's TLS certificate.",
     )
     .default("yes"),
     ArgSpec::new(
         "client_cert",
         ArgKind::Path,
-        "Certificate of the client, PEM; may hold the key.",
+        "Client certificate, in PEM format. It may contain the key.",
     ),
-    ArgSpec::new("client_key", ArgKind::Path, "Key of the client, PEM."),
+    ArgSpec::new("client_key", ArgKind::Path, "Client key, in PEM format."),
+    ArgSpec::new("ca_path", ArgKind::Path, "CA certificates, in PEM format."),
     ArgSpec::new(
-        "ca_path",
-        ArgKind::Path,
-        "Certificates of authorities, PEM.",
+        "ciphers",
+        ArgKind::List,
+        "TLS ciphers, by their OpenSSL names.",
     ),
-    ArgSpec::new("ciphers", ArgKind::List, "Ciphers, as OpenSSL names them."),
     ArgSpec::new(
         "use_proxy",
         ArgKind::Bool,
-        "Use the proxies of the environment.",
+        "Use the proxies from the environment variables.",
     )
     .default("yes"),
     ArgSpec::new("use_netrc", ArgKind::Bool, "Use the passwords in ~/.netrc.").default("yes"),
-    ArgSpec::new("use_gssapi", ArgKind::Bool, "Isn't supported.").default("no"),
-    ArgSpec::new("http_agent", ArgKind::Str, "What the client calls itself.")
-        .default("ansible-httpget"),
-    ArgSpec::new("decompress", ArgKind::Bool, "Unpack what comes compressed.").default("yes"),
+    ArgSpec::new("use_gssapi", ArgKind::Bool, "Not supported.").default("no"),
+    ArgSpec::new("http_agent", ArgKind::Str, "The User-Agent header.").default("ansible-httpget"),
+    ArgSpec::new(
+        "decompress",
+        ArgKind::Bool,
+        "Decompress a compressed response.",
+    )
+    .default("yes"),
     ArgSpec::new(
         "force",
         ArgKind::Bool,
-        "No cached answer; for a file: download it again.",
+        "Do not accept a cached response. For a file: download it again.",
     )
     .default("no"),
     ArgSpec::new(
         "unredirected_headers",
         ArgKind::List,
-        "Headers that aren't sent to where a redirection leads. Passwords never are.",
+        "Headers that are not sent after a redirect. Passwords are never sent after one.",
     ),
     ArgSpec::new("_original_basename", ArgKind::Str, "Set by the controller."),
     ArgSpec::new(
         "unsafe_writes",
         ArgKind::Bool,
-        "Overwrite a file that can't be replaced.",
+        "Overwrite the file in place if it cannot be replaced atomically.",
     )
     .default("no"),
 ];
@@ -154,7 +153,7 @@ impl RequestDirectory {
         DirBuilder::new()
             .mode(0o700)
             .create(&dir)
-            .map_err(|error| ModuleFailure::io("cannot make the directory", &dir, &error))?;
+            .map_err(|error| ModuleFailure::io("cannot create the directory", &dir, &error))?;
         Ok(Self(dir))
     }
 
@@ -184,7 +183,7 @@ impl HttpConnection {
         }
         let curl = cx.find_program("curl").ok_or_else(|| {
             ModuleFailure::new(
-                "there is no curl on this host, which makes the requests: install the package curl",
+                "curl is needed for requests but is missing on this host: install the package curl",
             )
         })?;
         let scratch = RequestDirectory::new()?;

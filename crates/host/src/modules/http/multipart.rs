@@ -44,7 +44,7 @@ pub(super) fn write(
     into: &Path,
 ) -> Result<String, ModuleFailure> {
     let fields = body.and_then(Value::as_object).ok_or_else(|| {
-        ModuleFailure::new("a body of body_format form-multipart is a mapping of fields")
+        ModuleFailure::new("with body_format form-multipart, body must be a mapping of fields")
     })?;
     let mut names: Vec<&String> = fields.keys().collect();
     names.sort();
@@ -75,7 +75,7 @@ struct MultipartField<'a> {
 
 impl<'a> MultipartField<'a> {
     fn from_field(name: &'a str, value: &'a Value) -> Result<Self, ModuleFailure> {
-        let wrong = |what: &str| ModuleFailure::new(format!("the field {name} of body: {what}"));
+        let wrong = |what: &str| ModuleFailure::new(format!("body field {name}: {what}"));
         let fields = match value {
             Value::String(text) => {
                 return Ok(Self {
@@ -87,7 +87,11 @@ impl<'a> MultipartField<'a> {
                 });
             }
             Value::Object(fields) => fields,
-            _ => return Err(wrong("it is a text, or a mapping with filename or content")),
+            _ => {
+                return Err(wrong(
+                    "it must be a string, or a mapping with filename or content",
+                ));
+            }
         };
         let filename = text(fields, "filename");
         let content = text(fields, "content");
@@ -98,7 +102,7 @@ impl<'a> MultipartField<'a> {
         }
         let encoding = text(fields, "multipart_encoding").unwrap_or("base64");
         if !["base64", "7or8bit"].contains(&encoding) {
-            return Err(wrong("multipart_encoding is base64 or 7or8bit"));
+            return Err(wrong("multipart_encoding must be base64 or 7or8bit"));
         }
         Ok(Self {
             name,

@@ -45,72 +45,88 @@ const OWN: [ArgSpec; 13] = [
     ArgSpec::new(
         "dest",
         ArgKind::Path,
-        "File that the content is written to, or directory for it.",
+        "File or directory to save the response body in.",
     ),
-    ArgSpec::new("method", ArgKind::Str, "Method of HTTP.").default("GET"),
+    ArgSpec::new("method", ArgKind::Str, "The HTTP method.").default("GET"),
     ArgSpec::new(
         "body",
         ArgKind::Raw,
-        "What is sent: text, or with a body_format a mapping or list. For form-multipart fields: a text, or filename, content, mime_type, multipart_encoding (base64, 7or8bit).",
+        "Request body: a string, or with body_format a mapping or list. A form-multipart field is a string, or has filename, content, mime_type, multipart_encoding (base64, 7or8bit).",
     ),
-    ArgSpec::new("body_format", ArgKind::Str, "How the body is written.")
+    ArgSpec::new("body_format", ArgKind::Str, "Format of the request body.")
         .choices(&["form-urlencoded", "json", "raw", "form-multipart"])
         .default("raw"),
     ArgSpec::new(
         "src",
         ArgKind::Path,
-        "File that is sent: of the controller; of the host with remote_src.",
+        "File to send, on the controller, or on the host with remote_src.",
     ),
     ArgSpec::new(
         "remote_src",
         ArgKind::Bool,
-        "src, and files of form-multipart, are on the host.",
+        "src and the files of form-multipart are on the host.",
     )
     .default("no"),
-    ArgSpec::new("return_content", ArgKind::Bool, "Return what was answered.").default("no"),
+    ArgSpec::new("return_content", ArgKind::Bool, "Return the response body.").default("no"),
     ArgSpec::new(
         "follow_redirects",
         ArgKind::Str,
-        "Go where the server points to; safe: only for GET and HEAD.",
+        "Which redirects to follow. safe: only for GET and HEAD.",
     )
     .choices(&["all", "no", "none", "safe", "urllib2", "yes"])
     .default("safe"),
-    ArgSpec::new("status_code", ArgKind::List, "Answers that are right.")
-        .with_elements(ArgKind::Int)
-        .default("200"),
+    ArgSpec::new(
+        "status_code",
+        ArgKind::List,
+        "Status codes that count as success.",
+    )
+    .with_elements(ArgKind::Int)
+    .default("200"),
     ArgSpec::new(
         "timeout",
         ArgKind::Int,
-        "Seconds to connect, and without a byte.",
+        "Timeout in seconds, for connecting and for a stalled transfer.",
     )
     .default("30"),
-    ArgSpec::new("creates", ArgKind::Path, "Don't ask when this is there."),
-    ArgSpec::new("removes", ArgKind::Path, "Don't ask when this isn't there."),
-    ArgSpec::new("unix_socket", ArgKind::Path, "Socket to ask through."),
+    ArgSpec::new(
+        "creates",
+        ArgKind::Path,
+        "Skip the request if this file exists.",
+    ),
+    ArgSpec::new(
+        "removes",
+        ArgKind::Path,
+        "Skip the request if this file does not exist.",
+    ),
+    ArgSpec::new(
+        "unix_socket",
+        ArgKind::Path,
+        "Unix socket to connect through.",
+    ),
 ];
 
 const ALL: [ArgSpec; 40] = join::<21, 19, 40>(join::<13, 8, 21>(OWN, ownership::ARGS), ARGS);
 
 impl Module for UriArgs {
-    const SPEC: ModuleSpec = ModuleSpec::new(
-        "uri",
-        "Asks a web service, with the curl of the host.",
-        &ALL,
-    )
-    .without_check_mode()
-    .rules(&[ArgRule::Exclusive(&["body", "src"])])
-    .with_return_values(&[
-        ReturnSpec::new(
-            "status, msg, url, redirected, elapsed",
-            "What the server answered, from where, and in how many seconds.",
-        ),
-        ReturnSpec::new(
-            "content, json",
-            "The body, with return_content; json where it is JSON.",
-        ),
-        ReturnSpec::new("cookies, cookies_string", "What the server set."),
-        ReturnSpec::new("path", "The file, with dest."),
-    ]);
+    const SPEC: ModuleSpec =
+        ModuleSpec::new("uri", "Sends an HTTP request with the host's curl.", &ALL)
+            .without_check_mode()
+            .rules(&[ArgRule::Exclusive(&["body", "src"])])
+            .with_return_values(&[
+                ReturnSpec::new(
+                    "status, msg, url, redirected, elapsed",
+                    "The server's response, the final URL, and the elapsed seconds.",
+                ),
+                ReturnSpec::new(
+                    "content, json",
+                    "The response body, with return_content. json is set if the body is JSON.",
+                ),
+                ReturnSpec::new(
+                    "cookies, cookies_string",
+                    "The cookies that the server set.",
+                ),
+                ReturnSpec::new("path", "Path of the saved file, with dest."),
+            ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         for (path, wanted) in [(&self.creates, true), (&self.removes, false)] {
@@ -328,7 +344,7 @@ fn form(body: &Value) -> Result<String, ModuleFailure> {
     let mut pairs = Vec::new();
     let wrong = || {
         ModuleFailure::new(
-            "a body of body_format form-urlencoded is a mapping, a list of pairs, or text",
+            "with body_format form-urlencoded, body must be a mapping, a list of pairs, or a string",
         )
     };
     let mut add = |name: &str, value: &Value| {

@@ -28,15 +28,15 @@ pub struct PackArgs {
 impl Module for PackArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_archive",
-        "Streams files, directories and links as a tar, with modes and owners. Returns `files`, `missing` (paths that aren't there), `left_out` (sockets and the like) and `size`.",
+        "Streams files, directories and links as a tar, with modes and owners. Returns `files`, `missing` (paths that do not exist), `left_out` (sockets and other special files) and `size`.",
         &[
-            ArgSpec::new("paths", ArgKind::List, "What to read, with all below it.")
+            ArgSpec::new("paths", ArgKind::List, "Paths to archive, recursively.")
                 .with_elements(ArgKind::Path)
                 .required(),
             ArgSpec::new(
                 "exclude",
                 ArgKind::List,
-                "Patterns of full paths to leave out.",
+                "Patterns of full paths to exclude.",
             ),
         ],
     );
@@ -220,7 +220,7 @@ impl TarPacker<'_> {
         let output = self
             .tar
             .into_inner()
-            .map_err(|error| ModuleFailure::new(format!("cannot end the archive: {error}")))?;
+            .map_err(|error| ModuleFailure::new(format!("cannot finish the archive: {error}")))?;
         let sender = output.into_inner().map_err(|error| {
             ModuleFailure::new(format!("cannot send the archive: {}", error.error()))
         })?;
@@ -310,7 +310,7 @@ impl Read for ExactReader<'_> {
         if count == 0 {
             return Err(io::Error::new(
                 ErrorKind::UnexpectedEof,
-                "it became shorter while it was read",
+                "the file shrank while it was being read",
             ));
         }
         self.left -= count as u64;

@@ -45,7 +45,7 @@ pub(super) fn read(
 
 fn archive_refusal(path: &Path, why: &str) -> ModuleFailure {
     ModuleFailure::new(format!(
-        "the archive is refused, nothing was written: {} {why}",
+        "the archive was refused and nothing was written: {} {why}",
         path.display()
     ))
 }
@@ -65,10 +65,7 @@ fn item(
     let header = entry.header().clone();
     let path = absolute(&name)?;
     if !is_below(&path, allowed) {
-        return Err(archive_refusal(
-            &path,
-            "is outside of the directories that may be written",
-        ));
+        return Err(archive_refusal(&path, "is outside the allowed directories"));
     }
     let kind = match header.entry_type() {
         EntryType::Directory => ArchiveItemKind::Directory,
@@ -79,12 +76,13 @@ fn item(
         }
         EntryType::Symlink => {
             let target = entry.link_name().map_err(broken)?;
-            let target = target.ok_or_else(|| archive_refusal(&path, "is a link to nothing"))?;
+            let target =
+                target.ok_or_else(|| archive_refusal(&path, "is a link without a target"))?;
             if !is_below(&lexical(&path, &target), allowed) {
                 return Err(archive_refusal(
                     &path,
                     &format!(
-                        "is a link to {}, outside of the directories that may be written",
+                        "is a link to {}, outside the allowed directories",
                         target.display()
                     ),
                 ));
@@ -94,7 +92,7 @@ fn item(
         other => {
             return Err(archive_refusal(
                 &path,
-                &format!("is neither file, directory nor symbolic link ({other:?})"),
+                &format!("is not a file, directory or symbolic link ({other:?})"),
             ));
         }
     };
@@ -116,10 +114,7 @@ fn absolute(name: &Path) -> Result<PathBuf, ModuleFailure> {
             Component::Normal(name) => path.push(name),
             Component::CurDir => {}
             _ => {
-                return Err(archive_refusal(
-                    name,
-                    "is an absolute path or climbs with ..",
-                ));
+                return Err(archive_refusal(name, "is an absolute path or contains .."));
             }
         }
     }
@@ -152,7 +147,7 @@ fn check_as_a_whole(items: &[ArchiveItem]) -> Result<(), ModuleFailure> {
         .collect();
     for item in items {
         if !seen.insert(&*item.path) {
-            return Err(archive_refusal(&item.path, "is in it twice"));
+            return Err(archive_refusal(&item.path, "occurs twice"));
         }
         if item
             .path
@@ -160,7 +155,7 @@ fn check_as_a_whole(items: &[ArchiveItem]) -> Result<(), ModuleFailure> {
             .skip(1)
             .any(|above| links.contains(above))
         {
-            return Err(archive_refusal(&item.path, "is below a link"));
+            return Err(archive_refusal(&item.path, "is below a symbolic link"));
         }
     }
     Ok(())
@@ -179,7 +174,7 @@ impl OwnerIds {
             |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or(b"")).into_owned();
         let number = |id: u64| {
             u32::try_from(id)
-                .map_err(|_| std::io::Error::other(format!("{id} is no user's number")))
+                .map_err(|_| std::io::Error::other(format!("{id} is not a valid user or group id")))
         };
         let (user, group) = (
             name(header.username_bytes()),

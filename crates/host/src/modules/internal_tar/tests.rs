@@ -108,17 +108,23 @@ fn archives_that_reach_further_than_allowed_are_refused_whole() {
     };
     let (file, link) = (EntryType::Regular, EntryType::Symlink);
     assert!(refuse(&one("/etc/pki/a", file, "")).contains("absolute path"));
-    assert!(refuse(&one("etc/pki/../shadow", file, "")).contains("climbs"));
+    assert!(refuse(&one("etc/pki/../shadow", file, "")).contains("contains .."));
     assert!(refuse(&one("etc/shadow", file, "")).contains("outside"));
     assert!(refuse(&one("etc/pkiX/a", file, "")).contains("outside"));
     assert!(refuse(&one("etc/pki/a", link, "/etc/shadow")).contains("is a link to /etc/shadow"));
     assert!(refuse(&one("etc/pki/a", link, "../shadow")).contains("is a link to"));
-    assert!(refuse(&one("etc/pki/a", EntryType::Link, "etc/pki/b")).contains("neither file"));
-    assert!(refuse(&one("etc/pki/a", EntryType::Char, "")).contains("neither file"));
+    assert!(
+        refuse(&one("etc/pki/a", EntryType::Link, "etc/pki/b"))
+            .contains("is not a file, directory or symbolic link")
+    );
+    assert!(
+        refuse(&one("etc/pki/a", EntryType::Char, ""))
+            .contains("is not a file, directory or symbolic link")
+    );
     let mut two = one("etc/pki/a", link, "b");
     two.truncate(512);
     two.extend(one("etc/pki/a/c", file, ""));
-    assert!(refuse(&two).contains("below a link"));
+    assert!(refuse(&two).contains("below a symbolic link"));
     let mut twice = one("etc/pki/a", file, "");
     twice.truncate(512);
     twice.extend(one("etc/pki/a", file, ""));
@@ -157,5 +163,5 @@ fn links_of_the_host_lead_nothing_astray() {
     );
     fs::create_dir(dir.path().join("etc/pki/g")).expect("made");
     let refused = unarchive(&one("etc/pki/g", EntryType::Regular, ""), args, false);
-    assert!(message(&refused).contains("something else"));
+    assert!(message(&refused).contains("a different file type"));
 }

@@ -25,7 +25,7 @@ pub struct UnpackArgs {
 impl Module for UnpackArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_unarchive",
-        "Puts the files of the tar `content` back. Returns `changed_files`. Refuses, before it writes anything, an archive with absolute paths, `..`, devices, links that lead out, or anything outside of the allowed directories.",
+        "Restores the files of the tar `content`. Returns `changed_files`. Writes nothing if the archive has absolute paths, `..`, devices, or files or link targets outside the allowed directories.",
         &[
             ArgSpec::new("allowed", ArgKind::List, "Directories that may be written.")
                 .with_elements(ArgKind::Path)
@@ -36,7 +36,7 @@ impl Module for UnpackArgs {
                 "Write only what is at or below these paths.",
             )
             .with_elements(ArgKind::Path),
-            ArgSpec::new("dest", ArgKind::Path, "Directory that stands for the root.").default("/"),
+            ArgSpec::new("dest", ArgKind::Path, "Directory to use as the root.").default("/"),
         ],
     );
 
@@ -52,7 +52,7 @@ impl Module for UnpackArgs {
         let size = cx.blob_ref("content").map_or(0, |blob| blob.size);
         if size > MAX_SIZE {
             return Err(ModuleFailure::new(format!(
-                "the archive has {size} bytes; more than {} MiB can't be put back at once",
+                "the archive has {size} bytes; at most {} MiB can be restored at once",
                 MAX_SIZE >> 20
             )));
         }
@@ -119,7 +119,7 @@ impl UnpackTarget<'_> {
         let path = self.path(item);
         let refused = |why: String| {
             ModuleFailure::new(format!(
-                "the archive is refused, nothing was written: {} {why}",
+                "the archive was refused and nothing was written: {} {why}",
                 item.path.display()
             ))
         };
@@ -145,7 +145,9 @@ impl UnpackTarget<'_> {
         if fits {
             Ok(())
         } else {
-            Err(refused("is something else on this host".to_owned()))
+            Err(refused(
+                "exists on this host with a different file type".to_owned(),
+            ))
         }
     }
 
@@ -162,7 +164,7 @@ impl UnpackTarget<'_> {
 
     fn directory(&self, item: &ArchiveItem, path: &Path) -> Result<bool, ModuleFailure> {
         let failed =
-            |error: io::Error| ModuleFailure::io("cannot make the directory", path, &error);
+            |error: io::Error| ModuleFailure::io("cannot create the directory", path, &error);
         let old = fs::metadata(path).ok();
         if old.as_ref().is_some_and(|old| is_as_wanted(item, old)) {
             return Ok(false);
@@ -222,7 +224,7 @@ impl UnpackTarget<'_> {
         old: Option<&Metadata>,
         target: &Path,
     ) -> Result<bool, ModuleFailure> {
-        let failed = |error: io::Error| ModuleFailure::io("cannot make the link", path, &error);
+        let failed = |error: io::Error| ModuleFailure::io("cannot create the link", path, &error);
         let is_there = fs::read_link(path).is_ok_and(|now| now == target);
         if is_there && old.is_some_and(|old| (old.uid(), old.gid()) == (item.owner, item.group)) {
             return Ok(false);
@@ -255,7 +257,7 @@ impl UnpackTarget<'_> {
             .recursive(true)
             .mode(0o755)
             .create(above)
-            .map_err(|error| ModuleFailure::io("cannot make the directory", above, &error))
+            .map_err(|error| ModuleFailure::io("cannot create the directory", above, &error))
     }
 }
 

@@ -29,13 +29,13 @@ pub struct IptablesArgs {
 impl Module for IptablesArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "iptables",
-        "Keeps rules, chains and policies of the packet filter in the kernel. They end with the next start of the host.",
+        "Manages iptables rules, chains and policies in the kernel. They are lost at the next reboot.",
         &ARGS,
     )
     .rules(&[Need::Exclusive(&["set_dscp_mark", "set_dscp_mark_class"]), Need::Exclusive(&["flush", "policy"])])
     .with_return_values(&[
-        ReturnSpec::new("rule", "The rule as iptables takes it."),
-        ReturnSpec::new("chain", "As given; so are table, state, flush, ip_version, chain_management and wait."),
+        ReturnSpec::new("rule", "The rule, as passed to iptables."),
+        ReturnSpec::new("chain", "The value of the argument. table, state, flush, ip_version, chain_management and wait are returned too."),
     ]);
 
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -55,7 +55,7 @@ impl Module for IptablesArgs {
         };
         let program = cx.find_program(name).ok_or_else(|| {
             ModuleFailure::new(format!(
-                "there is no program {name} on this host: install the package iptables first"
+                "{name} is not installed on this host: install the package iptables first"
             ))
         })?;
         let words = self.rule.words();
@@ -141,7 +141,7 @@ impl KernelTables<'_> {
             .and_then(|(_, rest)| rest.split([' ', ')']).next())
             .ok_or_else(|| {
                 ModuleFailure::new(format!(
-                    "Can't detect current policy of the chain {}: only chains that the kernel brings have one",
+                    "Can't detect current policy of the chain {}: only built-in chains have one",
                     self.chain
                 ))
             })?;
@@ -208,21 +208,21 @@ const ARGS: [ArgSpec; 46] = crate::spec::join(
         ArgSpec::new(
             "state",
             ArgKind::Str,
-            "Whether the rule (or without one the chain) is there.",
+            "Whether the rule should exist. Without a rule: whether the chain should.",
         )
         .choices(&["absent", "present"])
         .default("present"),
         ArgSpec::new(
             "action",
             ArgKind::Str,
-            "A new rule is the last one, or the first (or rule_num).",
+            "Append a new rule, or insert it at the top (or at rule_num).",
         )
         .choices(&["append", "insert"])
         .default("append"),
         ArgSpec::new(
             "rule_num",
             ArgKind::Str,
-            "With action insert: before which rule.",
+            "With action insert: the position of the new rule.",
         ),
         ArgSpec::new("ip_version", ArgKind::Str, "iptables or ip6tables.")
             .choices(&["ipv4", "ipv6"])
@@ -231,7 +231,7 @@ const ARGS: [ArgSpec; 46] = crate::spec::join(
         ArgSpec::new(
             "chain_management",
             ArgKind::Bool,
-            "In a task without a rule: make the chain, or with state absent remove it.",
+            "In a task without a rule: create the chain, or remove it with state absent.",
         )
         .default("no"),
         ArgSpec::new(
@@ -243,15 +243,10 @@ const ARGS: [ArgSpec; 46] = crate::spec::join(
         ArgSpec::new(
             "policy",
             ArgKind::Str,
-            "What becomes of packets that no rule takes.",
+            "Default policy for packets that match no rule.",
         )
         .choices(&["ACCEPT", "DROP", "QUEUE", "RETURN"]),
-        ArgSpec::new(
-            "numeric",
-            ArgKind::Bool,
-            "List chains without asking for names of addresses.",
-        )
-        .default("no"),
+        ArgSpec::new("numeric", ArgKind::Bool, "List chains without DNS lookups.").default("no"),
     ],
     rule::ARGS,
 );

@@ -59,46 +59,37 @@ pub(super) const ARGS: [ArgSpec; 36] = [
     ArgSpec::new(
         "wait",
         ArgKind::Str,
-        "Seconds to wait for another iptables.",
+        "Seconds to wait for the xtables lock.",
     ),
     ArgSpec::new("protocol", ArgKind::Str, "tcp, udp, icmp, a number…"),
-    ArgSpec::new(
-        "source",
-        ArgKind::Str,
-        "Address or network that packets come from.",
-    ),
+    ArgSpec::new("source", ArgKind::Str, "Source address or network."),
     ArgSpec::new(
         "destination",
         ArgKind::Str,
-        "Address or network that packets go to.",
+        "Destination address or network.",
     ),
     ArgSpec::new("match", ArgKind::List, "Extensions to load (-m).").default(""),
     ArgSpec::new(
         "tcp_flags",
         ArgKind::Dict,
-        "flags: which are looked at; flags_set: which of them are set.",
+        "flags: the TCP flags to examine. flags_set: those that must be set.",
     ),
     ArgSpec::new(
         "jump",
         ArgKind::Str,
-        "What becomes of the packet: ACCEPT, DROP, a chain…",
+        "Target of the rule: ACCEPT, DROP, a chain…",
     ),
     ArgSpec::new(
         "gateway",
         ArgKind::Str,
-        "With jump TEE: where the copy goes.",
+        "With jump TEE: the address that receives the copy.",
     ),
     ArgSpec::new(
         "log_prefix",
         ArgKind::Str,
-        "What lines of the log begin with; means jump LOG.",
+        "Prefix of the log lines. Implies jump LOG.",
     ),
-    ArgSpec::new(
-        "log_level",
-        ArgKind::Str,
-        "Level of the lines; means jump LOG.",
-    )
-    .choices(&[
+    ArgSpec::new("log_level", ArgKind::Str, "Log level. Implies jump LOG.").choices(&[
         "0", "1", "2", "3", "4", "5", "6", "7", "emerg", "alert", "crit", "error", "warning",
         "notice", "info", "debug",
     ]),
@@ -111,38 +102,30 @@ pub(super) const ARGS: [ArgSpec; 36] = [
     ArgSpec::new(
         "goto",
         ArgKind::Str,
-        "Go on in this chain without coming back.",
+        "Continue in this chain without returning.",
     ),
+    ArgSpec::new("in_interface", ArgKind::Str, "Incoming interface."),
+    ArgSpec::new("out_interface", ArgKind::Str, "Outgoing interface."),
     ArgSpec::new(
-        "in_interface",
+        "fragment",
         ArgKind::Str,
-        "Interface that packets come by.",
+        "Match only the second and later fragments.",
     ),
-    ArgSpec::new(
-        "out_interface",
-        ArgKind::Str,
-        "Interface that packets leave by.",
-    ),
-    ArgSpec::new("fragment", ArgKind::Str, "Fragments but the first."),
     ArgSpec::new(
         "set_counters",
         ArgKind::Str,
-        "Where the counters of packets and bytes start.",
+        "Initial values of the packet and byte counters.",
     ),
-    ArgSpec::new(
-        "source_port",
-        ArgKind::Str,
-        "Port, or range of ports, of the sender.",
-    ),
+    ArgSpec::new("source_port", ArgKind::Str, "Source port or port range."),
     ArgSpec::new(
         "destination_port",
         ArgKind::Str,
-        "Port, or range of ports, of the receiver.",
+        "Destination port or port range.",
     ),
     ArgSpec::new(
         "destination_ports",
         ArgKind::List,
-        "Several ports of the receiver.",
+        "List of destination ports.",
     )
     .default(""),
     ArgSpec::new(
@@ -159,48 +142,52 @@ pub(super) const ARGS: [ArgSpec; 36] = [
     ArgSpec::new(
         "syn",
         ArgKind::Str,
-        "Only packets that open a connection, or only others.",
+        "Match only SYN packets, or only other packets.",
     )
     .choices(&["ignore", "match", "negate"])
     .default("ignore"),
     ArgSpec::new(
         "ctstate",
         ArgKind::List,
-        "States of the connection: NEW, ESTABLISHED…",
+        "Connection states: NEW, ESTABLISHED…",
     )
     .default(""),
-    ArgSpec::new(
-        "src_range",
-        ArgKind::Str,
-        "Range of addresses of the sender.",
-    ),
-    ArgSpec::new(
-        "dst_range",
-        ArgKind::Str,
-        "Range of addresses of the receiver.",
-    ),
-    ArgSpec::new("match_set", ArgKind::Str, "A set of ipset."),
+    ArgSpec::new("src_range", ArgKind::Str, "Source address range."),
+    ArgSpec::new("dst_range", ArgKind::Str, "Destination address range."),
+    ArgSpec::new("match_set", ArgKind::Str, "Name of an ipset."),
     ArgSpec::new(
         "match_set_flags",
         ArgKind::Str,
-        "Which part of the packet is looked for in the set.",
+        "The part of the packet to look up in the set.",
     )
     .choices(&["src", "dst", "src,dst", "dst,src", "dst,dst", "src,src"]),
     ArgSpec::new(
         "limit",
         ArgKind::Str,
-        "How often the rule fits on average: 5/second.",
+        "Maximum average match rate, such as 5/second.",
     ),
-    ArgSpec::new("limit_burst", ArgKind::Str, "How often at first."),
-    ArgSpec::new("uid_owner", ArgKind::Str, "User whose process sends."),
-    ArgSpec::new("gid_owner", ArgKind::Str, "Group whose process sends."),
+    ArgSpec::new(
+        "limit_burst",
+        ArgKind::Str,
+        "Maximum burst before limit applies.",
+    ),
+    ArgSpec::new(
+        "uid_owner",
+        ArgKind::Str,
+        "Match packets from processes of this user.",
+    ),
+    ArgSpec::new(
+        "gid_owner",
+        ArgKind::Str,
+        "Match packets from processes of this group.",
+    ),
     ArgSpec::new(
         "reject_with",
         ArgKind::Str,
-        "What the sender is told; means jump REJECT.",
+        "Error packet to return to the sender. Implies jump REJECT.",
     ),
-    ArgSpec::new("icmp_type", ArgKind::Str, "Type of ICMP."),
-    ArgSpec::new("comment", ArgKind::Str, "Comment of the rule."),
+    ArgSpec::new("icmp_type", ArgKind::Str, "The ICMP type."),
+    ArgSpec::new("comment", ArgKind::Str, "Comment for the rule."),
 ];
 
 /// Words under way.
@@ -255,7 +242,7 @@ impl IptablesRule {
         }
         match (self.jump.as_deref() == Some("TEE"), self.gateway.is_some()) {
             (true, false) => Err(ModuleFailure::new("jump: TEE needs gateway")),
-            (false, true) => Err(ModuleFailure::new("gateway is for jump: TEE")),
+            (false, true) => Err(ModuleFailure::new("gateway works only with jump: TEE")),
             _ => Ok(()),
         }
     }

@@ -25,32 +25,32 @@ pub struct KnownHostsModule {
 impl Module for KnownHostsModule {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "known_hosts",
-        "Adds and removes keys of hosts in a known_hosts file.",
+        "Adds and removes host keys in a known_hosts file.",
         &[
             ArgSpec::new(
                 "name",
                 ArgKind::Str,
-                "The host, as [host]:port for another port than 22.",
+                "The host. Use [host]:port for a port other than 22.",
             )
             .aliases(&["host"])
             .required(),
             ArgSpec::new(
                 "key",
                 ArgKind::Str,
-                "The line: host, type and key. With state absent and without it, all lines of the host go.",
+                "The line: host, type and key. With state absent and no key, all lines of the host are removed.",
             ),
-            ArgSpec::new("path", ArgKind::Path, "The file.").default("~/.ssh/known_hosts"),
+            ArgSpec::new("path", ArgKind::Path, "Path of the known_hosts file.").default("~/.ssh/known_hosts"),
             ArgSpec::new("hash_host", ArgKind::Bool, "Write a hash instead of the host's name.")
                 .default("no"),
-            ArgSpec::new("state", ArgKind::Str, "Whether the key is in the file.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the key should be in the file.")
                 .choices(&["absent", "present"])
                 .default("present"),
         ],
     )
     .rules(&[ArgRule::If("state", "present", &["key"])])
     .with_return_values(&[
-        ReturnSpec::new("name", "As given; so are key, path and hash_host."),
-        ReturnSpec::new("state", "What the file is, beside its mode, owner, group and size."),
+        ReturnSpec::new("name", "The value of the argument. key, path and hash_host are returned too."),
+        ReturnSpec::new("state", "The file type, returned with mode, owner, group and size."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -108,17 +108,17 @@ fn requested_entry(name: &str, key: &str) -> Result<KnownHostsEntry, ModuleFailu
     let key = key.trim();
     if key.contains('\n') {
         return Err(ModuleFailure::new(
-            "key must be one line; several keys are several tasks (or a loop)",
+            "key must be one line; use a loop or separate tasks for several keys",
         ));
     }
     let line = KnownHostsEntry::parse(key).ok_or_else(|| {
         ModuleFailure::new(format!(
-            "invalid format for the key of a host: expected HOST TYPE KEY, got {key:?}"
+            "invalid host key format: expected HOST TYPE KEY, got {key:?}"
         ))
     })?;
     if !line.is_about(name) {
         return Err(ModuleFailure::new(format!(
-            "the key is of {}, not of {name}: name and the host in key must be the same",
+            "the key is for {}, not for {name}: name and the host in key must be the same",
             line.hosts()
         )));
     }
@@ -180,7 +180,7 @@ fn remove_key(before: &str, name: &str, key: Option<&KnownHostsEntry>) -> Option
 fn write(path: &Path, content: &str) -> Result<(), ModuleFailure> {
     if !parent(path).is_dir() {
         return Err(ModuleFailure::new(format!(
-            "{} is not there: make the directory first",
+            "{} does not exist: create the directory first",
             parent(path).display()
         )));
     }

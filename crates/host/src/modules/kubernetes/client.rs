@@ -35,54 +35,58 @@ pub(super) const ARGS: [ArgSpec; 17] = [
     ArgSpec::new(
         "kubectl",
         ArgKind::Path,
-        "The program, if it isn't in PATH.",
+        "Path of kubectl, if it isn't in PATH.",
     ),
     ArgSpec::new(
         "kubeconfig",
         ArgKind::Raw,
-        "File of the host with the credentials, or its content as a mapping. Not said: what kubectl finds itself.",
+        "Path of a kubeconfig on the host, or its content as a mapping. Default: the one that kubectl finds.",
     ),
-    ArgSpec::new("context", ArgKind::Str, "Context of the file."),
-    ArgSpec::new("host", ArgKind::Str, "URL of the server."),
-    ArgSpec::new("api_key", ArgKind::Str, "Token; needs host."),
-    ArgSpec::new("username", ArgKind::Str, "User; needs host."),
-    ArgSpec::new("password", ArgKind::Str, "Password; needs host."),
+    ArgSpec::new("context", ArgKind::Str, "The kubeconfig context to use."),
+    ArgSpec::new("host", ArgKind::Str, "URL of the API server."),
     ArgSpec::new(
-        "ca_cert",
-        ArgKind::Path,
-        "Certificates of authorities, PEM.",
-    )
-    .aliases(&["ssl_ca_cert"]),
+        "api_key",
+        ArgKind::Str,
+        "Token for the API server. Requires host.",
+    ),
+    ArgSpec::new("username", ArgKind::Str, "User name. Requires host."),
+    ArgSpec::new("password", ArgKind::Str, "Password. Requires host."),
+    ArgSpec::new("ca_cert", ArgKind::Path, "CA certificates, in PEM format.")
+        .aliases(&["ssl_ca_cert"]),
     ArgSpec::new(
         "client_cert",
         ArgKind::Path,
-        "Certificate of the client, PEM.",
+        "Client certificate, in PEM format.",
     )
     .aliases(&["cert_file"]),
-    ArgSpec::new("client_key", ArgKind::Path, "Key of the client, PEM.").aliases(&["key_file"]),
+    ArgSpec::new("client_key", ArgKind::Path, "Client key, in PEM format.").aliases(&["key_file"]),
     ArgSpec::new(
         "validate_certs",
         ArgKind::Bool,
-        "Check the certificate of the server.",
+        "Verify the server's TLS certificate.",
     )
     .aliases(&["verify_ssl"]),
-    ArgSpec::new("impersonate_user", ArgKind::Str, "Ask as this user."),
-    ArgSpec::new("impersonate_groups", ArgKind::List, "Ask as these groups."),
+    ArgSpec::new("impersonate_user", ArgKind::Str, "User to impersonate."),
+    ArgSpec::new(
+        "impersonate_groups",
+        ArgKind::List,
+        "Groups to impersonate.",
+    ),
     ArgSpec::new("proxy", ArgKind::Str, "URL of a proxy."),
     ArgSpec::new(
         "no_proxy",
         ArgKind::Str,
-        "What is reached without the proxy.",
+        "Hosts to reach without the proxy.",
     ),
     ArgSpec::new(
         "proxy_headers",
         ArgKind::Dict,
-        "Isn't supported: put the user into the URL of the proxy.",
+        "Not supported: put the credentials into the proxy URL.",
     ),
     ArgSpec::new(
         "persist_config",
         ArgKind::Bool,
-        "Has no effect: kubectl keeps what it gets.",
+        "Has no effect: kubectl saves refreshed credentials itself.",
     ),
 ];
 
@@ -105,13 +109,13 @@ impl<'c> KubectlCommand<'c> {
             Some(path) => cx.expand(path),
             None => cx.find_program("kubectl").ok_or_else(|| {
                 ModuleFailure::new(
-                    "there is no kubectl on this host: install it, give kubectl its path, or delegate the task to a host of the control plane",
+                    "kubectl is not installed on this host: install it, set the argument kubectl to its path, or delegate the task to a control-plane node",
                 )
             })?,
         };
         if connection.proxy_headers.is_some() {
             return Err(ModuleFailure::new(
-                "proxy_headers isn't supported: put the user into the URL of the proxy",
+                "proxy_headers isn't supported: put the credentials into the proxy URL",
             ));
         }
         let scratch = RequestDirectory::new()?;
@@ -224,7 +228,7 @@ impl<'c> KubectlCommand<'c> {
 /// What kubectl wrote with `-o json`.
 pub(super) fn parse_output(text: &str) -> Result<Value, ModuleFailure> {
     serde_json::from_str(text).map_err(|error| {
-        ModuleFailure::new(format!("kubectl wrote something that isn't JSON: {error}"))
+        ModuleFailure::new(format!("the output of kubectl is not valid JSON: {error}"))
     })
 }
 
@@ -246,7 +250,7 @@ impl KubeConnection {
         let config = match &self.kubeconfig {
             Some(_) if secret => {
                 return Err(ModuleFailure::new(
-                    "api_key, username and password can't be added to a kubeconfig: give host with them, or put them into the file",
+                    "api_key, username and password can't be combined with a kubeconfig: use them with host, or put them into the kubeconfig",
                 ));
             }
             Some(Value::String(path)) => {
@@ -255,7 +259,7 @@ impl KubeConnection {
             Some(config @ Value::Object(_)) => config.clone(),
             Some(_) => {
                 return Err(ModuleFailure::new(
-                    "kubeconfig is the path of a file, or a mapping",
+                    "kubeconfig must be a file path or a mapping",
                 ));
             }
             None if secret => self.run_and_parse()?,
@@ -268,7 +272,9 @@ impl KubeConnection {
 
     fn run_and_parse(&self) -> Result<Value, ModuleFailure> {
         let host = self.host.as_ref().ok_or_else(|| {
-            ModuleFailure::new("api_key, username and password need host, the URL of the server")
+            ModuleFailure::new(
+                "api_key, username and password need host, the URL of the API server",
+            )
         })?;
         let mut user = json!({});
         for (name, value) in [

@@ -20,22 +20,22 @@ pub struct DrainModuleArgs {
 impl Module for DrainModuleArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "k8s_drain",
-        "Cordons, drains and uncordons a node of Kubernetes by the kubectl of the host. Returns result. Tested with Kubernetes 1.34.",
+        "Cordons, drains and uncordons a node with the host's kubectl. Returns result. Tested with Kubernetes 1.34.",
         &join::<4, 17, 21>(
             [
-                ArgSpec::new("name", ArgKind::Str, "The node.").required(),
-                ArgSpec::new("state", ArgKind::Str, "What is done.")
+                ArgSpec::new("name", ArgKind::Str, "Name of the node.").required(),
+                ArgSpec::new("state", ArgKind::Str, "The operation to perform.")
                     .choices(&["cordon", "drain", "uncordon"])
                     .default("drain"),
                 ArgSpec::new(
                     "delete_options",
                     ArgKind::Dict,
-                    "How pods go: delete_emptydir_data, disable_eviction, force, ignore_daemonsets, terminate_grace_period, wait_timeout (seconds); wait_sleep has no effect.",
+                    "Drain options: delete_emptydir_data, disable_eviction, force, ignore_daemonsets, terminate_grace_period, wait_timeout (seconds). wait_sleep has no effect.",
                 ),
                 ArgSpec::new(
                     "pod_selectors",
                     ArgKind::List,
-                    "Only pods with these labels.",
+                    "Drain only pods with these labels.",
                 )
                 .aliases(&["label_selectors"]),
             ],

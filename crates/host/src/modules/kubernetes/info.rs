@@ -26,14 +26,14 @@ pub struct InfoArgs {
 impl Module for InfoArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "k8s_info",
-        "Finds objects of Kubernetes by the kubectl of the host. Returns resources and api_found. Tested with Kubernetes 1.34.",
+        "Finds Kubernetes objects with the host's kubectl. Returns resources and api_found. Tested with Kubernetes 1.34.",
         &join::<7, 21, 28>(
             [
                 ArgSpec::new("kind", ArgKind::Str, "Kind of the objects.").required(),
                 ArgSpec::new(
                     "api_version",
                     ArgKind::Str,
-                    "Version of the API, with its group: apps/v1.",
+                    "API version with its group, such as apps/v1.",
                 )
                 .aliases(&["api", "version"])
                 .default("v1"),
@@ -41,7 +41,7 @@ impl Module for InfoArgs {
                 ArgSpec::new(
                     "namespace",
                     ArgKind::Str,
-                    "Namespace; all of them if not said, unless name is.",
+                    "The namespace. Default: all namespaces, unless name is given.",
                 ),
                 ArgSpec::new(
                     "label_selectors",
@@ -56,7 +56,7 @@ impl Module for InfoArgs {
                 ArgSpec::new(
                     "hidden_fields",
                     ArgKind::List,
-                    "Fields to leave out, as metadata.managedFields.",
+                    "Fields to omit, such as metadata.managedFields.",
                 ),
             ],
             join::<4, 17, 21>(wait::ARGS, client::ARGS),

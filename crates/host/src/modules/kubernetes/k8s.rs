@@ -41,83 +41,83 @@ const OWN: [ArgSpec; 19] = [
     ArgSpec::new(
         "state",
         ArgKind::Str,
-        "There as it is defined (present), changed if it is there (patched), not there (absent).",
+        "present: create or update the object. patched: update it only if it exists. absent: delete it.",
     )
     .choices(&["absent", "present", "patched"])
     .default("present"),
     ArgSpec::new(
         "resource_definition",
         ArgKind::Raw,
-        "The object, or a list of them: a mapping, or YAML as text.",
+        "The object or a list of objects, as a mapping or a YAML string.",
     )
     .aliases(&["definition", "inline"]),
     ArgSpec::new(
         "src",
         ArgKind::Path,
-        "A file of the controller with the objects.",
+        "A file on the controller that defines the objects.",
     ),
     ArgSpec::new(
         "template",
         ArgKind::Raw,
-        "A template of the controller with the objects, or a list of them; also a mapping with path.",
+        "A template on the controller that defines the objects, a list of templates, or a mapping with path.",
     ),
     ArgSpec::new(
         "kind",
         ArgKind::Str,
-        "Kind of the object, without a definition.",
+        "Kind of the object, if no definition is given.",
     ),
     ArgSpec::new(
         "api_version",
         ArgKind::Str,
-        "Its version of the API, with the group: apps/v1.",
+        "API version with its group, such as apps/v1.",
     )
     .aliases(&["api", "version"])
     .default("v1"),
-    ArgSpec::new("name", ArgKind::Str, "Its name."),
+    ArgSpec::new("name", ArgKind::Str, "Name of the object."),
     ArgSpec::new(
         "generate_name",
         ArgKind::Str,
-        "The beginning of a name that the server makes.",
+        "Prefix of a name that the server generates.",
     ),
     ArgSpec::new(
         "namespace",
         ArgKind::Str,
-        "Its namespace, where the definition has none.",
+        "The namespace, if the definition has none.",
     ),
     ArgSpec::new(
         "apply",
         ArgKind::Bool,
-        "Compare with what was applied last, as kubectl apply.",
+        "Compare with the last applied configuration, as kubectl apply does.",
     )
     .default("no"),
     ArgSpec::new(
         "server_side_apply",
         ArgKind::Dict,
-        "With apply: by the server; field_manager, force_conflicts.",
+        "With apply: use server-side apply. Keys: field_manager, force_conflicts.",
     ),
     ArgSpec::new(
         "force",
         ArgKind::Bool,
-        "Replace the object instead of changing it.",
+        "Replace the object instead of patching it.",
     )
     .default("no"),
     ArgSpec::new(
         "merge_type",
         ArgKind::List,
-        "How it is changed; several are tried in turn: strategic-merge and then merge if not said.",
+        "Patch types, tried in order. Default: strategic-merge, then merge.",
     )
     .choices(&["merge", "strategic-merge"]),
     ArgSpec::new(
         "delete_all",
         ArgKind::Bool,
-        "With state absent: all objects of the kind in the namespace.",
+        "With state absent: delete all objects of this kind in the namespace.",
     )
     .aliases(&["all"])
     .default("no"),
     ArgSpec::new(
         "delete_options",
         ArgKind::Dict,
-        "gracePeriodSeconds, propagationPolicy. Not preconditions, which kubectl doesn't know.",
+        "gracePeriodSeconds, propagationPolicy. kubectl does not support preconditions.",
     ),
     ArgSpec::new(
         "label_selectors",
@@ -127,18 +127,18 @@ const OWN: [ArgSpec; 19] = [
     ArgSpec::new(
         "continue_on_error",
         ArgKind::Bool,
-        "Go on with the next object when one fails.",
+        "Continue with the next object if one fails.",
     )
     .default("no"),
     ArgSpec::new(
         "hidden_fields",
         ArgKind::List,
-        "Fields to leave out of the result, as metadata.managedFields.",
+        "Fields to omit from the result, such as metadata.managedFields.",
     ),
     ArgSpec::new(
         "append_hash",
         ArgKind::Bool,
-        "Names of ConfigMaps and Secrets end in a hash of what they hold.",
+        "Append a content hash to the names of ConfigMaps and Secrets.",
     )
     .default("no"),
 ];
@@ -146,9 +146,9 @@ const OWN: [ArgSpec; 19] = [
 impl Module for K8sArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "k8s",
-        "Creates, changes and removes objects of Kubernetes by the kubectl of the host. Returns result, with method; of several objects result.results. Tested with Kubernetes 1.34.",
+        "Creates, changes and removes Kubernetes objects with the host's kubectl. Returns result and method, or result.results for several objects. Tested with Kubernetes 1.34.",
         &join::<20, 21, 41>(
-            join::<19, 1, 20>(OWN, [ArgSpec::new("validate", ArgKind::Dict, "fail_on_error: the server refuses unknown fields. Not version.")]),
+            join::<19, 1, 20>(OWN, [ArgSpec::new("validate", ArgKind::Dict, "fail_on_error: the server refuses unknown fields. version is not supported.")]),
             join::<4, 17, 21>(wait::ARGS, client::ARGS),
         ),
     )
@@ -232,7 +232,7 @@ impl K8sArgs {
             .is_some_and(|all| all.contains_key("preconditions"));
         if preconditions {
             return Err(ModuleFailure::new(
-                "delete_options.preconditions isn't supported: kubectl doesn't know it",
+                "delete_options.preconditions isn't supported: kubectl has no option for it",
             ));
         }
         if self
@@ -254,7 +254,7 @@ impl K8sArgs {
             Some(object @ Value::Object(_)) => vec![object.clone()],
             Some(_) => {
                 return Err(ModuleFailure::new(
-                    "resource_definition is a mapping, a list of mappings, or YAML of them",
+                    "resource_definition must be a mapping, a list of mappings, or a YAML string",
                 ));
             }
             None => vec![self.named_object()?],
@@ -281,7 +281,7 @@ impl K8sArgs {
             self.name.is_some() || self.generate_name.is_some(),
         ) else {
             return Err(ModuleFailure::new(
-                "what object? give resource_definition, src, template, or kind with name",
+                "no object is specified: set resource_definition, src, template, or kind with name",
             ));
         };
         Ok(json!({"apiVersion": self.api_version, "kind": kind, "metadata": {}}))
@@ -291,7 +291,7 @@ impl K8sArgs {
     fn complete(&self, object: &mut Value) -> Result<(), ModuleFailure> {
         if !object.is_object() {
             return Err(ModuleFailure::new(format!(
-                "{object} is no object of Kubernetes"
+                "{object} is not a Kubernetes object"
             )));
         }
         for (key, value) in [

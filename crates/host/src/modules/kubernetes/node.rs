@@ -43,17 +43,17 @@ pub(super) struct DrainOptions {
 impl Module for KubeNode {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "kube_node",
-        "Cordons, uncordons, drains, labels, taints, waits for and removes a node of Kubernetes, by the kubectl of the host and /etc/kubernetes/admin.conf. Returns what was done, and the node's labels and taints. Tested with Kubernetes 1.34.",
+        "Cordons, uncordons, drains, labels, taints, waits for and removes a node. Uses the host's kubectl and /etc/kubernetes/admin.conf. Returns what was done, and the node's labels and taints. Tested with Kubernetes 1.34.",
         &join::<7, 17, 24>(
             [
-                ArgSpec::new("name", ArgKind::Str, "The node.").required(),
-                ArgSpec::new("state", ArgKind::Str, "There (present), without new pods (cordoned), without any (drained), with (uncordoned), working (ready: waits), not there (absent: also drain it first).")
+                ArgSpec::new("name", ArgKind::Str, "Name of the node.").required(),
+                ArgSpec::new("state", ArgKind::Str, "The desired state. present: the node must exist. ready: wait until it is Ready. absent: delete it without draining, so drain it first.")
                     .choices(&["absent", "cordoned", "drained", "present", "ready", "uncordoned"])
                     .default("present"),
-                ArgSpec::new("labels", ArgKind::Dict, "Labels and their values; null: without the label."),
-                ArgSpec::new("taints", ArgKind::List, "Taints that it has: key=value:Effect or key:Effect."),
-                ArgSpec::new("taints_absent", ArgKind::List, "Taints that it has not: key:Effect or key."),
-                ArgSpec::new("drain", ArgKind::Dict, "How pods go: delete_emptydir_data, disable_eviction, force, ignore_daemonsets, terminate_grace_period, wait_timeout (seconds)."),
+                ArgSpec::new("labels", ArgKind::Dict, "Labels to set. A null value removes the label."),
+                ArgSpec::new("taints", ArgKind::List, "Taints to add: key=value:Effect or key:Effect."),
+                ArgSpec::new("taints_absent", ArgKind::List, "Taints to remove: key:Effect or key."),
+                ArgSpec::new("drain", ArgKind::Dict, "Drain options: delete_emptydir_data, disable_eviction, force, ignore_daemonsets, terminate_grace_period, wait_timeout (seconds)."),
                 ArgSpec::new("wait_timeout", ArgKind::Int, "Seconds to wait for state ready.").default("300"),
             ],
             client::ARGS,
@@ -258,7 +258,7 @@ impl<'k, 'c> NodeBefore<'k, 'c> {
             let taint = TaintSpec::parse(text);
             if taint.effect.is_empty() {
                 return Err(ModuleFailure::new(format!(
-                    "the taint {text} has no effect: write key=value:NoSchedule, PreferNoSchedule or NoExecute"
+                    "the taint {text} is missing its effect: write key=value:NoSchedule, PreferNoSchedule or NoExecute"
                 )));
             }
             if !now.contains(&taint) {

@@ -191,14 +191,14 @@ fn several_objects_selectors_and_mistakes() {
         "kubectl create failed: Error from server (Forbidden): no"
     );
     for (args, said) in [
-        (json!({}), "what object?"),
+        (json!({}), "no object is specified"),
         (
             json!({"definition": "text"}),
-            "resource_definition is a mapping",
+            "resource_definition must be a mapping",
         ),
         (
             json!({"kind": "A", "name": "a", "api_key": "t"}),
-            "api_key, username and password can't be added",
+            "api_key, username and password can't be combined",
         ),
         (
             json!({"kind": "A", "name": "a", "apply": true, "merge_type": "merge"}),

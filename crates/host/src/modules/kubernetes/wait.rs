@@ -32,15 +32,15 @@ pub(super) const ARGS: [ArgSpec; 4] = [
     ArgSpec::new(
         "wait",
         ArgKind::Bool,
-        "Wait until the object is ready, or gone.",
+        "Wait until the object is ready, or deleted.",
     )
     .default("no"),
-    ArgSpec::new("wait_sleep", ArgKind::Int, "Seconds between two looks.").default("5"),
-    ArgSpec::new("wait_timeout", ArgKind::Int, "Seconds in all.").default("120"),
+    ArgSpec::new("wait_sleep", ArgKind::Int, "Seconds between checks.").default("5"),
+    ArgSpec::new("wait_timeout", ArgKind::Int, "Maximum seconds to wait.").default("120"),
     ArgSpec::new(
         "wait_condition",
         ArgKind::Dict,
-        "A condition of the object's status to wait for: type, status (True), reason.",
+        "A status condition to wait for: type, status (True), reason.",
     ),
 ];
 

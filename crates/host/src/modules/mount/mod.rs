@@ -34,22 +34,22 @@ const FSTAB: &str = "/etc/fstab";
 impl Module for MountArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "mount",
-        "Mounts and unmounts file systems, and keeps their lines in fstab.",
+        "Mounts and unmounts file systems, and manages their fstab entries.",
         &[
             ArgSpec::new("path", ArgKind::Path, "The mount point; none for swap.").aliases(&["name"]).required(),
             ArgSpec::new("src", ArgKind::Path, "The device, UUID=…, HOST:/DIR, or the directory of a bind mount."),
-            ArgSpec::new("fstype", ArgKind::Str, "The file system: ext4, nfs, none for a bind mount."),
-            ArgSpec::new("opts", ArgKind::Str, "Options; defaults if not said."),
-            ArgSpec::new("opts_no_log", ArgKind::Bool, "The options aren't returned and not shown in a diff.").default("no"),
-            ArgSpec::new("boot", ArgKind::Bool, "Mount at boot; otherwise noauto joins the options.").default("yes"),
-            ArgSpec::new("dump", ArgKind::Str, "Whether dump saves it (fstab(5)).").default("0"),
-            ArgSpec::new("passno", ArgKind::Str, "When it is checked at boot (fstab(5)).").default("0"),
-            ArgSpec::new("fstab", ArgKind::Path, "Another file than /etc/fstab."),
-            ArgSpec::new("backup", ArgKind::Bool, "Keep the old fstab, with the time in its name.").default("no"),
+            ArgSpec::new("fstype", ArgKind::Str, "The file system type, such as ext4 or nfs; none for a bind mount."),
+            ArgSpec::new("opts", ArgKind::Str, "Mount options. Default: defaults."),
+            ArgSpec::new("opts_no_log", ArgKind::Bool, "Hide the options in the result and the diff.").default("no"),
+            ArgSpec::new("boot", ArgKind::Bool, "Mount at boot. Otherwise noauto is added to the options.").default("yes"),
+            ArgSpec::new("dump", ArgKind::Str, "The dump field of fstab(5).").default("0"),
+            ArgSpec::new("passno", ArgKind::Str, "The fsck order at boot, as in fstab(5).").default("0"),
+            ArgSpec::new("fstab", ArgKind::Path, "File to use instead of /etc/fstab."),
+            ArgSpec::new("backup", ArgKind::Bool, "Keep a timestamped backup of the old fstab.").default("no"),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
-                "present, absent_from_fstab: only in fstab; mounted: in both; unmounted: fstab stays; absent: in neither, and the directory goes; remounted: mount again with the options; ephemeral: mounted without fstab.",
+                "present, absent_from_fstab: change only fstab. mounted: mount and add to fstab. unmounted: unmount and keep fstab. absent: unmount, remove from fstab and delete the mount point. remounted: remount with the options. ephemeral: mount without changing fstab.",
             )
             .choices(&[
                 "absent", "absent_from_fstab", "mounted", "present", "unmounted", "remounted", "ephemeral",
@@ -64,8 +64,8 @@ impl Module for MountArgs {
     ])
     .with_return_values(&[
         ReturnSpec::new("name", "The mount point."),
-        ReturnSpec::new("src", "As in fstab; so are fstype, opts, dump, passno, boot and fstab, if they were given."),
-        ReturnSpec::new("backup_file", "The copy of fstab, with backup when it changed; else empty."),
+        ReturnSpec::new("src", "The value in fstab. fstype, opts, dump, passno, boot and fstab are returned too, if given."),
+        ReturnSpec::new("backup_file", "Path of the fstab backup, with backup: true and a change. Otherwise empty."),
     ]);
 
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -192,7 +192,7 @@ impl MountJob<'_> {
         let is_new = !self.point.exists();
         if is_new && !self.cx.check() {
             fs::create_dir_all(&self.point).map_err(|error| {
-                ModuleFailure::io("cannot make the directory", &self.point, &error)
+                ModuleFailure::io("cannot create the directory", &self.point, &error)
             })?;
         }
         let before = replace_file::read(&self.fstab)?;
@@ -294,8 +294,9 @@ impl MountJob<'_> {
             return Ok(ModuleOutcome::changed(true));
         }
         let is_new = !self.point.exists();
-        fs::create_dir_all(&self.point)
-            .map_err(|error| ModuleFailure::io("cannot make the directory", &self.point, &error))?;
+        fs::create_dir_all(&self.point).map_err(|error| {
+            ModuleFailure::io("cannot create the directory", &self.point, &error)
+        })?;
         let mut process = self.cx.process("mount").system();
         if let Some(fstype) = &self.mount.fstype {
             process = process.args(["-t", fstype]);

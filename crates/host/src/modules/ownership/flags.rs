@@ -44,7 +44,7 @@ impl FileFlags {
             let Some((_, bit)) = known else {
                 let all: String = LETTERS.iter().map(|(letter, _)| letter).collect();
                 return Err(ModuleFailure::new(format!(
-                    "attributes: {letter:?} is no flag that can be set (known: {all})"
+                    "attributes: {letter:?} is not a flag that can be set (known: {all})"
                 )));
             };
             bits |= bit;
@@ -70,7 +70,7 @@ impl FileFlags {
         changes: &mut OwnershipDiff,
     ) -> Result<bool, ModuleFailure> {
         let failed = |error: &std::io::Error| {
-            ModuleFailure::io("the file system takes no attributes for", path, error)
+            ModuleFailure::io("cannot access the file attributes of", path, error)
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
         let now = ioctl_getflags(&file).map_err(|error| failed(&error.into()))?;

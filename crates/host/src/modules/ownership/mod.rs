@@ -34,28 +34,20 @@ pub(crate) const ARGS: [ArgSpec; 8] = [
     ArgSpec::new(
         "mode",
         ArgKind::Mode,
-        "Mode, octal (\"0644\") or symbolic (u=rw,go=r). A new file without it gets what the umask leaves.",
+        "Mode, octal (\"0644\") or symbolic (u=rw,go=r). Default for a new file: according to the umask.",
     ),
-    ArgSpec::new(
-        "owner",
-        ArgKind::Str,
-        "User that owns it, by name or number.",
-    ),
-    ArgSpec::new(
-        "group",
-        ArgKind::Str,
-        "Group that owns it, by name or number.",
-    ),
+    ArgSpec::new("owner", ArgKind::Str, "Owner, by name or UID."),
+    ArgSpec::new("group", ArgKind::Str, "Group, by name or GID."),
     ArgSpec::new(
         "attributes",
         ArgKind::Str,
-        "Flags of the file system, as chattr takes them: +i, -a, =e.",
+        "File attributes, as for chattr: +i, -a, =e.",
     )
     .aliases(&["attr"]),
     ArgSpec::new(
         "seuser",
         ArgKind::Str,
-        "User of the SELinux context. No effect where SELinux is off, as of the next three.",
+        "User of the SELinux context. seuser, serole, setype and selevel have no effect if SELinux is disabled.",
     ),
     ArgSpec::new("serole", ArgKind::Str, "Role of the SELinux context."),
     ArgSpec::new("setype", ArgKind::Str, "Type of the SELinux context."),
@@ -115,10 +107,9 @@ impl OwnershipArgs {
     pub(crate) fn resolve(&self, cx: &ModuleContext) -> Result<ResolvedOwnership, ModuleFailure> {
         let mode = match &self.mode {
             None => None,
-            Some(text) => Some(
-                FileMode::parse(text)
-                    .ok_or_else(|| ModuleFailure::new(format!("mode {text:?} is no file mode")))?,
-            ),
+            Some(text) => Some(FileMode::parse(text).ok_or_else(|| {
+                ModuleFailure::new(format!("mode {text:?} is not a valid file mode"))
+            })?),
         };
         let flags = self
             .attributes
@@ -151,11 +142,11 @@ fn resolve_owner(
     }
     let text = format!("there is no {kind} named {name:?} on this host");
     if cx.check() {
-        cx.warn(format!("{text}, unless an earlier task makes it"));
+        cx.warn(format!("{text}, unless an earlier task creates it"));
         return Ok(Some(OwnerName::Later(name.to_owned())));
     }
     Err(ModuleFailure::new(format!(
-        "{doing} failed: {text} (make it first with the module {kind}, or give its number)"
+        "{doing} failed: {text} (create it first with the {kind} module, or give its numeric id)"
     )))
 }
 

@@ -28,16 +28,16 @@ pub struct AptKey {
 impl Module for AptKey {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "apt_key",
-        "Keeps a key that apt trusts for all repositories, by the gpg of the host. deb822_repository with signed_by is the better way. Returns id, key_id, fp, short_id, before, after.",
+        "Manages a key that apt trusts for all repositories, with the host's gpg. Prefer deb822_repository with signed_by. Returns id, key_id, fp, short_id, before, after.",
         &[
-            ArgSpec::new("id", ArgKind::Str, "The key: 8 or 16 digits of its number, or its fingerprint. Without it that of the first key in what is given."),
-            ArgSpec::new("data", ArgKind::Str, "The key itself, armored."),
-            ArgSpec::new("file", ArgKind::Path, "A file of the host with the key."),
+            ArgSpec::new("id", ArgKind::Str, "Key id (8 or 16 digits) or fingerprint. Default: that of the first key given."),
+            ArgSpec::new("data", ArgKind::Str, "The key, as ASCII-armored text."),
+            ArgSpec::new("file", ArgKind::Path, "Path of a key file on the host."),
             ArgSpec::new("url", ArgKind::Str, "URL of the key, which the host's curl fetches."),
-            ArgSpec::new("keyserver", ArgKind::Str, "A server to ask for id."),
-            ArgSpec::new("keyring", ArgKind::Path, "The file to keep it in; otherwise /etc/apt/trusted.gpg, and every file of trusted.gpg.d counts."),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is there.").choices(&["absent", "present"]).default("present"),
-            ArgSpec::new("validate_certs", ArgKind::Bool, "Check the certificate of the server.").default("yes"),
+            ArgSpec::new("keyserver", ArgKind::Str, "Keyserver to fetch id from."),
+            ArgSpec::new("keyring", ArgKind::Path, "The keyring file. Default: /etc/apt/trusted.gpg; all files in trusted.gpg.d are searched too."),
+            ArgSpec::new("state", ArgKind::Str, "Whether the key should exist.").choices(&["absent", "present"]).default("present"),
+            ArgSpec::new("validate_certs", ArgKind::Bool, "Verify the server's TLS certificate.").default("yes"),
         ],
     )
     .rules(&[ArgRule::Exclusive(&["data", "file", "keyserver", "url"])]);
@@ -48,7 +48,7 @@ impl Module for AptKey {
         let given = self.id.as_deref().map(KeyId::parse).transpose()?;
         if self.state == "absent" {
             let id = given.ok_or_else(|| {
-                ModuleFailure::new("Invalid key_id: id is needed where state is absent")
+                ModuleFailure::new("Invalid key_id: id is required with state absent")
             })?;
             return self.remove(cx, &gpg, &id, &before);
         }
@@ -59,7 +59,7 @@ impl Module for AptKey {
         let content = self.content(cx, &gpg)?;
         let keys = gpg.keys_in(&content)?;
         let first = keys.first().ok_or_else(|| {
-            ModuleFailure::new("Unable to extract key: there is no OpenPGP key in what was given")
+            ModuleFailure::new("Unable to extract key: the input contains no OpenPGP key")
         })?;
         let id = match given {
             Some(id) => id,
@@ -70,7 +70,7 @@ impl Module for AptKey {
         }
         if !keys.iter().any(|key| id.matches_key(key)) {
             return Err(ModuleFailure::new(format!(
-                "key does not seem to have been added: what was given holds {}, not {}",
+                "key does not seem to have been added: the input contains {}, not {}",
                 numbers(&keys, &id).join(", "),
                 id.given
             )));
@@ -98,7 +98,7 @@ impl KeyId {
         let hex = digits.chars().all(|digit| digit.is_ascii_hexdigit());
         if !hex || digits.len() < 8 {
             return Err(ModuleFailure::new(format!(
-                "Invalid key_id: {text} (it is 8, 16 or 40 hexadecimal digits)"
+                "Invalid key_id: {text} (expected 8, 16 or 40 hexadecimal digits)"
             ))
             .with("id", text));
         }
@@ -184,7 +184,7 @@ impl AptKey {
                 .map_err(|failure| failure.with_context("Failed to download key")),
             (.., Some(server)) => gpg.receive(server, self.id.as_deref().unwrap_or_default()),
             _ => Err(ModuleFailure::new(
-                "the key isn't there, and none of data, file, url and keyserver says where it is",
+                "the key is not installed and has no source: set data, file, url or keyserver",
             )),
         }
     }
@@ -276,12 +276,12 @@ mod tests {
         for (args, said) in [
             (json!({"data": "nonsense"}), "Unable to extract key"),
             (json!({"id": "ZZZZ", "data": KEY}), "Invalid key_id"),
-            (json!({"state": "absent"}), "id is needed"),
+            (json!({"state": "absent"}), "id is required"),
             (
                 json!({"id": "AAAAAAAAAAAAAAAA", "data": KEY}),
                 "key does not seem to have been added",
             ),
-            (json!({"id": "AAAAAAAAAAAAAAAA"}), "none of data, file, url"),
+            (json!({"id": "AAAAAAAAAAAAAAAA"}), "set data, file, url"),
             (json!({"data": KEY, "url": "http://a"}), "only one of these"),
         ] {
             let mut args = args;

@@ -30,24 +30,24 @@ pub struct AptRepository {
 impl Module for AptRepository {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "apt_repository",
-        "Keeps a line of apt's list of sources. When the lists of packages can't be fetched afterwards, the files become what they were. Returns repo, sources_added, sources_removed.",
+        "Manages a line in apt's sources list. If the package lists cannot be updated afterwards, the change is rolled back. Returns repo, sources_added, sources_removed.",
         &[
-            ArgSpec::new("repo", ArgKind::Str, "The line: deb or deb-src, a URI, a suite, components; or ppa:OWNER/NAME, whose key comes from Ubuntu's servers (tested with stand-ins for them).")
+            ArgSpec::new("repo", ArgKind::Str, "The line: deb or deb-src, URI, suite, components. Or ppa:OWNER/NAME, whose key comes from Ubuntu's servers (tested only with mock servers).")
                 .required(),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is there.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the repository should exist.")
                 .choices(&["absent", "present"])
                 .default("present"),
-            ArgSpec::new("filename", ArgKind::Str, "Name of a new file in /etc/apt/sources.list.d, without .list; made of the URI if not said."),
+            ArgSpec::new("filename", ArgKind::Str, "Name of a new file in /etc/apt/sources.list.d, without .list. Default: derived from the URI."),
             ArgSpec::new("mode", ArgKind::Mode, "Mode of a new file."),
-            ArgSpec::new("update_cache", ArgKind::Bool, "Fetch the lists of packages after a change.")
+            ArgSpec::new("update_cache", ArgKind::Bool, "Update the package lists after a change.")
                 .aliases(&["update-cache"])
                 .default("yes"),
-            ArgSpec::new("update_cache_retries", ArgKind::Int, "How often that is tried again.").default("5"),
-            ArgSpec::new("update_cache_retry_max_delay", ArgKind::Int, "Seconds that are waited at most before the next try.")
+            ArgSpec::new("update_cache_retries", ArgKind::Int, "Number of retries for updating the package lists.").default("5"),
+            ArgSpec::new("update_cache_retry_max_delay", ArgKind::Int, "Maximum delay between retries, in seconds.")
                 .default("12"),
-            ArgSpec::new("validate_certs", ArgKind::Bool, "Check the certificate of the server that is asked about a ppa:.").default("yes"),
+            ArgSpec::new("validate_certs", ArgKind::Bool, "Verify the server's TLS certificate when looking up a PPA.").default("yes"),
             ArgSpec::new("install_python_apt", ArgKind::Bool, "Has no effect: no Python is needed.").default("yes"),
-            ArgSpec::new("codename", ArgKind::Str, "Release of Ubuntu for ppa:, if it isn't that of the host."),
+            ArgSpec::new("codename", ArgKind::Str, "Ubuntu release for a PPA. Default: the host's release."),
         ],
     );
 
@@ -174,7 +174,7 @@ impl AptRepository {
             .map_or(0, |source| source.split(' ').count());
         if words < 3 || !line.enabled {
             return Err(ModuleFailure::new(format!(
-                "Invalid repository string: {} (it is: deb URI SUITE COMPONENTS)",
+                "Invalid repository string: {} (expected: deb URI SUITE COMPONENTS)",
                 self.repo
             )));
         }
@@ -271,7 +271,7 @@ impl AptRepository {
                 FileAttributes::default(),
             );
             if let Err(again) = undone {
-                failure.message += &format!("; and it can't be taken back: {again}");
+                failure.message += &format!("; the rollback failed too: {again}");
             }
         }
         Err(failure)
@@ -300,7 +300,7 @@ fn put(
         Some(content) => {
             let dir = files::parent(path);
             fs::create_dir_all(dir)
-                .map_err(|error| ModuleFailure::io("cannot make the directory", dir, &error))?;
+                .map_err(|error| ModuleFailure::io("cannot create the directory", dir, &error))?;
             files::write(path, content.as_bytes(), attributes)
                 .map_err(|error| ModuleFailure::io("cannot write", path, &error))
         }

@@ -25,70 +25,90 @@ pub struct Deb822Args {
 impl Module for Deb822Args {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "deb822_repository",
-        "Keeps a source of packages in /etc/apt/sources.list.d/NAME.sources. The lists of packages aren't fetched: apt with update_cache does. Returns repo, dest, key_filename.",
+        "Manages a package source in /etc/apt/sources.list.d/NAME.sources. To update the package lists afterwards, use apt with update_cache. Returns repo, dest, key_filename.",
         &[
             ArgSpec::new(
                 "name",
                 ArgKind::Str,
-                "Name of the source, of its file and of the file of its key.",
+                "Name of the source. Also used for its file and its key file.",
             )
             .required(),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is there.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the source should exist.")
                 .choices(&["absent", "present"])
                 .default("present"),
             ArgSpec::new("mode", ArgKind::Mode, "Mode of the file.").default("0644"),
             ArgSpec::new(
                 "signed_by",
                 ArgKind::Str,
-                "The key: URL (fetched by the host's curl), path of a keyring, fingerprints, or an armored key itself.",
+                "The signing key: a URL (fetched by the host's curl), a keyring path, fingerprints, or an ASCII-armored key.",
             ),
             ArgSpec::new(
                 "allow_downgrade_to_insecure",
                 ArgKind::Bool,
-                "What was authenticated needs not be.",
+                "Allow a previously signed repository to become unsigned.",
             ),
-            ArgSpec::new("allow_insecure", ArgKind::Bool, "It needs no signature."),
+            ArgSpec::new(
+                "allow_insecure",
+                ArgKind::Bool,
+                "Allow an unsigned repository.",
+            ),
             ArgSpec::new(
                 "allow_weak",
                 ArgKind::Bool,
-                "It may be signed with a weak digest.",
+                "Allow signatures with a weak digest.",
             ),
             ArgSpec::new("architectures", ArgKind::List, "Architectures."),
-            ArgSpec::new("by_hash", ArgKind::Bool, "Ask for lists by their hashes."),
+            ArgSpec::new("by_hash", ArgKind::Bool, "Download package lists by hash."),
             ArgSpec::new(
                 "check_date",
                 ArgKind::Bool,
-                "The clock of this machine is right.",
+                "Trust the host's clock and check the dates of package lists.",
             ),
             ArgSpec::new(
                 "check_valid_until",
                 ArgKind::Bool,
-                "Refuse lists that are too old.",
+                "Refuse expired package lists.",
             ),
             ArgSpec::new("components", ArgKind::List, "Components of the suites."),
             ArgSpec::new(
                 "date_max_future",
                 ArgKind::Int,
-                "Seconds that a list may be from the future.",
+                "Seconds by which the date of a package list may be in the future.",
             ),
-            ArgSpec::new("enabled", ArgKind::Bool, "apt uses it."),
+            ArgSpec::new("enabled", ArgKind::Bool, "Whether apt uses the source."),
             ArgSpec::new(
                 "inrelease_path",
                 ArgKind::Str,
-                "Path of InRelease, from where it usually is.",
+                "Path of the InRelease file, relative to its usual location.",
             ),
             ArgSpec::new("languages", ArgKind::List, "Languages of translations."),
-            ArgSpec::new("pdiffs", ArgKind::Bool, "Fetch only differences."),
+            ArgSpec::new(
+                "pdiffs",
+                ArgKind::Bool,
+                "Download only the differences of package lists.",
+            ),
             ArgSpec::new(
                 "suites",
                 ArgKind::List,
-                "Suites, or a path with a slash at its end.",
+                "Suites, or a path that ends with a slash.",
             ),
-            ArgSpec::new("targets", ArgKind::List, "What apt fetches of it."),
-            ArgSpec::new("trusted", ArgKind::Bool, "It counts as authenticated."),
-            ArgSpec::new("types", ArgKind::List, "Packages, sources of packages.")
-                .choices(&["deb", "deb-src"])
-                .default("deb"),
+            ArgSpec::new(
+                "targets",
+                ArgKind::List,
+                "The index targets that apt downloads.",
+            ),
+            ArgSpec::new(
+                "trusted",
+                ArgKind::Bool,
+                "Trust the source without authentication.",
+            ),
+            ArgSpec::new(
+                "types",
+                ArgKind::List,
+                "Binary packages (deb), source packages (deb-src), or both.",
+            )
+            .choices(&["deb", "deb-src"])
+            .default("deb"),
             ArgSpec::new("uris", ArgKind::List, "URIs."),
         ],
     );
@@ -257,7 +277,7 @@ fn write(
     if !cx.check() {
         let dir = files::parent(path);
         fs::create_dir_all(dir)
-            .map_err(|error| ModuleFailure::io("cannot make the directory", dir, &error))?;
+            .map_err(|error| ModuleFailure::io("cannot create the directory", dir, &error))?;
         let attributes: FileAttributes = wanted.attributes(fs::metadata(path).ok().as_ref());
         files::write(path, content, attributes)
             .map_err(|error| ModuleFailure::io("cannot write", path, &error))?;

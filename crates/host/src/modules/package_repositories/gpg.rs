@@ -24,7 +24,7 @@ impl<'c> GpgCommand<'c> {
     pub(super) fn new(cx: &'c ModuleContext) -> Result<Self, ModuleFailure> {
         if cx.find_program("gpg").is_none() {
             return Err(ModuleFailure::new(
-                "there is no gpg on this host, which reads keys: install the package gpg",
+                "gpg is needed to read keys but is missing on this host: install the package gpg",
             ));
         }
         Ok(Self {

@@ -31,7 +31,9 @@ impl PersonalArchive {
             .find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let codename = codename.or(ours).map(|name| name.trim_matches('"'));
         let codename = codename.ok_or_else(|| {
-            ModuleFailure::new(format!("{repo} needs codename: the system has none"))
+            ModuleFailure::new(format!(
+                "{repo} needs the argument codename: /etc/os-release has no VERSION_CODENAME"
+            ))
         })?;
         Ok(Some(Self {
             owner: owner.to_owned(),
@@ -63,7 +65,7 @@ impl PersonalArchive {
             .map_err(|failure| failure.with_context("failed to fetch PPA information"))?;
         let about: Value = serde_json::from_slice(&about).unwrap_or_default();
         let fingerprint = about["signing_key_fingerprint"].as_str().ok_or_else(|| {
-            ModuleFailure::new(format!("{url} doesn't tell the fingerprint of the key"))
+            ModuleFailure::new(format!("the response from {url} has no key fingerprint"))
         })?;
         let key = GpgCommand::new(cx)?.receive(KEYS, fingerprint)?;
         let file = format!("{}-{}.asc", self.owner, self.name);

@@ -18,26 +18,26 @@ pub struct RpmKey {
 impl Module for RpmKey {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "rpm_key",
-        "Keeps a key in the database of rpm, by the host's rpm and gpg.",
+        "Manages a key in the rpm database, with the host's rpm and gpg.",
         &[
             ArgSpec::new(
                 "key",
                 ArgKind::Str,
-                "URL, or file of the host; where it goes away also its number or fingerprint.",
+                "URL of the key, or a file on the host. With state absent, also a key id or fingerprint.",
             )
             .required(),
-            ArgSpec::new("state", ArgKind::Str, "Whether it is there.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the key should exist.")
                 .choices(&["absent", "present"])
                 .default("present"),
             ArgSpec::new(
                 "fingerprint",
                 ArgKind::List,
-                "Fingerprints that the key may have; any other is refused.",
+                "Allowed fingerprints of the key. Any other key is refused.",
             ),
             ArgSpec::new(
                 "validate_certs",
                 ArgKind::Bool,
-                "Check the certificate of the server.",
+                "Verify the server's TLS certificate.",
             )
             .default("yes"),
         ],
@@ -46,7 +46,7 @@ impl Module for RpmKey {
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if cx.find_program("rpm").is_none() {
             return Err(ModuleFailure::new(
-                "rpm isn't on this host: rpm_key works on Red Hat's systems and their kin",
+                "rpm is not installed on this host: rpm_key works only on Red Hat-based systems",
             ));
         }
         let named = self.key_number();

@@ -37,18 +37,18 @@ const fn list(name: &'static str, doc: &'static str) -> ArgSpec {
 
 /// Arguments that aren't options of the section.
 const OWN: [ArgSpec; 6] = [
-    text("name", "Name of the section.").required(),
+    text("name", "Repository id, used as the section name.").required(),
     text(
         "file",
-        "Name of the file without .repo; that of the section if not said.",
+        "File name without .repo. Default: the section name.",
     ),
-    text("state", "Whether it is there.")
+    text("state", "Whether the repository should exist.")
         .choices(&["absent", "present"])
         .default("present"),
     ArgSpec::new("reposdir", ArgKind::Path, "Directory of the file.").default("/etc/yum.repos.d"),
     text(
         "description",
-        "Name for people, the option name; needed where state is present.",
+        "Readable name, written as the option name. Required with state present.",
     ),
     flag(
         "unsafe_writes",
@@ -60,35 +60,45 @@ const OWN: [ArgSpec; 6] = [
 const OPTIONS: [ArgSpec; 45] = [
     flag(
         "async",
-        "Packages are fetched in parallel; newer systems don't know it.",
+        "Download packages in parallel. Newer systems do not support this.",
     ),
-    text("bandwidth", "Bytes a second that there are."),
+    text("bandwidth", "Available bandwidth, in bytes per second."),
     list("baseurl", "URLs of the repository."),
-    text("cost", "What it costs, compared with others."),
-    flag("countme", "The host is counted by who runs the repository."),
+    text("cost", "Relative cost of using this repository."),
+    flag("countme", "Let the repository's operator count this host."),
     text(
         "deltarpm_metadata_percentage",
-        "When lists of differences are too big.",
+        "Size, in percent, above which delta metadata is not downloaded.",
     ),
-    text("deltarpm_percentage", "When differences are too big."),
-    flag("enabled", "It is used."),
-    flag("enablegroups", "Its groups of packages can be used."),
-    list("exclude", "Packages that aren't taken from it.").aliases(&["excludepkgs"]),
-    text("failovermethod", "How URLs are chosen.").choices(&["roundrobin", "priority"]),
-    text("gpgcakey", "URL of the key of an authority."),
-    flag("gpgcheck", "Packages need a signature."),
-    list("gpgkey", "URLs of keys."),
-    text("http_caching", "What caches on the way may keep.").choices(&["all", "packages", "none"]),
-    text("include", "Another file of settings."),
-    list("includepkgs", "The only packages that are taken from it."),
-    text("ip_resolve", "Version of the internet protocol.")
-        .choices(&["4", "6", "IPv4", "IPv6", "whatever"]),
-    flag("keepalive", "Connections are used again."),
-    text("keepcache", "Fetched packages are kept.").choices(&["0", "1"]),
-    text("metadata_expire", "Seconds for which its lists are good."),
+    text(
+        "deltarpm_percentage",
+        "Size, in percent, above which a delta RPM is not used.",
+    ),
+    flag("enabled", "Whether the repository is enabled."),
+    flag("enablegroups", "Allow the repository's package groups."),
+    list("exclude", "Packages to exclude.").aliases(&["excludepkgs"]),
+    text(
+        "failovermethod",
+        "How the next URL is chosen after a failure.",
+    )
+    .choices(&["roundrobin", "priority"]),
+    text("gpgcakey", "URL of the GPG CA key."),
+    flag("gpgcheck", "Check package signatures."),
+    list("gpgkey", "URLs of the GPG keys."),
+    text("http_caching", "Which downloads HTTP caches may store.")
+        .choices(&["all", "packages", "none"]),
+    text("include", "Another configuration file to include."),
+    list(
+        "includepkgs",
+        "Use only these packages from the repository.",
+    ),
+    text("ip_resolve", "The IP version to use.").choices(&["4", "6", "IPv4", "IPv6", "whatever"]),
+    flag("keepalive", "Reuse HTTP connections."),
+    text("keepcache", "Keep downloaded packages.").choices(&["0", "1"]),
+    text("metadata_expire", "Seconds until the metadata expires."),
     text(
         "metadata_expire_filter",
-        "For which commands older lists are good enough.",
+        "Commands that may use expired metadata.",
     )
     .choices(&[
         "never",
@@ -97,40 +107,52 @@ const OPTIONS: [ArgSpec; 45] = [
         "read-only:future",
     ]),
     text("metalink", "URL of a metalink."),
-    text("mirrorlist", "URL of a list of mirrors."),
+    text("mirrorlist", "URL of a mirror list."),
     text(
         "mirrorlist_expire",
-        "Seconds for which the list of mirrors is good.",
+        "Seconds until the mirror list expires.",
     ),
-    flag("module_hotfixes", "Modules don't hide its packages."),
+    flag(
+        "module_hotfixes",
+        "Do not let module filtering hide the repository's packages.",
+    ),
     text("password", "Password."),
     text("priority", "1 to 99; the lowest wins."),
-    flag("protect", "Others don't update its packages."),
+    flag(
+        "protect",
+        "Protect its packages from updates by other repositories.",
+    ),
     text("proxy", "URL of a proxy, or _none_."),
-    text("proxy_password", "Password of the proxy."),
-    text("proxy_username", "User of the proxy."),
-    flag("repo_gpgcheck", "Its lists need a signature."),
-    text("retries", "How often fetching is tried."),
-    flag("s3_enabled", "It lies on S3."),
-    flag("skip_if_unavailable", "It may be unreachable."),
+    text("proxy_password", "Proxy password."),
+    text("proxy_username", "Proxy user name."),
+    flag("repo_gpgcheck", "Check the signature of the metadata."),
+    text("retries", "Number of download attempts."),
+    flag("s3_enabled", "Whether the repository is hosted on S3."),
+    flag(
+        "skip_if_unavailable",
+        "Skip the repository if it is unreachable.",
+    ),
     flag(
         "ssl_check_cert_permissions",
-        "Certificates must be readable.",
+        "Check that the certificate files are readable.",
     ),
-    text("sslcacert", "Directory of authorities.").aliases(&["ca_cert"]),
-    text("sslclientcert", "Certificate of the client.").aliases(&["client_cert"]),
-    text("sslclientkey", "Key of the client.").aliases(&["client_key"]),
-    flag("sslverify", "The server's certificate is checked.").aliases(&["validate_certs"]),
-    text("throttle", "Bytes a second at most."),
-    text("timeout", "Seconds for a connection."),
-    text("ui_repoid_vars", "Variables that are shown with the name."),
-    text("username", "User."),
+    text("sslcacert", "Directory of CA certificates.").aliases(&["ca_cert"]),
+    text("sslclientcert", "Client certificate.").aliases(&["client_cert"]),
+    text("sslclientkey", "Client key.").aliases(&["client_key"]),
+    flag("sslverify", "Verify the server's TLS certificate.").aliases(&["validate_certs"]),
+    text("throttle", "Bandwidth limit, in bytes per second."),
+    text("timeout", "Connection timeout in seconds."),
+    text(
+        "ui_repoid_vars",
+        "Variables to show with the repository id.",
+    ),
+    text("username", "User name."),
 ];
 
 impl Module for YumRepository {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "yum_repository",
-        "Keeps a repository of yum and dnf in a file. Returns repo and state.",
+        "Manages a yum or dnf repository in a .repo file. Returns repo and state.",
         &join::<6, 53, 59>(OWN, join::<45, 8, 53>(OPTIONS, ownership::ARGS)),
     )
     .rules(&[ArgRule::If("state", "present", &["description"])]);

@@ -243,25 +243,25 @@ impl Module for SetupArgs {
             ArgSpec::new(
                 "gather_subset",
                 ArgKind::List,
-                "Which facts: all, min, hardware, network, virtual, single ones; ! takes away.",
+                "Facts to gather: all, min, hardware, network, virtual, or single subsets. A leading ! excludes one.",
             )
             .default("all"),
             ArgSpec::new(
                 "filter",
                 ArgKind::List,
-                "Only facts whose names fit one of these patterns.",
+                "Return only facts whose names match one of these patterns.",
             )
             .default("*"),
             ArgSpec::new(
                 "fact_path",
                 ArgKind::Path,
-                "Where the administrator's own facts are.",
+                "Directory of the local facts (ansible_local).",
             )
             .default("/etc/ansible/facts.d"),
             ArgSpec::new(
                 "gather_timeout",
                 ArgKind::Int,
-                "For Ansible's slow facts; nothing here is slow.",
+                "Has no effect: it is accepted for compatibility with Ansible.",
             )
             .default("10"),
         ],
@@ -358,7 +358,7 @@ fn choose(subset: &[String]) -> Result<BTreeSet<&'static str>, ModuleFailure> {
 fn unknown(name: &str) -> ModuleFailure {
     let known: Vec<&str> = COLLECTORS.iter().map(|collector| collector.name).collect();
     ModuleFailure::new(format!(
-        "gather_subset knows nothing named {name:?} (it knows all, min, {})",
+        "gather_subset has no subset named {name:?} (known: all, min, {})",
         known.join(", ")
     ))
 }

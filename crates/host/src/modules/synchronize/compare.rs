@@ -100,7 +100,7 @@ impl<'a> CompareArgs<'a> {
             self.check_parent(entry)?;
             if self.kinds.insert(entry.name.clone(), entry.kind).is_some() {
                 return Err(ModuleFailure::new(format!(
-                    "the source told twice of {:?}",
+                    "the source listed {:?} twice",
                     entry.name
                 )));
             }
@@ -135,14 +135,14 @@ impl<'a> CompareArgs<'a> {
         };
         if !is_plain {
             return Err(ModuleFailure::new(format!(
-                "the source told of the name {:?}, which may lead out of the directory",
+                "the source listed the name {:?}, which may point outside the directory",
                 entry.name
             )));
         }
         match parent_of(&entry.name) {
             Some(above) if self.kinds.get(above) != Some(&SyncEntryKind::Directory) => {
                 Err(ModuleFailure::new(format!(
-                    "the source told of {:?} and of no directory that holds it",
+                    "the source listed {:?} without its parent directory",
                     entry.name
                 )))
             }

@@ -157,7 +157,7 @@ pub(super) fn make_room(path: &Path, with_content: bool) -> Result<(), ModuleFai
     };
     gone.map_err(|error| match error.kind() {
         ErrorKind::DirectoryNotEmpty => ModuleFailure::new(format!(
-            "cannot delete non-empty directory: {} (it is in the place of a file; delete: true or --force removes it)",
+            "cannot delete non-empty directory: {} (the source has a file of this name; delete: true or --force removes the directory)",
             path.display()
         ))
         .with("rc", 23),

@@ -23,10 +23,15 @@ pub struct ListArgs {
 impl Module for ListArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_sync_list",
-        "Lists what synchronize would carry over. Returns `manifest`, `root` and `said` (lines about what isn't).",
+        "Lists the files that synchronize would transfer. Returns `manifest`, `root` and `said` (messages about skipped files).",
         &[
-            ArgSpec::new("src", crate::ArgKind::Str, "As synchronize takes it.").required(),
-            ArgSpec::new("options", crate::ArgKind::Raw, "Rsync's options.").required(),
+            ArgSpec::new(
+                "src",
+                crate::ArgKind::Str,
+                "The path, as given to synchronize.",
+            )
+            .required(),
+            ArgSpec::new("options", crate::ArgKind::Raw, "The rsync options.").required(),
         ],
     );
 
@@ -35,7 +40,7 @@ impl Module for ListArgs {
         let mut walk = SourceWalk::new(cx, &self.options)?;
         let manifest = walk.list_source(&root, self.src.ends_with('/'))?;
         let manifest = serde_json::to_value(manifest)
-            .map_err(|error| ModuleFailure::new(format!("the list can't be written: {error}")))?;
+            .map_err(|error| ModuleFailure::new(format!("cannot write the file list: {error}")))?;
         Ok(ModuleOutcome::ok()
             .with("manifest", manifest)
             .with("said", walk.skipped)
@@ -150,7 +155,7 @@ impl<'a> SourceWalk<'a> {
                 Err(_) if fs::symlink_metadata(&path).is_err() => continue,
                 Err(error) => {
                     let failure =
-                        ModuleFailure::io("cannot read what the link leads to:", &path, &error);
+                        ModuleFailure::io("cannot read the target of the link", &path, &error);
                     return Err(failure.with("rc", 23));
                 }
             };
@@ -192,7 +197,7 @@ impl<'a> SourceWalk<'a> {
         match kind {
             SyncEntryKind::Other if self.options.devices => {
                 self.cx.warn(format!(
-                    "{} is no file, directory or link and was left out",
+                    "{} was skipped: it is not a file, directory or link",
                     path.display()
                 ));
                 return Ok(());
@@ -286,13 +291,12 @@ fn chmod(text: &str) -> Result<ChmodRule, ModuleFailure> {
         _ => (true, true, text),
     };
     let mode = FileMode::parse(mode)
-        .ok_or_else(|| ModuleFailure::new(format!("--chmod: {text:?} is no mode")))?;
+        .ok_or_else(|| ModuleFailure::new(format!("--chmod: {text:?} is not a valid mode")))?;
     Ok(ChmodRule { dirs, files, mode })
 }
 
 /// A manifest that came as JSON.
 pub(super) fn read(value: Value) -> Result<SyncManifest, ModuleFailure> {
-    serde_json::from_value(value).map_err(|error| {
-        ModuleFailure::new(format!("the list of the source can't be read: {error}"))
-    })
+    serde_json::from_value(value)
+        .map_err(|error| ModuleFailure::new(format!("cannot read the source's file list: {error}")))
 }

@@ -128,7 +128,7 @@ pub fn path_in_root(root: &Path, name: &str) -> Result<PathBuf, ModuleFailure> {
         .all(|part| matches!(part, Component::Normal(_)));
     if !plain || relative.as_os_str().is_empty() {
         return Err(ModuleFailure::new(format!(
-            "the source told of the name {name:?}, which leads out of the directory"
+            "the source listed the name {name:?}, which points outside the directory"
         )));
     }
     Ok(root.join(relative))

@@ -30,7 +30,7 @@ impl SyncEndpoint {
             }
             Ok(_) => {
                 return Err(ModuleFailure::new(format!(
-                    "destination must be a directory when copying more than 1 file: {} is none",
+                    "destination must be a directory when copying more than 1 file: {} is not one",
                     path.display()
                 ))
                 .with("rc", 3));
@@ -43,7 +43,7 @@ impl SyncEndpoint {
             // In check mode an earlier task may be the one that makes it.
             if !above.is_dir() && !cx.check() {
                 let failure = ModuleFailure::new(format!(
-                    "cannot make {}: there is no directory {} (make it with `file: state=directory`)",
+                    "cannot create {}: there is no directory {} (create it with `file: state=directory`)",
                     path.display(),
                     above.display()
                 ));
@@ -88,5 +88,5 @@ impl SyncEndpoint {
 /// A directory, closed to others until its mode is set.
 pub(super) fn make_dir(path: &Path) -> Result<(), ModuleFailure> {
     fs::create_dir(path)
-        .map_err(|error| ModuleFailure::io("cannot make the directory", path, &error))
+        .map_err(|error| ModuleFailure::io("cannot create the directory", path, &error))
 }

@@ -41,18 +41,23 @@ pub struct PutArgs {
 impl Module for PutArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_sync_put",
-        "Brings a destination to what a list says. Returns `lines` as rsync itemizes them, and `need`: entries whose content is asked for.",
+        "Updates a destination to match a file list. Returns `lines` in rsync's itemized format, and `need`: the entries whose content is required.",
         &[
-            ArgSpec::new("dest", crate::ArgKind::Str, "As synchronize takes it.").required(),
+            ArgSpec::new(
+                "dest",
+                crate::ArgKind::Str,
+                "The path, as given to synchronize.",
+            )
+            .required(),
             ArgSpec::new(
                 "manifest",
                 crate::ArgKind::Raw,
                 "What `_sync_list` returned.",
             )
             .required(),
-            ArgSpec::new("options", crate::ArgKind::Raw, "Rsync's options.").required(),
+            ArgSpec::new("options", crate::ArgKind::Raw, "The rsync options.").required(),
             ArgSpec::new("arrow", crate::ArgKind::Str, "How a transfer is itemized."),
-            ArgSpec::new("plan", crate::ArgKind::Bool, "Only tell.").default("no"),
+            ArgSpec::new("plan", crate::ArgKind::Bool, "Only report the changes.").default("no"),
             ArgSpec::new("bundled", crate::ArgKind::List, "Entries in the bundle.")
                 .with_elements(crate::ArgKind::Int),
             ArgSpec::new(
@@ -183,7 +188,7 @@ impl SyncExecution<'_> {
         self.contents(plan)?;
         self.batch
             .put()
-            .map_err(|(path, error)| ModuleFailure::io("cannot put in place", &path, &error))?;
+            .map_err(|(path, error)| ModuleFailure::io("cannot move into place", &path, &error))?;
         delete::remove(&gone.paths)?;
         for (path, _) in &gone.paths {
             self.note_change(path);
@@ -222,7 +227,7 @@ impl SyncExecution<'_> {
             (SyncEntryKind::Link, SyncAction::Make | SyncAction::Replace) => {
                 let target = path_of(entry.target.as_deref().unwrap_or_default())?;
                 files::symlink(&target, &step.path).map_err(|error| {
-                    ModuleFailure::io("cannot make the link", &step.path, &error)
+                    ModuleFailure::io("cannot create the link", &step.path, &error)
                 })?;
                 let all = WantedAttributes {
                     mtime: self.put.options.times.then_some(entry.mtime),
@@ -238,9 +243,7 @@ impl SyncExecution<'_> {
     /// Files with content: those of the bundle, then those that come one by one.
     fn contents(&mut self, plan: &SyncPlan) -> Result<(), ModuleFailure> {
         let changed = || {
-            ModuleFailure::new(
-                "the destination changed while its files were on their way: run the task again",
-            )
+            ModuleFailure::new("the destination changed during the transfer: run the task again")
         };
         let steps: HashMap<usize, &SyncStep> = plan
             .steps
@@ -259,8 +262,9 @@ impl SyncExecution<'_> {
                 self.file(step_of(*index)?, &mut (&mut bundle).take(length), length)?;
             }
             // The end tells whether all came as it was sent.
-            io::copy(&mut bundle, &mut io::sink())
-                .map_err(|error| ModuleFailure::new(format!("the files didn't arrive: {error}")))?;
+            io::copy(&mut bundle, &mut io::sink()).map_err(|error| {
+                ModuleFailure::new(format!("cannot receive the files: {error}"))
+            })?;
         }
         for index in &self.put.single {
             let step = step_of(*index)?;
@@ -301,7 +305,7 @@ impl SyncExecution<'_> {
         let count = copy_content(content, &mut file, &failed)?;
         if count != length {
             return Err(ModuleFailure::new(format!(
-                "{} didn't arrive whole",
+                "{} was not received completely",
                 step.path.display()
             )));
         }
@@ -341,7 +345,7 @@ fn length(bundle: &mut impl Read) -> Result<u64, ModuleFailure> {
     let mut bytes = [0; 8];
     bundle
         .read_exact(&mut bytes)
-        .map_err(|error| ModuleFailure::new(format!("the files didn't arrive: {error}")))?;
+        .map_err(|error| ModuleFailure::new(format!("cannot receive the files: {error}")))?;
     Ok(u64::from_be_bytes(bytes))
 }
 
@@ -356,7 +360,7 @@ fn copy_content(
     loop {
         let read = content
             .read(&mut buffer)
-            .map_err(|error| ModuleFailure::new(format!("the files didn't arrive: {error}")))?;
+            .map_err(|error| ModuleFailure::new(format!("cannot receive the files: {error}")))?;
         if read == 0 {
             return Ok(count);
         }

@@ -18,10 +18,10 @@ pub struct ReadArgs {
 impl Module for ReadArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "_sync_read",
-        "Streams files of the source, each after its length in eight bytes, the highest first.",
+        "Streams source files, each preceded by its length as eight big-endian bytes.",
         &[
-            ArgSpec::new("src", ArgKind::Str, "As synchronize takes it.").required(),
-            ArgSpec::new("names", ArgKind::List, "Names of the list.").required(),
+            ArgSpec::new("src", ArgKind::Str, "The path, as given to synchronize.").required(),
+            ArgSpec::new("names", ArgKind::List, "Names from the file list.").required(),
         ],
     );
 
@@ -42,7 +42,7 @@ impl Module for ReadArgs {
                 let count = file.read(&mut buffer).map_err(failed)?;
                 if count == 0 {
                     return Err(ModuleFailure::new(format!(
-                        "{} became shorter while it was read",
+                        "{} shrank while it was being read",
                         path.display()
                     )));
                 }

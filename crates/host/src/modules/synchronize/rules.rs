@@ -22,7 +22,7 @@ impl FilterRule {
             "-" | "exclude" | "exclude," | "-," => false,
             _ => {
                 return Err(format!(
-                    "the filter rule {line:?} isn't supported; known are `- PATTERN` and `+ PATTERN`"
+                    "the filter rule {line:?} isn't supported; use `- PATTERN` or `+ PATTERN`"
                 ));
             }
         };

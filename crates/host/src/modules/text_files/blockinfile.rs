@@ -32,55 +32,60 @@ pub struct BlockInFileArgs {
 
 const ARGS: [ArgSpec; 22] = join(
     [
-        ArgSpec::new("state", ArgKind::Str, "Whether the block is to be there.")
+        ArgSpec::new("state", ArgKind::Str, "Whether the block should exist.")
             .choices(&["absent", "present"])
             .default("present"),
         ArgSpec::new(
             "marker",
             ArgKind::Str,
-            "The lines around the block; {mark} in it becomes marker_begin and marker_end.",
+            "Template of the marker lines. {mark} is replaced by marker_begin or marker_end.",
         )
         .default("# {mark} ANSIBLE MANAGED BLOCK"),
         ArgSpec::new(
             "block",
             ArgKind::Str,
-            "The lines; none of them: the block goes.",
+            "Text of the block. If it is empty, the block is removed.",
         )
         .aliases(&["content"])
         .default(""),
         ArgSpec::new(
             "insertafter",
             ArgKind::Str,
-            "Where a block goes that isn't there: after the last line that fits this expression, or EOF.",
+            "Insert a missing block after the last match of this regular expression, or at EOF.",
         ),
         ArgSpec::new(
             "insertbefore",
             ArgKind::Str,
-            "Where a block goes that isn't there: before the last line that fits this expression, or BOF.",
+            "Insert a missing block before the last match of this regular expression, or at BOF.",
         ),
-        ArgSpec::new("create", ArgKind::Bool, "Make a file that isn't there.").default("no"),
+        ArgSpec::new(
+            "create",
+            ArgKind::Bool,
+            "Create the file if it does not exist.",
+        )
+        .default("no"),
         ArgSpec::new(
             "marker_begin",
             ArgKind::Str,
-            "What {mark} is before the block.",
+            "Value of {mark} in the opening marker.",
         )
         .default("BEGIN"),
         ArgSpec::new(
             "marker_end",
             ArgKind::Str,
-            "What {mark} is after the block.",
+            "Value of {mark} in the closing marker.",
         )
         .default("END"),
         ArgSpec::new(
             "append_newline",
             ArgKind::Bool,
-            "An empty line after the block, unless it ends the file.",
+            "Add an empty line after the block, except at the end of the file.",
         )
         .default("no"),
         ArgSpec::new(
             "prepend_newline",
             ArgKind::Bool,
-            "An empty line before the block, unless it begins the file.",
+            "Add an empty line before the block, except at the start of the file.",
         )
         .default("no"),
     ],
@@ -90,13 +95,13 @@ const ARGS: [ArgSpec; 22] = join(
 impl Module for BlockInFileArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "blockinfile",
-        "Keeps a block of lines in a text file, between marker lines.",
+        "Manages a block of lines in a text file, between marker lines.",
         &ARGS,
     )
     .rules(&[ArgRule::Exclusive(&["insertbefore", "insertafter"])])
     .with_return_values(&[
         ReturnSpec::new("msg", "What was done."),
-        ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {

@@ -53,73 +53,70 @@ const ARGS: [ArgSpec; 25] = join(
         ArgSpec::new(
             "section",
             ArgKind::Str,
-            "The section; none: before all of them.",
+            "The section. Without it, the option is placed before the first section.",
         ),
         ArgSpec::new(
             "option",
             ArgKind::Str,
-            "The option; none: the whole section (only to remove it).",
+            "The option. Omit it only to remove the whole section.",
         ),
         ArgSpec::new("value", ArgKind::Str, "Its value."),
         ArgSpec::new(
             "values",
             ArgKind::List,
-            "Values of an option that comes several times.",
+            "Values of an option that occurs several times.",
         ),
-        ArgSpec::new("state", ArgKind::Str, "Whether it is there.")
+        ArgSpec::new("state", ArgKind::Str, "Whether the option or section should exist.")
             .choices(&["absent", "present"])
             .default("present"),
         ArgSpec::new(
             "exclusive",
             ArgKind::Bool,
-            "Other values of the option go; otherwise they stay.",
+            "Remove all other values of the option.",
         )
         .default("yes"),
         ArgSpec::new(
             "no_extra_spaces",
             ArgKind::Bool,
-            "No blanks around the equals sign.",
+            "Write no spaces around the equals sign.",
         )
         .default("no"),
-        ArgSpec::new("ignore_spaces", ArgKind::Bool, "Other blanks are no change.").default("no"),
+        ArgSpec::new("ignore_spaces", ArgKind::Bool, "Do not change a line that differs only in spaces.").default("no"),
         ArgSpec::new(
             "allow_no_value",
             ArgKind::Bool,
-            "An option may stand without a value.",
+            "Allow an option without a value.",
         )
         .default("no"),
         ArgSpec::new(
             "modify_inactive_option",
             ArgKind::Bool,
-            "Use a line of the option that is commented out.",
+            "Replace a commented-out line of the option.",
         )
         .default("yes"),
-        ArgSpec::new("create", ArgKind::Bool, "Make a file that isn't there.").default("yes"),
+        ArgSpec::new("create", ArgKind::Bool, "Create the file if it does not exist.").default("yes"),
         ArgSpec::new(
             "section_has_values",
             ArgKind::List,
-            "Of several sections of the name, the first that says all of these: each with option, and value or values.",
+            "Among sections with the same name, use the first that has all these entries. Each has option, and value or values.",
         )
         .with_elements(ArgKind::Dict),
-        ArgSpec::new("follow", ArgKind::Bool, "Where the file is a link: write what it leads to.").default("no"),
+        ArgSpec::new("follow", ArgKind::Bool, "If the file is a symbolic link, write to its target.").default("no"),
     ],
     SHARED,
 );
 
 impl Module for IniFile {
-    const SPEC: ModuleSpec = ModuleSpec::new(
-        "ini_file",
-        "Keeps an option in a file of settings with sections.",
-        &ARGS,
-    )
-    .rules(&[ArgRule::Exclusive(&["value", "values"])])
-    .with_return_values(&[
-        ReturnSpec::new("path", "The file."),
-        ReturnSpec::new(
-            "backup_file",
-            "The copy, with backup when something changed.",
-        ),
-    ]);
+    const SPEC: ModuleSpec =
+        ModuleSpec::new("ini_file", "Manages an option in an INI file.", &ARGS)
+            .rules(&[ArgRule::Exclusive(&["value", "values"])])
+            .with_return_values(&[
+                ReturnSpec::new("path", "Path of the file."),
+                ReturnSpec::new(
+                    "backup_file",
+                    "Path of the backup file, with backup: true and a change.",
+                ),
+            ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let values = self.values()?;
@@ -181,7 +178,7 @@ impl IniFile {
         let missing = self.state == "present" && values.is_empty();
         if missing && !self.allow_no_value {
             return Err(ModuleFailure::new(
-                "ini_file needs value or values (or allow_no_value: true) where state is present",
+                "ini_file needs value or values (or allow_no_value: true) with state present",
             ));
         }
         Ok(values)

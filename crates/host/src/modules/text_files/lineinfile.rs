@@ -31,42 +31,42 @@ pub struct LineInFileArgs {
 
 const ARGS: [ArgSpec; 21] = join(
     [
-        ArgSpec::new("state", ArgKind::Str, "Whether the line is to be there.")
+        ArgSpec::new("state", ArgKind::Str, "Whether the line should exist.")
             .choices(&["absent", "present"])
             .default("present"),
         ArgSpec::new(
             "regexp",
             ArgKind::Str,
-            "Expression (Python's) for the line to replace, the last one that fits; for absent: all of them go.",
+            "Python regular expression. The last matching line is replaced. With state absent, all matching lines are removed.",
         )
         .aliases(&["regex"]),
         ArgSpec::new(
             "search_string",
             ArgKind::Str,
-            "The same as a plain text that the line holds.",
+            "Like regexp, but a literal string that the line contains.",
         ),
         ArgSpec::new("line", ArgKind::Str, "The line.").aliases(&["value"]),
         ArgSpec::new(
             "insertafter",
             ArgKind::Str,
-            "Where a line goes that isn't there: after the last line that fits this expression, or EOF.",
+            "Insert a missing line after the last match of this regular expression, or at EOF.",
         ),
         ArgSpec::new(
             "insertbefore",
             ArgKind::Str,
-            "Where a line goes that isn't there: before the last line that fits this expression, or BOF.",
+            "Insert a missing line before the last match of this regular expression, or at BOF.",
         ),
         ArgSpec::new(
             "backrefs",
             ArgKind::Bool,
-            "The line may name groups of regexp; where that doesn't fit, nothing happens.",
+            "Allow backreferences to regexp in line. If regexp does not match, the file is not changed.",
         )
         .default("no"),
-        ArgSpec::new("create", ArgKind::Bool, "Make a file that isn't there.").default("no"),
+        ArgSpec::new("create", ArgKind::Bool, "Create the file if it does not exist.").default("no"),
         ArgSpec::new(
             "firstmatch",
             ArgKind::Bool,
-            "The first line that fits counts, not the last.",
+            "Use the first matching line, not the last.",
         )
         .default("no"),
     ],
@@ -77,17 +77,18 @@ const EMPTY: &str = "is an empty string, which will match every line in the file
                      consequences, such as replacing the last line in the file rather than appending.";
 
 impl Module for LineInFileArgs {
-    const SPEC: ModuleSpec = ModuleSpec::new("lineinfile", "Keeps one line in a text file.", &ARGS)
-        .rules(&[
-            ArgRule::Exclusive(&["insertbefore", "insertafter"]),
-            ArgRule::Exclusive(&["regexp", "search_string"]),
-            ArgRule::Exclusive(&["backrefs", "search_string"]),
-        ])
-        .with_return_values(&[
-            ReturnSpec::new("msg", "What was done."),
-            ReturnSpec::new("backup", "The copy of the old file, with backup."),
-            ReturnSpec::new("found", "With state absent: how many lines went."),
-        ]);
+    const SPEC: ModuleSpec =
+        ModuleSpec::new("lineinfile", "Manages one line in a text file.", &ARGS)
+            .rules(&[
+                ArgRule::Exclusive(&["insertbefore", "insertafter"]),
+                ArgRule::Exclusive(&["regexp", "search_string"]),
+                ArgRule::Exclusive(&["backrefs", "search_string"]),
+            ])
+            .with_return_values(&[
+                ReturnSpec::new("msg", "What was done."),
+                ReturnSpec::new("backup", "Path of the backup file, with backup: true."),
+                ReturnSpec::new("found", "With state absent: the number of removed lines."),
+            ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.regexp.as_deref() == Some("") {
@@ -343,8 +344,11 @@ impl LineInFileArgs {
 
 /// The line with the groups of what it replaces.
 fn expand_backrefs(regex: &PythonRegex, old: &[u8], line: &str) -> Result<Vec<u8>, ModuleFailure> {
-    let replacement = RegexReplacement::parse(line, regex)
-        .map_err(|error| ModuleFailure::new(format!("line can't be expanded: {error}: {line}")))?;
+    let replacement = RegexReplacement::parse(line, regex).map_err(|error| {
+        ModuleFailure::new(format!(
+            "cannot expand the backreferences in line: {error}: {line}"
+        ))
+    })?;
     let found = regex.find(old).map_err(ModuleFailure::new)?;
     Ok(found.map_or_else(Vec::new, |found| found.expand(&replacement)))
 }

@@ -25,7 +25,7 @@ const SHARED: [ArgSpec; 12] = join(
     join::<8, 3, 11>(ownership::ARGS, replace_file::ARGS),
 );
 
-const PATH: ArgSpec = ArgSpec::new("path", ArgKind::Path, "File of the host.")
+const PATH: ArgSpec = ArgSpec::new("path", ArgKind::Path, "Path of the file on the host.")
     .aliases(&["dest", "destfile", "name"])
     .required();
 
@@ -74,15 +74,16 @@ impl EditedFile {
         if edited.before.is_none() {
             if !create {
                 let text = format!(
-                    "{missing} {} does not exist ! (create: true makes it)",
+                    "{missing} {} does not exist ! (create: true creates it)",
                     edited.path.display()
                 );
                 return Err(ModuleFailure::new(text).with("rc", 257));
             }
             let dir = parent(&edited.path);
             if !cx.check() && !dir.is_dir() {
-                fs::create_dir_all(dir)
-                    .map_err(|error| ModuleFailure::io("cannot make the directory", dir, &error))?;
+                fs::create_dir_all(dir).map_err(|error| {
+                    ModuleFailure::io("cannot create the directory", dir, &error)
+                })?;
             }
         }
         Ok(edited)
@@ -201,7 +202,7 @@ impl EditedFile {
 fn line_pattern(name: &str, pattern: &str) -> Result<PythonRegex, ModuleFailure> {
     PythonRegex::bytes(pattern, RegexFlags::default()).map_err(|error| {
         ModuleFailure::new(format!(
-            "{name} is no regular expression: {error}: {pattern}"
+            "{name} is not a valid regular expression: {error}: {pattern}"
         ))
     })
 }

@@ -32,20 +32,24 @@ const ARGS: [ArgSpec; 17] = join(
         ArgSpec::new(
             "regexp",
             ArgKind::Str,
-            "Expression (Python's); ^ and $ are the ends of lines.",
+            "Python regular expression. ^ and $ match at the start and end of each line.",
         )
         .required(),
         ArgSpec::new(
             "replace",
             ArgKind::Str,
-            "What it becomes; \\1 and \\g<name> are its groups.",
+            "The replacement. \\1 and \\g<name> refer to groups.",
         )
         .default(""),
-        ArgSpec::new("after", ArgKind::Str, "Only what follows this expression."),
+        ArgSpec::new(
+            "after",
+            ArgKind::Str,
+            "Replace only after the match of this expression.",
+        ),
         ArgSpec::new(
             "before",
             ArgKind::Str,
-            "Only what precedes this expression.",
+            "Replace only before the match of this expression.",
         ),
         ArgSpec::new("encoding", ArgKind::Str, "Encoding of the file.").default("utf-8"),
     ],
@@ -55,12 +59,12 @@ const ARGS: [ArgSpec; 17] = join(
 impl Module for ReplaceArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "replace",
-        "Replaces what fits an expression in a text file.",
+        "Replaces all matches of a regular expression in a text file.",
         &ARGS,
     )
     .with_return_values(&[
-        ReturnSpec::new("msg", "How many were replaced."),
-        ReturnSpec::new("backup_file", "The copy of the old file, with backup."),
+        ReturnSpec::new("msg", "The number of replacements."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
         ReturnSpec::new("rc", "0."),
     ]);
 
@@ -154,6 +158,8 @@ impl ReplaceArgs {
 
 fn pattern(name: &str, text: &str, flags: RegexFlags) -> Result<PythonRegex, ModuleFailure> {
     PythonRegex::text(text, flags).map_err(|error| {
-        ModuleFailure::new(format!("{name} is no regular expression: {error}: {text}"))
+        ModuleFailure::new(format!(
+            "{name} is not a valid regular expression: {error}: {text}"
+        ))
     })
 }

@@ -200,7 +200,7 @@ fn what_makes_no_sense_is_refused() {
         (
             "lineinfile",
             json!({"regexp": "(", "line": "x"}),
-            "no regular expression",
+            "not a valid regular expression",
         ),
         (
             "lineinfile",

@@ -44,43 +44,43 @@ const OWN: [ArgSpec; 14] = [
     ArgSpec::new(
         "src",
         ArgKind::Path,
-        "The archive, of the controller; with remote_src a path of the host, or a URL that it asks.",
+        "The archive on the controller. With remote_src: a path on the host, or a URL that the host downloads.",
     )
     .required(),
     ArgSpec::new(
         "dest",
         ArgKind::Path,
-        "Directory that it is unpacked into; must be there.",
+        "Directory to unpack into. It must exist.",
     )
     .required(),
     ArgSpec::new("remote_src", ArgKind::Bool, "src is on the host.").default("no"),
     ArgSpec::new(
         "copy",
         ArgKind::Bool,
-        "The opposite of remote_src, as it was once written.",
+        "Old argument: the opposite of remote_src.",
     )
     .default("yes"),
-    ArgSpec::new("creates", ArgKind::Path, "Do nothing when this is there."),
-    ArgSpec::new("list_files", ArgKind::Bool, "Return the names in the archive.").default("no"),
+    ArgSpec::new("creates", ArgKind::Path, "Do nothing if this path exists."),
+    ArgSpec::new("list_files", ArgKind::Bool, "Return the list of files in the archive.").default("no"),
     ArgSpec::new(
         "keep_newer",
         ArgKind::Bool,
         "Don't replace files that are newer.",
     )
     .default("no"),
-    ArgSpec::new("include", ArgKind::List, "Only these of the archive."),
-    ArgSpec::new("exclude", ArgKind::List, "Not these of the archive."),
+    ArgSpec::new("include", ArgKind::List, "Extract only these files."),
+    ArgSpec::new("exclude", ArgKind::List, "Do not extract these files."),
     ArgSpec::new("extra_opts", ArgKind::List, "Options for tar or unzip."),
     ArgSpec::new(
         "validate_certs",
         ArgKind::Bool,
-        "Check the certificate of the server of a URL.",
+        "Verify the server's TLS certificate, if src is a URL.",
     )
     .default("yes"),
     ArgSpec::new(
         "decrypt",
         ArgKind::Bool,
-        "Decrypt a vaulted src at the controller.",
+        "Decrypt a vault-encrypted src on the controller.",
     )
     .default("yes"),
     ArgSpec::new("io_buffer_size", ArgKind::Int, "Has no effect.").default("65536"),
@@ -92,11 +92,11 @@ const ALL: [ArgSpec; 22] = join(OWN, ownership::ARGS);
 impl Module for UnarchiveArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "unarchive",
-        "Unpacks an archive: tar (also compressed with gzip, bzip2, xz, zstd) with the host's tar, zip with its unzip.",
+        "Unpacks a tar archive (plain, gzip, bzip2, xz or zstd) with the host's tar, or a zip archive with its unzip.",
         &ALL,
     )
     .rules(&[ArgRule::Exclusive(&["include", "exclude"])])
-.with_return_values(&[ReturnSpec::new("dest, src, handler", "The directory, the archive, and the kind of archive."),ReturnSpec::new("files", "What the archive holds, with list_files."),ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Whose the file is, its mode, its length and its kind.")]);
+.with_return_values(&[ReturnSpec::new("dest, src, handler", "The directory, the archive, and the kind of archive."),ReturnSpec::new("files", "The files in the archive, with list_files."),ReturnSpec::new("owner, group, uid, gid, mode, size, state", "Ownership, mode, size and type of the file.")]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dest = cx.expand(&self.dest);
@@ -109,7 +109,7 @@ impl Module for UnarchiveArgs {
         }
         if !dest.is_dir() {
             return Err(ModuleFailure::new(format!(
-                "dest '{}' must be an existing dir (make it with `file: state=directory`)",
+                "dest '{}' must be an existing dir (create it with `file: state=directory`)",
                 dest.display()
             )));
         }
@@ -149,7 +149,7 @@ impl UnarchiveArgs {
         let url = self.src.as_deref().filter(|src| src.contains("://"));
         if !is_sent && !self.remote_src && self.copy {
             return Err(ModuleFailure::new(
-                "unarchive needs a src of the controller, or remote_src: true",
+                "unarchive needs a src on the controller, or remote_src: true",
             ));
         }
         if !is_sent && url.is_none() {
@@ -207,7 +207,7 @@ impl ArchiveFormat {
             .map(|(.., format)| *format)
             .ok_or_else(|| {
                 ModuleFailure::new(format!(
-                    "Failed to find handler for \"{}\": it is no tar (gzip, bzip2, xz, zstd) and no zip",
+                    "Failed to find handler for \"{}\": it is not a tar (gzip, bzip2, xz, zstd) or zip archive",
                     path.display()
                 ))
             })
@@ -316,7 +316,7 @@ impl ArchiveReader<'_> {
     fn program(&self, name: &str) -> Result<PathBuf, ModuleFailure> {
         self.cx.find_program(name).ok_or_else(|| {
             ModuleFailure::new(format!(
-                "there is no {name} on this host, which unpacks this archive: install the package {name}"
+                "{name} is needed to unpack this archive but is missing on this host: install the package {name}"
             ))
         })
     }

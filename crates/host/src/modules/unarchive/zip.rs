@@ -86,7 +86,7 @@ fn read(path: &Path) -> io::Result<Vec<ZipMember>> {
     let broken = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
-            "no zip, or one of more than 4 GiB",
+            "not a zip archive, or larger than 4 GiB",
         )
     };
     let mut file = File::open(path)?;

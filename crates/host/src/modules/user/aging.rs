@@ -48,7 +48,7 @@ fn date(seconds: f64) -> Result<String, ModuleFailure> {
     }
     let time = jiff::Timestamp::from_second(seconds as i64).map_err(|_| {
         ModuleFailure::new(format!(
-            "Invalid value for 'expires' {seconds}: it is seconds since 1970"
+            "Invalid value for 'expires' {seconds}: expected seconds since 1970"
         ))
     })?;
     Ok(time.strftime("%Y-%m-%d").to_string())
@@ -99,7 +99,7 @@ impl UserArgs {
                 .arg(&self.name)
                 .system()
                 .run()?
-                .check("cannot set for how long the password counts")?;
+                .check("cannot set the password expiry")?;
         }
         Ok(true)
     }

@@ -55,24 +55,24 @@ impl Module for UserArgs {
         "user",
         "Adds, changes and removes users.",
         &[
-            ArgSpec::new("name", ArgKind::Str, "The user.")
+            ArgSpec::new("name", ArgKind::Str, "Name of the user.")
                 .aliases(&["user"])
                 .required(),
-            ArgSpec::new("state", ArgKind::Str, "There or not.")
+            ArgSpec::new("state", ArgKind::Str, "Whether the user should exist.")
                 .choices(&["present", "absent"])
                 .default("present"),
-            ArgSpec::new("uid", ArgKind::Int, "The number."),
+            ArgSpec::new("uid", ArgKind::Int, "The UID."),
             ArgSpec::new(
                 "non_unique",
                 ArgKind::Bool,
-                "The number may be another user's too.",
+                "Allow a UID that another user already has.",
             )
             .default("no"),
-            ArgSpec::new("group", ArgKind::Str, "The primary group, which exists."),
+            ArgSpec::new("group", ArgKind::Str, "The primary group. It must exist."),
             ArgSpec::new(
                 "groups",
                 ArgKind::List,
-                "The other groups; an empty list for none.",
+                "Supplementary groups. An empty list means none.",
             ),
             ArgSpec::new("append", ArgKind::Bool, "Keep groups that aren't listed.").default("no"),
             ArgSpec::new("comment", ArgKind::Str, "The full name."),
@@ -80,7 +80,7 @@ impl Module for UserArgs {
             ArgSpec::new(
                 "create_home",
                 ArgKind::Bool,
-                "Make the home directory of a new user.",
+                "Create the home directory of a new user.",
             )
             .aliases(&["createhome"])
             .default("yes"),
@@ -94,58 +94,58 @@ impl Module for UserArgs {
             ArgSpec::new(
                 "skeleton",
                 ArgKind::Path,
-                "What a new home directory starts with.",
+                "Skeleton directory for a new home directory.",
             ),
             ArgSpec::new(
                 "system",
                 ArgKind::Bool,
-                "With a number for system users, when it is new.",
+                "Create a new user as a system user.",
             )
             .default("no"),
             ArgSpec::new("password", ArgKind::Str, "The hash of the password."),
             ArgSpec::new("update_password", ArgKind::Str, "When to set the password.")
                 .choices(&["always", "on_create"])
                 .default("always"),
-            ArgSpec::new("password_lock", ArgKind::Bool, "No login by password."),
+            ArgSpec::new("password_lock", ArgKind::Bool, "Lock the password, which disables password login."),
             ArgSpec::new(
                 "remove",
                 ArgKind::Bool,
-                "With state absent: also home directory and mail.",
+                "With state absent: also remove the home directory and mail spool.",
             )
             .default("no"),
             ArgSpec::new(
                 "force",
                 ArgKind::Bool,
-                "With state absent: even when logged in; with generate_ssh_key: instead of the key that is there.",
+                "With state absent: remove the user even if logged in. With generate_ssh_key: overwrite an existing key.",
             )
             .default("no"),
-            ArgSpec::new("local", ArgKind::Bool, "Only in this host's files: luseradd and its like, of libuser.").default("no"),
-            ArgSpec::new("seuser", ArgKind::Str, "User of SELinux for the login."),
+            ArgSpec::new("local", ArgKind::Bool, "Change only local files, with luseradd and the other libuser tools.").default("no"),
+            ArgSpec::new("seuser", ArgKind::Str, "SELinux user for the login."),
             ArgSpec::new("umask", ArgKind::Str, "umask for the new home directory."),
-            ArgSpec::new("uid_min", ArgKind::Int, "Smallest number for a new user."),
-            ArgSpec::new("uid_max", ArgKind::Int, "Greatest number for a new user."),
-            ArgSpec::new("expires", ArgKind::Float, "When the user ends, in seconds since 1970; negative: never."),
-            ArgSpec::new("password_expire_max", ArgKind::Int, "Days for which a password counts."),
-            ArgSpec::new("password_expire_min", ArgKind::Int, "Days between two changes of the password."),
-            ArgSpec::new("password_expire_warn", ArgKind::Int, "Days of warning before a password ends."),
+            ArgSpec::new("uid_min", ArgKind::Int, "Lowest UID for a new user."),
+            ArgSpec::new("uid_max", ArgKind::Int, "Highest UID for a new user."),
+            ArgSpec::new("expires", ArgKind::Float, "When the account expires, in seconds since 1970. A negative value means never."),
+            ArgSpec::new("password_expire_max", ArgKind::Int, "Maximum password age in days."),
+            ArgSpec::new("password_expire_min", ArgKind::Int, "Minimum days between password changes."),
+            ArgSpec::new("password_expire_warn", ArgKind::Int, "Days of warning before the password expires."),
             ArgSpec::new(
                 "password_expire_account_disable",
                 ArgKind::Int,
-                "Days after the end of the password until the user can't log in.",
+                "Days after the password expires until the account is disabled.",
             ),
-            ArgSpec::new("generate_ssh_key", ArgKind::Bool, "Make a key for ssh, unless there is one.").default("no"),
-            ArgSpec::new("ssh_key_bits", ArgKind::Int, "Length of the key."),
+            ArgSpec::new("generate_ssh_key", ArgKind::Bool, "Generate an SSH key, unless one exists.").default("no"),
+            ArgSpec::new("ssh_key_bits", ArgKind::Int, "Key length in bits."),
             ArgSpec::new("ssh_key_type", ArgKind::Str, "Type of the key.").default("rsa"),
-            ArgSpec::new("ssh_key_file", ArgKind::Path, "File of the key, in the home directory unless absolute."),
-            ArgSpec::new("ssh_key_comment", ArgKind::Str, "Comment of the key: ansible-generated on HOST."),
+            ArgSpec::new("ssh_key_file", ArgKind::Path, "Path of the key file. A relative path is below the home directory."),
+            ArgSpec::new("ssh_key_comment", ArgKind::Str, "Comment of the key. Default: ansible-generated on HOST."),
             ArgSpec::new("ssh_key_passphrase", ArgKind::Str, "Passphrase of the key."),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("name, state", "As given."),
-        ReturnSpec::new("uid, group, comment, home, shell", "Of a user that is there; uid and group are numbers."),
-        ReturnSpec::new("groups, append, move_home, force, remove", "As given, where they count."),
-        ReturnSpec::new("create_home, system", "As given, of a new user."),
+        ReturnSpec::new("name, state", "The values of these arguments."),
+        ReturnSpec::new("uid, group, comment, home, shell", "Returned if the user exists. uid and group are numbers."),
+        ReturnSpec::new("groups, append, move_home, force, remove", "The values of these arguments, where they apply."),
+        ReturnSpec::new("create_home, system", "The values of these arguments, for a new user."),
         ReturnSpec::new("password", "NOT_LOGGING_PASSWORD, if one was given."),
         ReturnSpec::new("ssh_key_file, ssh_fingerprint, ssh_public_key", "The key, with generate_ssh_key."),
     ]);
@@ -442,7 +442,7 @@ fn local_program(cx: &ModuleContext, program: &str, local: bool) -> Result<Strin
     let name = format!("l{program}");
     if cx.find_program(&name).is_none() {
         return Err(ModuleFailure::new(format!(
-            "local: true needs the program {name} of libuser, which this host doesn't have"
+            "local: true needs {name} from libuser, which is not installed on this host"
         )));
     }
     Ok(name)

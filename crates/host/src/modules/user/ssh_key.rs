@@ -45,7 +45,7 @@ impl UserArgs {
                 .mode(0o700)
                 .create(dir)
                 .and_then(|()| chown(dir, Some(user.uid), Some(user.gid)))
-                .map_err(|error| ModuleFailure::io("cannot make the directory", dir, &error))?;
+                .map_err(|error| ModuleFailure::io("cannot create the directory", dir, &error))?;
         }
         let old = [file.clone(), public(&file)];
         for file in old.iter().filter(|file| file.exists()) {
@@ -55,7 +55,7 @@ impl UserArgs {
         self.generate(cx, &file)?;
         for made in old {
             chown(&made, Some(user.uid), Some(user.gid))
-                .map_err(|error| ModuleFailure::io("cannot give away", &made, &error))?;
+                .map_err(|error| ModuleFailure::io("cannot change the owner of", &made, &error))?;
         }
         Ok(true)
     }
@@ -92,7 +92,7 @@ impl UserArgs {
                     .run()?
             }
         };
-        asked.check("cannot make the SSH key")?;
+        asked.check("cannot generate the SSH key")?;
         Ok(())
     }
 

@@ -40,44 +40,44 @@ impl Module for WaitFor {
             ArgSpec::new(
                 "host",
                 ArgKind::Str,
-                "Address or name, as the host resolves it.",
+                "Address or name, resolved on the host.",
             )
             .default("127.0.0.1"),
             ArgSpec::new("port", ArgKind::Int, "TCP port."),
-            ArgSpec::new("path", ArgKind::Path, "File."),
+            ArgSpec::new("path", ArgKind::Path, "Path of the file to wait for."),
             ArgSpec::new(
                 "search_regex",
                 ArgKind::Str,
-                "Text in the file, or sent by the port.",
+                "Regular expression to wait for, in the file or in the data from the port.",
             ),
             ArgSpec::new(
                 "state",
                 ArgKind::Str,
-                "What to wait for. drained: the port of this host has no connections.",
+                "The state to wait for. drained: the port on this host has no active connections.",
             )
             .choices(&["started", "present", "stopped", "absent", "drained"])
             .default("started"),
-            ArgSpec::new("delay", ArgKind::Int, "Seconds before the first look.").default("0"),
-            ArgSpec::new("sleep", ArgKind::Int, "Seconds between two looks, at most.").default("1"),
-            ArgSpec::new("timeout", ArgKind::Int, "Seconds before it fails.").default("300"),
+            ArgSpec::new("delay", ArgKind::Int, "Seconds before the first check.").default("0"),
+            ArgSpec::new("sleep", ArgKind::Int, "Maximum seconds between checks.").default("1"),
+            ArgSpec::new("timeout", ArgKind::Int, "Seconds until the task fails.").default("300"),
             ArgSpec::new(
                 "connect_timeout",
                 ArgKind::Int,
-                "Seconds for one connection.",
+                "Timeout of one connection attempt, in seconds.",
             )
             .default("5"),
             ArgSpec::new(
                 "active_connection_states",
                 ArgKind::List,
-                "For state drained: the states of connections that count.",
+                "For state drained: the TCP states that count as active.",
             )
             .default("ESTABLISHED,FIN_WAIT1,FIN_WAIT2,SYN_RECV,SYN_SENT,TIME_WAIT"),
             ArgSpec::new(
                 "exclude_hosts",
                 ArgKind::List,
-                "For state drained: names or addresses whose connections don't count.",
+                "For state drained: names or addresses whose connections are ignored.",
             ),
-            ArgSpec::new("msg", ArgKind::Str, "What to say when the time is over."),
+            ArgSpec::new("msg", ArgKind::Str, "Error message to use on timeout."),
         ],
     )
     .rules(&[
@@ -86,14 +86,14 @@ impl Module for WaitFor {
     ])
     .without_check_mode()
     .with_return_values(&[
-        ReturnSpec::new("elapsed", "Seconds that it took."),
+        ReturnSpec::new("elapsed", "Seconds spent waiting."),
         ReturnSpec::new(
             "match_groups, match_groupdict",
-            "What the groups of search_regex caught.",
+            "The groups that search_regex captured.",
         ),
         ReturnSpec::new(
             "owner, group, uid, gid, mode, size, state",
-            "Whose the file is, its mode, its length and its kind.",
+            "Ownership, mode, size and type of the file.",
         ),
     ]);
 

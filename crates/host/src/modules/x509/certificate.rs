@@ -60,108 +60,132 @@ pub struct CertificatePipe {
 
 const CREATE: &[&str] = &["create_if_not_provided", "always_create", "never_create"];
 
-const PROVIDER: ArgSpec = ArgSpec::new("provider", ArgKind::Str, "selfsigned: by the certificate's own key. ownca: by a CA whose key is on this host. Without it only mode and owner of a file that is there count.")
+const PROVIDER: ArgSpec = ArgSpec::new("provider", ArgKind::Str, "selfsigned: sign with the certificate's own key. ownca: sign with a CA whose key is on this host. Without provider, only mode and owner of an existing file are set.")
     .choices(&["ownca", "selfsigned"]);
 
 const OWN: [ArgSpec; 22] = [
-    ArgSpec::new("csr_path", ArgKind::Path, "File of the request."),
-    ArgSpec::new("csr_content", ArgKind::Str, "The request itself."),
+    ArgSpec::new("csr_path", ArgKind::Path, "Path of the CSR."),
+    ArgSpec::new("csr_content", ArgKind::Str, "The CSR, as text."),
     ArgSpec::new(
         "privatekey_path",
         ArgKind::Path,
-        "File of the private key, for selfsigned.",
+        "Path of the private key, for selfsigned.",
     ),
     ArgSpec::new(
         "privatekey_content",
         ArgKind::Str,
-        "The private key itself.",
+        "The private key, as text.",
     ),
-    ArgSpec::new("privatekey_passphrase", ArgKind::Str, "What opens it."),
+    ArgSpec::new(
+        "privatekey_passphrase",
+        ArgKind::Str,
+        "Passphrase of the private key.",
+    ),
     ArgSpec::new(
         "ignore_timestamps",
         ArgKind::Bool,
-        "A certificate isn't made again because its dates differ.",
+        "Do not regenerate a certificate only because its dates differ.",
     )
     .default("yes"),
-    ArgSpec::new("selfsigned_version", ArgKind::Int, "3: there is no other.").default("3"),
+    ArgSpec::new(
+        "selfsigned_version",
+        ArgKind::Int,
+        "X.509 version. Only 3 is supported.",
+    )
+    .default("3"),
     ArgSpec::new(
         "selfsigned_digest",
         ArgKind::Str,
-        "What is signed: sha1, sha224, sha256, sha384 or sha512.",
+        "Signature digest: sha1, sha224, sha256, sha384 or sha512.",
     )
     .default("sha256"),
     ArgSpec::new(
         "selfsigned_not_before",
         ArgKind::Str,
-        "From when on it holds: YYYYMMDDHHMMSSZ, or from now (+2w3d, -1h, +0s).",
+        "Start of the validity period: YYYYMMDDHHMMSSZ, or relative to now (+2w3d, -1h, +0s).",
     )
     .aliases(&["selfsigned_notBefore"])
     .default("+0s"),
-    ArgSpec::new("selfsigned_not_after", ArgKind::Str, "Until when it holds.")
-        .aliases(&["selfsigned_notAfter"])
-        .default("+3650d"),
+    ArgSpec::new(
+        "selfsigned_not_after",
+        ArgKind::Str,
+        "When the certificate expires, in the same format as selfsigned_not_before.",
+    )
+    .aliases(&["selfsigned_notAfter"])
+    .default("+3650d"),
     ArgSpec::new(
         "selfsigned_create_subject_key_identifier",
         ArgKind::Str,
-        "Name the key by its hash.",
+        "Create a subject key identifier from the hash of the key.",
     )
     .choices(CREATE)
     .default("create_if_not_provided"),
-    ArgSpec::new("ownca_path", ArgKind::Path, "File of the CA's certificate."),
+    ArgSpec::new("ownca_path", ArgKind::Path, "Path of the CA certificate."),
     ArgSpec::new(
         "ownca_content",
         ArgKind::Str,
-        "The CA's certificate itself.",
+        "The CA certificate, as text.",
     ),
     ArgSpec::new(
         "ownca_privatekey_path",
         ArgKind::Path,
-        "File of the CA's private key.",
+        "Path of the CA's private key.",
     ),
     ArgSpec::new(
         "ownca_privatekey_content",
         ArgKind::Str,
-        "The CA's private key itself.",
+        "The CA's private key, as text.",
     ),
     ArgSpec::new(
         "ownca_privatekey_passphrase",
         ArgKind::Str,
-        "What opens it.",
+        "Passphrase of the CA's private key.",
     ),
-    ArgSpec::new("ownca_version", ArgKind::Int, "3: there is no other.").default("3"),
-    ArgSpec::new("ownca_digest", ArgKind::Str, "As selfsigned_digest.").default("sha256"),
+    ArgSpec::new(
+        "ownca_version",
+        ArgKind::Int,
+        "X.509 version. Only 3 is supported.",
+    )
+    .default("3"),
+    ArgSpec::new(
+        "ownca_digest",
+        ArgKind::Str,
+        "Like selfsigned_digest, for ownca.",
+    )
+    .default("sha256"),
     ArgSpec::new(
         "ownca_not_before",
         ArgKind::Str,
-        "As selfsigned_not_before.",
+        "Like selfsigned_not_before, for ownca.",
     )
     .default("+0s"),
-    ArgSpec::new("ownca_not_after", ArgKind::Str, "As selfsigned_not_after.").default("+3650d"),
+    ArgSpec::new(
+        "ownca_not_after",
+        ArgKind::Str,
+        "Like selfsigned_not_after, for ownca.",
+    )
+    .default("+3650d"),
     ArgSpec::new(
         "ownca_create_subject_key_identifier",
         ArgKind::Str,
-        "Name the key by its hash.",
+        "Create a subject key identifier from the hash of the key.",
     )
     .choices(CREATE)
     .default("create_if_not_provided"),
     ArgSpec::new(
         "ownca_create_authority_key_identifier",
         ArgKind::Bool,
-        "Name the CA's key.",
+        "Add the CA's key identifier (authorityKeyIdentifier).",
     )
     .default("yes"),
 ];
 
 const PIPE: [ArgSpec; 3] = [
-    ArgSpec::new(
-        "content",
-        ArgKind::Str,
-        "The certificate that there is now.",
-    ),
+    ArgSpec::new("content", ArgKind::Str, "The existing certificate."),
     ArgSpec::new(
         "force",
         ArgKind::Bool,
-        "Make another one also when it is as it is to be.",
+        "Regenerate the certificate even if it is up to date.",
     )
     .default("no"),
     output::BACKEND,
@@ -178,14 +202,14 @@ const RULES: &[ArgRule] = &[
 impl Module for CertificateArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "x509_certificate",
-        "Makes a certificate, signed by the host's openssl. It is made again when key, subject, extensions or issuer differ from the request.",
+        "Generates a certificate, signed with the host's openssl. It is regenerated if key, subject, extensions or issuer differ from those requested.",
         &join::<23, 15, 38>(join([PROVIDER], OWN), FILE),
     )
     .rules(RULES)
     .with_return_values(&[
-        ReturnSpec::new("filename, csr, privatekey, ca_cert, ca_privatekey", "Paths, as given."),
-        ReturnSpec::new("notBefore, notAfter, serial_number", "What is in it; a number beyond 64 bits as digits."),
-        ReturnSpec::new("backup_file", "The old file, with backup."),
+        ReturnSpec::new("filename, csr, privatekey, ca_cert, ca_privatekey", "The paths from the arguments."),
+        ReturnSpec::new("notBefore, notAfter, serial_number", "Validity period and serial number. A number over 64 bits is returned as a string."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
         ReturnSpec::new("certificate", "The certificate, with return_content."),
     ]);
 
@@ -204,7 +228,7 @@ impl Module for CertificateArgs {
             (_, None) if self.target.current_content(cx)?.is_some() => None,
             (_, None) => {
                 return Err(ModuleFailure::new(
-                    "The certificate isn't there; provider says how it is made: selfsigned or ownca",
+                    "The certificate does not exist; to create it, set provider to selfsigned or ownca",
                 ));
             }
         };
@@ -232,20 +256,20 @@ impl Module for CertificateArgs {
 impl Module for CertificatePipe {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "x509_certificate_pipe",
-        "Makes a certificate and returns it, without a file.",
+        "Generates a certificate and returns it without writing a file.",
         &join::<23, 3, 26>(join([PROVIDER.required()], OWN), PIPE),
     )
     .rules(RULES)
     .with_return_values(&[
         ReturnSpec::new(
             "csr, privatekey, ca_cert, ca_privatekey",
-            "Paths, as given.",
+            "The paths from the arguments.",
         ),
         ReturnSpec::new(
             "notBefore, notAfter, serial_number",
-            "What is in it; a number beyond 64 bits as digits.",
+            "Validity period and serial number. A number over 64 bits is returned as a string.",
         ),
-        ReturnSpec::new("certificate", "The certificate, also when it stays."),
+        ReturnSpec::new("certificate", "The certificate, even if it is unchanged."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -332,7 +356,7 @@ impl CertificateRequest {
             .find(|path| !cx.expand(path).exists());
         if let (true, Some(missing)) = (cx.check(), missing) {
             cx.warn(format!(
-                "{missing} isn't there, unless an earlier task makes it"
+                "{missing} does not exist, unless an earlier task creates it"
             ));
             return Ok(Some(String::new()));
         }
@@ -353,7 +377,7 @@ impl CertificateRequest {
         let [before, after] = self.dates(by_ca)?;
         if after <= before {
             return Err(ModuleFailure::new(
-                "the certificate would end before it begins: look at not_before and not_after",
+                "the certificate would expire before it becomes valid: check not_before and not_after",
             ));
         }
         if let Some(old) = now.and_then(|text| X509Document::certificate(text).ok()) {
@@ -495,7 +519,7 @@ impl CertificateRequest {
         let public = key.public(cx)?;
         if request.is_some_and(|request| request.key != public) {
             return Err(ModuleFailure::new(
-                "the request is for another key than the private key: a certificate can't be signed by itself so",
+                "cannot self-sign the certificate: the signing request does not match the private key",
             ));
         }
         Ok(CertificateIssuer {

@@ -77,113 +77,113 @@ const OWN: [ArgSpec; 30] = [
     ArgSpec::new(
         "privatekey_path",
         ArgKind::Path,
-        "File of the private key that the request is for.",
+        "Path of the private key for the CSR.",
     ),
     ArgSpec::new(
         "privatekey_content",
         ArgKind::Str,
-        "The private key itself.",
+        "The private key, as text.",
     ),
-    ArgSpec::new("privatekey_passphrase", ArgKind::Str, "What opens it."),
+    ArgSpec::new(
+        "privatekey_passphrase",
+        ArgKind::Str,
+        "Passphrase of the private key.",
+    ),
     ArgSpec::new(
         "digest",
         ArgKind::Str,
-        "What is signed: sha1, sha224, sha256, sha384 or sha512 of the request.",
+        "Signature digest: sha1, sha224, sha256, sha384 or sha512.",
     )
     .default("sha256"),
-    ArgSpec::new("version", ArgKind::Int, "1: there is no other.").default("1"),
+    ArgSpec::new("version", ArgKind::Int, "CSR version. Only 1 is supported.").default("1"),
     ArgSpec::new(
         "subject",
         ArgKind::Dict,
-        "Parts of the subject by name; several values as a list.",
+        "Subject fields by name. Use a list for several values.",
     ),
     ArgSpec::new(
         "subject_ordered",
         ArgKind::List,
-        "The same in an order, each a mapping with one name.",
+        "Subject fields in order, each as a mapping with one key.",
     )
     .with_elements(ArgKind::Dict),
     ArgSpec::new(
         "country_name",
         ArgKind::Str,
-        "Part of the subject: two letters of a country.",
+        "Subject field: two-letter country code.",
     )
     .aliases(&["C", "countryName"]),
     ArgSpec::new(
         "state_or_province_name",
         ArgKind::Str,
-        "Part of the subject: state or province.",
+        "Subject field: state or province.",
     )
     .aliases(&["ST", "stateOrProvinceName"]),
-    ArgSpec::new("locality_name", ArgKind::Str, "Part of the subject: town.")
+    ArgSpec::new("locality_name", ArgKind::Str, "Subject field: locality.")
         .aliases(&["L", "localityName"]),
     ArgSpec::new(
         "organization_name",
         ArgKind::Str,
-        "Part of the subject: organization.",
+        "Subject field: organization.",
     )
     .aliases(&["O", "organizationName"]),
     ArgSpec::new(
         "organizational_unit_name",
         ArgKind::Str,
-        "Part of the subject: unit of it.",
+        "Subject field: organizational unit.",
     )
     .aliases(&["OU", "organizationalUnitName"]),
-    ArgSpec::new(
-        "common_name",
-        ArgKind::Str,
-        "Part of the subject: the name itself.",
-    )
-    .aliases(&["CN", "commonName"]),
+    ArgSpec::new("common_name", ArgKind::Str, "Subject field: common name.")
+        .aliases(&["CN", "commonName"]),
     ArgSpec::new(
         "email_address",
         ArgKind::Str,
-        "Part of the subject: address of mail.",
+        "Subject field: email address.",
     )
     .aliases(&["E", "emailAddress"]),
     ArgSpec::new(
         "subject_alt_name",
         ArgKind::List,
-        "Names and addresses: DNS:, IP:, email:, URI:, RID:, dirName:.",
+        "Subject alternative names (SANs): DNS:, IP:, email:, URI:, RID:, dirName:.",
     )
     .aliases(&["subjectAltName"]),
     ArgSpec::new(
         "subject_alt_name_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .aliases(&["subjectAltName_critical"])
     .default("no"),
     ArgSpec::new(
         "use_common_name_for_san",
         ArgKind::Bool,
-        "Without subject_alt_name the common name is the one name.",
+        "Use the common name as the SAN if subject_alt_name is not given.",
     )
     .aliases(&["useCommonNameForSAN"])
     .default("yes"),
     ArgSpec::new(
         "key_usage",
         ArgKind::List,
-        "digitalSignature, keyEncipherment and their like.",
+        "Key usages, such as digitalSignature and keyEncipherment.",
     )
     .aliases(&["keyUsage"]),
     ArgSpec::new(
         "key_usage_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .aliases(&["keyUsage_critical"])
     .default("no"),
     ArgSpec::new(
         "extended_key_usage",
         ArgKind::List,
-        "serverAuth, clientAuth and their like, or numbers.",
+        "Extended key usages, such as serverAuth and clientAuth, or OIDs.",
     )
     .aliases(&["extKeyUsage", "extendedKeyUsage"]),
     ArgSpec::new(
         "extended_key_usage_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .aliases(&["extKeyUsage_critical", "extendedKeyUsage_critical"])
     .default("no"),
@@ -196,50 +196,50 @@ const OWN: [ArgSpec; 30] = [
     ArgSpec::new(
         "basic_constraints_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .aliases(&["basicConstraints_critical"])
     .default("no"),
     ArgSpec::new(
         "ocsp_must_staple",
         ArgKind::Bool,
-        "Servers have to show that the certificate isn't revoked.",
+        "Add the OCSP Must-Staple extension.",
     )
     .aliases(&["ocspMustStaple"])
     .default("no"),
     ArgSpec::new(
         "ocsp_must_staple_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .aliases(&["ocspMustStaple_critical"])
     .default("no"),
     ArgSpec::new(
         "name_constraints_permitted",
         ArgKind::List,
-        "Names that a CA may sign.",
+        "Names that the CA may issue certificates for.",
     ),
     ArgSpec::new(
         "name_constraints_excluded",
         ArgKind::List,
-        "Names that it may not sign.",
+        "Names that the CA must not issue certificates for.",
     ),
     ArgSpec::new(
         "name_constraints_critical",
         ArgKind::Bool,
-        "Whoever doesn't understand it must refuse it.",
+        "Mark the extension as critical.",
     )
     .default("no"),
     ArgSpec::new(
         "create_subject_key_identifier",
         ArgKind::Bool,
-        "Name the key by its hash.",
+        "Create a subject key identifier from the hash of the key.",
     )
     .default("no"),
     ArgSpec::new(
         "subject_key_identifier",
         ArgKind::Str,
-        "Name the key so (hexadecimal, with colons).",
+        "The subject key identifier (hexadecimal, with colons).",
     ),
 ];
 
@@ -247,27 +247,27 @@ const MORE: [ArgSpec; 4] = [
     ArgSpec::new(
         "authority_key_identifier",
         ArgKind::Str,
-        "The name of the CA's key (hexadecimal, with colons).",
+        "The CA's key identifier (hexadecimal, with colons).",
     ),
     ArgSpec::new(
         "authority_cert_issuer",
         ArgKind::List,
-        "Who issued the CA's certificate, as names; with its number.",
+        "Names of the issuer of the CA certificate. Use it with authority_cert_serial_number.",
     ),
     ArgSpec::new(
         "authority_cert_serial_number",
         ArgKind::Int,
-        "The number of the CA's certificate.",
+        "Serial number of the CA certificate.",
     ),
     ArgSpec::new(
         "crl_distribution_points",
         ArgKind::List,
-        "Where lists of revoked certificates are: full_name or relative_name, crl_issuer, reasons.",
+        "CRL distribution points, each with full_name or relative_name, crl_issuer, reasons.",
     )
     .with_elements(ArgKind::Dict),
 ];
 const PIPE: [ArgSpec; 2] = [
-    ArgSpec::new("content", ArgKind::Str, "The request that there is now."),
+    ArgSpec::new("content", ArgKind::Str, "The existing CSR."),
     output::BACKEND,
 ];
 
@@ -281,22 +281,22 @@ const RULES: &[ArgRule] = &[
 const SUBJECT_DOC: ReturnSpec = ReturnSpec::new("subject", "Pairs of names and values.");
 const EXTENSIONS_DOC: ReturnSpec = ReturnSpec::new(
     "subjectAltName, keyUsage, extendedKeyUsage, basicConstraints, ocspMustStaple, name_constraints_permitted, name_constraints_excluded",
-    "As given, or as they follow from the subject.",
+    "The values of the arguments, or those derived from the subject.",
 );
 
 impl Module for CsrArgs {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_csr",
-        "Makes a request for a certificate, signed by the host's openssl. It is made again when it says something else than is asked for.",
+        "Generates a certificate signing request (CSR), signed with the host's openssl. It is regenerated if it differs from the arguments.",
         &join::<34, 15, 49>(WANTED, FILE),
     )
     .rules(RULES)
     .with_return_values(&[
         SUBJECT_DOC,
         EXTENSIONS_DOC,
-        ReturnSpec::new("privatekey, filename", "The key's path, and the file."),
-        ReturnSpec::new("backup_file", "The old file, with backup."),
-        ReturnSpec::new("csr", "The request, with return_content."),
+        ReturnSpec::new("privatekey, filename", "Paths of the private key and the CSR."),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
+        ReturnSpec::new("csr", "The CSR, with return_content."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -326,15 +326,15 @@ impl Module for CsrArgs {
 impl Module for RequestPipe {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_csr_pipe",
-        "Makes a request for a certificate and returns it, without a file.",
+        "Generates a certificate signing request (CSR) and returns it without writing a file.",
         &join::<34, 2, 36>(WANTED, PIPE),
     )
     .rules(RULES)
     .with_return_values(&[
         SUBJECT_DOC,
         EXTENSIONS_DOC,
-        ReturnSpec::new("privatekey", "The key's path."),
-        ReturnSpec::new("csr", "The request, also when it stays."),
+        ReturnSpec::new("privatekey", "Path of the private key."),
+        ReturnSpec::new("csr", "The CSR, even if it is unchanged."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -538,7 +538,7 @@ impl WantedRequest {
         );
         let key = match key {
             Err(_) if cx.check() && self.privatekey_path.is_some() => {
-                cx.warn("the private key can't be read, unless an earlier task makes it");
+                cx.warn("the private key can't be read, unless an earlier task creates it");
                 return Ok(Some(String::new()));
             }
             key => key?,
@@ -600,7 +600,7 @@ pub(super) fn hexadecimal(text: &str) -> Result<Vec<u8>, ModuleFailure> {
         .map(|pair| u8::from_str_radix(pair, 16).ok());
     bytes.collect::<Option<_>>().ok_or_else(|| {
         ModuleFailure::new(format!(
-            "Cannot parse key identifier {text:?} (it is written as 00:11:22:…)"
+            "Cannot parse key identifier {text:?} (expected the form 00:11:22:…)"
         ))
     })
 }

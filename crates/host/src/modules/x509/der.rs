@@ -171,7 +171,7 @@ impl<'a> DerReader<'a> {
 
     pub(super) fn need(&mut self, tag: u8) -> Result<DerItem<'a>, ModuleFailure> {
         self.if_tag(tag)
-            .ok_or_else(|| ModuleFailure::new("its structure is broken"))
+            .ok_or_else(|| ModuleFailure::new("its ASN.1 structure is invalid"))
     }
 }
 

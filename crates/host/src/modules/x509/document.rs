@@ -50,7 +50,7 @@ impl X509Document {
             text,
             &["CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE"],
         )
-        .ok_or_else(|| ModuleFailure::new("there is no certificate in it"))?;
+        .ok_or_else(|| ModuleFailure::new("it contains no certificate"))?;
         let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.content_reader();
         let body = outer.need(der::SEQUENCE)?;
         let mut inner = body.content_reader();
@@ -96,7 +96,7 @@ impl X509Document {
 
     pub(super) fn request(text: &str) -> Result<Self, ModuleFailure> {
         let (_, bytes) = der::pem(text, &["CERTIFICATE REQUEST", "NEW CERTIFICATE REQUEST"])
-            .ok_or_else(|| ModuleFailure::new("there is no certificate signing request in it"))?;
+            .ok_or_else(|| ModuleFailure::new("it contains no certificate signing request"))?;
         let mut outer = DerReader(&bytes).need(der::SEQUENCE)?.content_reader();
         let body = outer.need(der::SEQUENCE)?;
         let mut inner = body.content_reader();
@@ -172,7 +172,7 @@ fn extensions(list: DerItem<'_>) -> Vec<X509Extension> {
 
 /// Years of two digits are of 1950 to 2049 (RFC 5280, 4.1.2.5.1).
 fn date(item: Option<DerItem<'_>>) -> Result<String, ModuleFailure> {
-    let item = item.ok_or_else(|| ModuleFailure::new("its structure is broken"))?;
+    let item = item.ok_or_else(|| ModuleFailure::new("its ASN.1 structure is invalid"))?;
     let text = String::from_utf8_lossy(item.content).into_owned();
     Ok(match item.tag {
         der::UTC_TIME if text.as_str() < "5" => format!("20{text}"),

@@ -30,18 +30,18 @@ pub struct CertInfo {
 impl Module for CertInfo {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "cert_info",
-        "Tells about the certificates of a host, and which of them end soon. Keys and other files are passed over.",
+        "Lists the certificates on a host and reports those that expire soon. Keys and other files are skipped.",
         &[
             ArgSpec::new("paths", ArgKind::List, "Files, directories and patterns.").with_elements(ArgKind::Path).aliases(&["path"]).required(),
-            ArgSpec::new("recurse", ArgKind::Bool, "Also what is in directories of directories.").default("no"),
-            ArgSpec::new("expiring_within", ArgKind::Int, "Days that count as soon.").default("30"),
-            ArgSpec::new("fail", ArgKind::Bool, "Fail when one ends soon or has ended.").default("no"),
+            ArgSpec::new("recurse", ArgKind::Bool, "Also search subdirectories.").default("no"),
+            ArgSpec::new("expiring_within", ArgKind::Int, "Report certificates that expire within this many days.").default("30"),
+            ArgSpec::new("fail", ArgKind::Bool, "Fail if a certificate expires soon or has expired.").default("no"),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("certificates", "In order of their ends, each with path, subject, issuer, sans, ca, not_before, not_after, days_left, expired, expiring and sha256; of a file with several the first."),
-        ReturnSpec::new("expiring", "Paths of those that end soon or have ended."),
-        ReturnSpec::new("days_left", "Of the one that ends first; none where there are no certificates."),
+        ReturnSpec::new("certificates", "Sorted by expiry, each with path, subject, issuer, sans, ca, not_before, not_after, days_left, expired, expiring and sha256. Only the first certificate of a file is listed."),
+        ReturnSpec::new("expiring", "Paths of the certificates that expire soon or have expired."),
+        ReturnSpec::new("days_left", "Days until the first certificate expires. None if there are no certificates."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -51,7 +51,7 @@ impl Module for CertInfo {
             let found = globs::glob(&full.to_string_lossy());
             if found.is_empty() && !path.contains(['*', '?', '[']) {
                 return Err(ModuleFailure::new(format!(
-                    "{} isn't there",
+                    "{} does not exist",
                     full.display()
                 )));
             }
@@ -80,7 +80,7 @@ impl Module for CertInfo {
         if self.fail && !soon.is_empty() {
             let paths: Vec<&str> = soon.iter().filter_map(Value::as_str).collect();
             let message = format!(
-                "within {} days end: {}",
+                "certificates that expire within {} days: {}",
                 self.expiring_within,
                 paths.join(", ")
             );

@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 const ENCODING: ArgSpec = ArgSpec::new(
     "name_encoding",
     ArgKind::Str,
-    "Only ignore: names are told as they are written.",
+    "Only ignore is supported: names are returned unchanged.",
 )
 .choices(&["ignore"])
 .default("ignore");
@@ -70,23 +70,23 @@ pub struct RequestInfo {
 impl Module for RequestInfo {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_csr_info",
-        "Tells what a certificate signing request says.",
+        "Returns the contents of a certificate signing request (CSR).",
         &[
-            ArgSpec::new("path", ArgKind::Path, "Its file."),
-            ArgSpec::new("content", ArgKind::Str, "The request itself."),
+            ArgSpec::new("path", ArgKind::Path, "Path of the CSR."),
+            ArgSpec::new("content", ArgKind::Str, "The CSR, as text."),
             ENCODING,
             BACKEND,
         ],
     )
     .rules(RULES)
     .with_return_values(&[
-        ReturnSpec::new("subject, subject_ordered", "By name, and as pairs in order."),
-        ReturnSpec::new("subject_alt_name, key_usage, extended_key_usage, basic_constraints, ocsp_must_staple", "What was asked for, and each with _critical."),
-        ReturnSpec::new("name_constraints_permitted, name_constraints_excluded", "Names that a CA may and may not sign."),
-        ReturnSpec::new("subject_key_identifier, authority_key_identifier, authority_cert_issuer, authority_cert_serial_number", "Names of keys."),
-        ReturnSpec::new("extensions_by_oid", "All, as base64."),
-        ReturnSpec::new("public_key, public_key_type, public_key_data, public_key_fingerprints", "Its key; numbers beyond 64 bits as digits."),
-        ReturnSpec::new("signature_valid", "Whether its own key signed it."),
+        ReturnSpec::new("subject, subject_ordered", "The fields as a mapping, and as an ordered list of pairs."),
+        ReturnSpec::new("subject_alt_name, key_usage, extended_key_usage, basic_constraints, ocsp_must_staple", "The requested extensions, each also with a _critical value."),
+        ReturnSpec::new("name_constraints_permitted, name_constraints_excluded", "Names that the CA may and must not issue certificates for."),
+        ReturnSpec::new("subject_key_identifier, authority_key_identifier, authority_cert_issuer, authority_cert_serial_number", "The key identifiers."),
+        ReturnSpec::new("extensions_by_oid", "All extensions, in base64."),
+        ReturnSpec::new("public_key, public_key_type, public_key_data, public_key_fingerprints", "The public key. Numbers over 64 bits are returned as strings."),
+        ReturnSpec::new("signature_valid", "Whether the CSR's signature is valid."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -131,25 +131,25 @@ pub struct CertificateInfoModule {
 impl Module for CertificateInfoModule {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "x509_certificate_info",
-        "Tells what a certificate says.",
+        "Returns the contents of a certificate.",
         &[
-            ArgSpec::new("path", ArgKind::Path, "Its file; the first one in it counts."),
-            ArgSpec::new("content", ArgKind::Str, "The certificate itself."),
-            ArgSpec::new("valid_at", ArgKind::Dict, "Moments by name, for each of which is told whether it holds then."),
+            ArgSpec::new("path", ArgKind::Path, "Path of the certificate file. Only its first certificate is read."),
+            ArgSpec::new("content", ArgKind::Str, "The certificate, as text."),
+            ArgSpec::new("valid_at", ArgKind::Dict, "Named points in time. The result shows whether the certificate is valid at each."),
             ENCODING,
             BACKEND,
         ],
     )
     .rules(RULES)
     .with_return_values(&[
-        ReturnSpec::new("subject, subject_ordered, issuer, issuer_ordered", "By name, and as pairs in order."),
-        ReturnSpec::new("not_before, not_after, expired, valid_at", "When it holds."),
-        ReturnSpec::new("serial_number, version, signature_algorithm", "A number beyond 64 bits as digits."),
-        ReturnSpec::new("subject_alt_name, key_usage, extended_key_usage, basic_constraints, ocsp_must_staple", "What it is for, and each with _critical."),
-        ReturnSpec::new("subject_key_identifier, authority_key_identifier, authority_cert_issuer, authority_cert_serial_number", "Names of keys."),
-        ReturnSpec::new("issuer_uri, ocsp_uri", "Where more about it is."),
-        ReturnSpec::new("extensions_by_oid, fingerprints", "All extensions, as base64, and the hashes of the whole."),
-        ReturnSpec::new("public_key, public_key_type, public_key_data, public_key_fingerprints", "Its key; numbers beyond 64 bits as digits."),
+        ReturnSpec::new("subject, subject_ordered, issuer, issuer_ordered", "The fields as a mapping, and as an ordered list of pairs."),
+        ReturnSpec::new("not_before, not_after, expired, valid_at", "The validity period, and whether the certificate is valid."),
+        ReturnSpec::new("serial_number, version, signature_algorithm", "A serial number over 64 bits is returned as a string."),
+        ReturnSpec::new("subject_alt_name, key_usage, extended_key_usage, basic_constraints, ocsp_must_staple", "The extensions, each also with a _critical value."),
+        ReturnSpec::new("subject_key_identifier, authority_key_identifier, authority_cert_issuer, authority_cert_serial_number", "The key identifiers."),
+        ReturnSpec::new("issuer_uri, ocsp_uri", "URIs of the issuer's certificate and of the OCSP responder."),
+        ReturnSpec::new("extensions_by_oid, fingerprints", "All extensions in base64, and the certificate's fingerprints."),
+        ReturnSpec::new("public_key, public_key_type, public_key_data, public_key_fingerprints", "The public key. Numbers over 64 bits are returned as strings."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {

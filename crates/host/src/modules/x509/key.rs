@@ -123,12 +123,15 @@ fn openssl(cx: &ModuleContext) -> Result<HostProcess<'_>, ModuleFailure> {
 }
 
 pub(super) fn no_openssl() -> ModuleFailure {
-    ModuleFailure::new("there is no openssl on this host: install the package openssl")
+    ModuleFailure::new("openssl is not installed on this host: install the package openssl")
 }
 
 fn scratch() -> Result<ScratchDirectory, ModuleFailure> {
-    ScratchDirectory::new(false)
-        .map_err(|error| ModuleFailure::new(format!("there is no directory for openssl: {error}")))
+    ScratchDirectory::new(false).map_err(|error| {
+        ModuleFailure::new(format!(
+            "cannot create a temporary directory for openssl: {error}"
+        ))
+    })
 }
 
 fn write(path: &Path, mut content: &[u8]) -> Result<(), ModuleFailure> {
@@ -145,7 +148,7 @@ fn check_output(output: ProcessOutput, what: &str) -> Result<ProcessOutput, Modu
     let line = said
         .lines()
         .find(|line| !line.trim().is_empty())
-        .unwrap_or("openssl didn't say why");
+        .unwrap_or("openssl gave no reason");
     Err(ModuleFailure::new(format!("{what}: {line}")).with("rc", output.rc))
 }
 
@@ -177,7 +180,7 @@ pub(super) fn generate(
         other => args.push(other.to_owned()),
     }
     let output = openssl(cx)?.args(&args).run()?;
-    let text = check_output(output, "openssl can't make the private key")?.stdout_text();
+    let text = check_output(output, "openssl can't generate the private key")?.stdout_text();
     Ok(PrivateKeyText {
         text,
         passphrase: None,

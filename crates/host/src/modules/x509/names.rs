@@ -94,7 +94,7 @@ fn text(item: DerItem<'_>) -> String {
 pub(super) fn encode_general_name(text: &str) -> Result<Vec<u8>, ModuleFailure> {
     let wrong = || {
         ModuleFailure::new(format!(
-            "Cannot parse Subject Alternative Name \"{text}\" (it is written as DNS:name, IP:address, email:, URI:, RID: or dirName:)"
+            "Cannot parse Subject Alternative Name \"{text}\" (expected DNS:name, IP:address, email:, URI:, RID: or dirName:)"
         ))
     };
     let (kind, value) = text.split_once(':').ok_or_else(wrong)?;

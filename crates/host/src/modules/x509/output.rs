@@ -30,26 +30,26 @@ pub(super) const BACKEND: ArgSpec = ArgSpec::new(
 
 /// The arguments that all that write a file have.
 pub(super) const ARGS: [ArgSpec; 7] = [
-    ArgSpec::new("path", ArgKind::Path, "The file.").required(),
-    ArgSpec::new("state", ArgKind::Str, "Whether it is to be there.")
+    ArgSpec::new("path", ArgKind::Path, "Path of the file.").required(),
+    ArgSpec::new("state", ArgKind::Str, "Whether the file should exist.")
         .choices(&["absent", "present"])
         .default("present"),
     ArgSpec::new(
         "force",
         ArgKind::Bool,
-        "Make it again also when it is as it is to be.",
+        "Regenerate the file even if it is up to date.",
     )
     .default("no"),
     ArgSpec::new(
         "backup",
         ArgKind::Bool,
-        "Keep the old file, with the time in its name.",
+        "Keep a timestamped backup of the old file.",
     )
     .default("no"),
     ArgSpec::new(
         "return_content",
         ArgKind::Bool,
-        "Return what is in the file.",
+        "Return the content of the file.",
     )
     .default("no"),
     BACKEND,
@@ -82,7 +82,7 @@ impl OutputFile {
             return Ok(());
         }
         Err(ModuleFailure::new(format!(
-            "The directory '{}' does not exist or the file is not a directory (make it with `file: state=directory`)",
+            "The directory '{}' does not exist or the file is not a directory (create it with `file: state=directory`)",
             dir.display()
         ))
         .with("name", dir.to_string_lossy()))

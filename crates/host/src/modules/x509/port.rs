@@ -36,38 +36,38 @@ pub struct GetCertificate {
 impl Module for GetCertificate {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "get_certificate",
-        "Tells about the certificate that a port shows. The host's openssl (1.1.1 or newer) asks for it.",
+        "Gets the certificate that a server presents on a port. Needs openssl 1.1.1 or newer on the host.",
         &[
             ArgSpec::new("host", ArgKind::Str, "Name or address of the server.").required(),
             ArgSpec::new("port", ArgKind::Int, "Its port.").required(),
-            ArgSpec::new("ca_cert", ArgKind::Path, "File of certificates, one of which must have signed it; without it everything goes."),
-            ArgSpec::new("server_name", ArgKind::Str, "The name that the server is asked for, instead of host."),
-            ArgSpec::new("proxy_host", ArgKind::Str, "Proxy to go through."),
+            ArgSpec::new("ca_cert", ArgKind::Path, "File of CA certificates to verify against. Without it, any certificate is accepted."),
+            ArgSpec::new("server_name", ArgKind::Str, "Server name for SNI. Default: host."),
+            ArgSpec::new("proxy_host", ArgKind::Str, "Proxy to connect through."),
             ArgSpec::new("proxy_port", ArgKind::Int, "The proxy's port.").default("8080"),
-            ArgSpec::new("starttls", ArgKind::Str, "The protocol that comes before TLS.").choices(&["mysql"]),
-            ArgSpec::new("timeout", ArgKind::Int, "Seconds until it fails.").default("10"),
-            ArgSpec::new("ciphers", ArgKind::List, "Ciphers that are offered, as openssl names them."),
-            ArgSpec::new("asn1_base64", ArgKind::Bool, "Contents of extensions are written in base64; results can't hold bytes.").default("yes"),
+            ArgSpec::new("starttls", ArgKind::Str, "The protocol to use for STARTTLS.").choices(&["mysql"]),
+            ArgSpec::new("timeout", ArgKind::Int, "Timeout in seconds.").default("10"),
+            ArgSpec::new("ciphers", ArgKind::List, "TLS ciphers to offer, by their OpenSSL names."),
+            ArgSpec::new("asn1_base64", ArgKind::Bool, "Return extension data in base64. Must be true, because results cannot contain raw bytes.").default("yes"),
             BACKEND,
         ],
     )
     .without_check_mode()
     .unsupported_args(&[
-        ("tls_ctx_options", "they are settings of Python's ssl."),
+        ("tls_ctx_options", "these options are specific to Python's ssl module."),
         ("get_certificate_chain", "openssl doesn't print the chain that it verified."),
     ])
     .with_return_values(&[
         ReturnSpec::new("cert", "The certificate, as PEM."),
-        ReturnSpec::new("subject, issuer", "By short names."),
-        ReturnSpec::new("not_before, not_after, expired", "When it holds."),
+        ReturnSpec::new("subject, issuer", "The fields, by their short names."),
+        ReturnSpec::new("not_before, not_after, expired", "The validity period, and whether the certificate is valid."),
         ReturnSpec::new("extensions", "Each with name, critical and asn1_data."),
-        ReturnSpec::new("serial_number, signature_algorithm, version", "A number beyond 64 bits as digits; the version counts from 0."),
+        ReturnSpec::new("serial_number, signature_algorithm, version", "A serial number over 64 bits is returned as a string. The version counts from 0."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if !self.asn1_base64 {
             return Err(ModuleFailure::new(
-                "asn1_base64: false isn't supported: results can't hold bytes",
+                "asn1_base64: false isn't supported: results cannot contain raw bytes",
             ));
         }
         let text = self.handshake_output(cx)?;
@@ -149,7 +149,7 @@ impl GetCertificate {
         if output.ok() {
             return Ok(output.stdout_text());
         }
-        Err(failed(why.unwrap_or("no certificate was shown")))
+        Err(failed(why.unwrap_or("the server presented no certificate")))
     }
 }
 

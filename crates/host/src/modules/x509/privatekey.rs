@@ -68,20 +68,20 @@ const CURVES: &[&str] = &[
 ];
 
 const OWN: [ArgSpec; 8] = [
-    ArgSpec::new("type", ArgKind::Str, "Kind of the key.")
+    ArgSpec::new("type", ArgKind::Str, "Type of the key.")
         .choices(&["ECC", "Ed25519", "Ed448", "RSA", "X25519", "X448"])
         .default("RSA"),
-    ArgSpec::new("size", ArgKind::Int, "Bits of an RSA key.").default("4096"),
+    ArgSpec::new("size", ArgKind::Int, "Size of an RSA key, in bits.").default("4096"),
     ArgSpec::new("curve", ArgKind::Str, "Curve of an ECC key.").choices(CURVES),
-    ArgSpec::new("passphrase", ArgKind::Str, "Encrypts the key, by AES-256."),
-    ArgSpec::new("cipher", ArgKind::Str, "auto; with a passphrase AES-256.").default("auto"),
-    ArgSpec::new("format", ArgKind::Str, "pkcs1 is openssl's traditional one. auto: pkcs1 where the type has it; auto_ignore: the same for new keys, any for one that is there.")
+    ArgSpec::new("passphrase", ArgKind::Str, "Passphrase that encrypts the key with AES-256."),
+    ArgSpec::new("cipher", ArgKind::Str, "Only auto is supported: AES-256 if there is a passphrase.").default("auto"),
+    ArgSpec::new("format", ArgKind::Str, "pkcs1: openssl's traditional format. auto: pkcs1 if the key type supports it. auto_ignore: like auto, but an existing key may have any format.")
         .choices(&["pkcs1", "pkcs8", "auto", "auto_ignore"])
         .default("auto_ignore"),
-    ArgSpec::new("format_mismatch", ArgKind::Str, "What becomes of a key in another format.")
+    ArgSpec::new("format_mismatch", ArgKind::Str, "What to do with an existing key in a different format.")
         .choices(&["regenerate", "convert"])
         .default("regenerate"),
-    ArgSpec::new("regenerate", ArgKind::Str, "never: a key that is there stays whatever it is. fail: it fails if it differs. partial_idempotence: another one if it differs, a failure if it can't be read. full_idempotence: another one in both cases. always.")
+    ArgSpec::new("regenerate", ArgKind::Str, "When to replace an existing key. never: always keep it. fail: fail if it differs. partial_idempotence: replace it if it differs, fail if it is unreadable. full_idempotence: replace it in both cases. always: every time.")
         .choices(&["never", "fail", "partial_idempotence", "full_idempotence", "always"])
         .default("full_idempotence"),
 ];
@@ -92,14 +92,20 @@ const ALL: [ArgSpec; 23] = join(OWN, join::<7, 8, 15>(output::ARGS, ownership::A
 impl Module for PrivateKey {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_privatekey",
-        "Makes a private key, by the host's openssl. The file is 0600 unless mode says something else.",
+        "Generates a private key with the host's openssl. The default file mode is 0600.",
         &ALL,
     )
     .rules(RULES)
     .with_return_values(&[
-        ReturnSpec::new("filename, size, type, curve", "As given."),
-        ReturnSpec::new("fingerprint", "Of the public key, by algorithm; none in check mode for a key that would be made."),
-        ReturnSpec::new("backup_file", "The old file, with backup."),
+        ReturnSpec::new(
+            "filename, size, type, curve",
+            "The values of these arguments.",
+        ),
+        ReturnSpec::new(
+            "fingerprint",
+            "Fingerprints of the public key, by algorithm. None for a new key in check mode.",
+        ),
+        ReturnSpec::new("backup_file", "Path of the backup file, with backup: true."),
         ReturnSpec::new("privatekey", "The key, with return_content."),
     ]);
 
@@ -124,17 +130,17 @@ impl Module for PrivateKey {
 }
 
 const PIPE: [ArgSpec; 4] = [
-    ArgSpec::new("content", ArgKind::Str, "The key that there is now."),
+    ArgSpec::new("content", ArgKind::Str, "The existing key."),
     ArgSpec::new(
         "content_base64",
         ArgKind::Bool,
-        "The content is written in base64.",
+        "Whether content is base64-encoded.",
     )
     .default("no"),
     ArgSpec::new(
         "return_current_key",
         ArgKind::Bool,
-        "Return the key also when it stays.",
+        "Return the key even if it is unchanged.",
     )
     .default("no"),
     output::BACKEND,
@@ -143,14 +149,14 @@ const PIPE: [ArgSpec; 4] = [
 impl Module for PrivateKeyPipe {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_privatekey_pipe",
-        "Makes a private key and returns it, without a file; on the controller, whatever the host is, by its openssl. The result is secret: use no_log.",
+        "Generates a private key and returns it without writing a file. Always runs on the controller, with its openssl. The result is secret: use no_log.",
         &join::<8, 4, 12>(OWN, PIPE),
     )
     .rules(RULES)
     .with_return_values(&[
-        ReturnSpec::new("size, type, curve", "As given."),
-        ReturnSpec::new("fingerprint", "Of the public key, by algorithm; none in check mode for a key that would be made."),
-        ReturnSpec::new("privatekey", "The key, when it is another one or with return_current_key."),
+        ReturnSpec::new("size, type, curve", "The values of these arguments."),
+        ReturnSpec::new("fingerprint", "Fingerprints of the public key, by algorithm. None for a new key in check mode."),
+        ReturnSpec::new("privatekey", "The key, if it is new or with return_current_key."),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
@@ -271,12 +277,17 @@ pub struct PrivateKeyInfo {
 impl Module for PrivateKeyInfo {
     const SPEC: ModuleSpec = ModuleSpec::new(
         "openssl_privatekey_info",
-        "Tells about a private key. Its secret numbers are never returned.",
+        "Returns information about a private key, but never its private data.",
         &[
-            ArgSpec::new("path", ArgKind::Path, "The key's file."),
-            ArgSpec::new("content", ArgKind::Str, "The key itself."),
-            ArgSpec::new("passphrase", ArgKind::Str, "What opens it."),
-            ArgSpec::new("return_private_key_data", ArgKind::Bool, "Refused.").default("no"),
+            ArgSpec::new("path", ArgKind::Path, "Path of the private key."),
+            ArgSpec::new("content", ArgKind::Str, "The private key, as text."),
+            ArgSpec::new("passphrase", ArgKind::Str, "Passphrase of the private key."),
+            ArgSpec::new(
+                "return_private_key_data",
+                ArgKind::Bool,
+                "Not supported: the task fails if this is true.",
+            )
+            .default("no"),
             ArgSpec::new(
                 "check_consistency",
                 ArgKind::Bool,
@@ -291,21 +302,24 @@ impl Module for PrivateKeyInfo {
         ArgRule::Exclusive(&["path", "content"]),
     ])
     .with_return_values(&[
-        ReturnSpec::new("can_load_key, can_parse_key", "Whether it could be read."),
+        ReturnSpec::new(
+            "can_load_key, can_parse_key",
+            "Whether the key could be read and parsed.",
+        ),
         ReturnSpec::new(
             "type, public_data",
-            "Its kind and its public numbers; those beyond 64 bits as digits.",
+            "The key type and its public data. Numbers over 64 bits are returned as strings.",
         ),
         ReturnSpec::new(
             "public_key, public_key_fingerprints",
-            "Its public half, as PEM, and the hashes of it.",
+            "The public key in PEM format, and its fingerprints.",
         ),
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.return_private_key_data {
             return Err(ModuleFailure::new(
-                "return_private_key_data isn't supported: secret numbers would get into results and journals",
+                "return_private_key_data isn't supported: private key data would end up in results and run records",
             ));
         }
         let key = PrivateKeyText::read(

@@ -48,7 +48,7 @@ impl DistributionPoint {
         let place = match (&self.full_name, &self.relative_name) {
             (Some(_), Some(_)) => {
                 return Err(ModuleFailure::new(
-                    "full_name and relative_name exclude each other",
+                    "full_name and relative_name are mutually exclusive",
                 ));
             }
             (Some(list), None) => Some(der::encode_constructed(

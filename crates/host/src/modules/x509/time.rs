@@ -12,7 +12,7 @@ pub(super) struct CertificateTime(Timestamp);
 pub(super) fn moment(text: &str) -> Result<CertificateTime, ModuleFailure> {
     let wrong = || {
         ModuleFailure::new(format!(
-            "The time spec \"{text}\" is invalid: it is YYYYMMDDHHMMSSZ, or a difference from now as +2w3d4h5m6s"
+            "The time spec \"{text}\" is invalid: expected YYYYMMDDHHMMSSZ, or a time relative to now such as +2w3d4h5m6s"
         ))
     };
     if let Some(rest) = text.strip_prefix(['+', '-']) {
