@@ -168,7 +168,7 @@ impl ParsedIni {
         depth: u32,
     ) -> Result<String, String> {
         if depth > 10 {
-            return Err("values refer to each other without an end".to_owned());
+            return Err("values refer to each other in a loop".to_owned());
         }
         let mut out = String::new();
         let mut rest = value;
@@ -194,7 +194,7 @@ impl ParsedIni {
                 .or_else(|| section.get(name))
             else {
                 return Err(format!(
-                    "there is no '{name}' that `%({name})s` could stand for"
+                    "`%({name})s` refers to the option '{name}', which is not set"
                 ));
             };
             out.push_str(&Self::interpolate_value(

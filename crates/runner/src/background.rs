@@ -35,7 +35,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     if is_action(module) && module != "async_status" || WITH_FILES.contains(&module) {
         return Err(async_error(call, "async is not supported for this task.")
             .hint(format!(
-                "`{module}` works on the controller, at least in part; take `async` away."
+                "`{module}` runs at least partly on the controller. Remove `async`."
             ))
             .into());
     }
@@ -48,9 +48,8 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         None => (module, call.json_args()),
         Some(foreign) => {
             let (mut given, text) = actions::external_module::request(call, foreign).await?;
-            let text = String::from_utf8(text).map_err(|_| {
-                async_error(call, "async is not supported for modules that are no text")
-            })?;
+            let text = String::from_utf8(text)
+                .map_err(|_| async_error(call, "async is not supported for binary modules"))?;
             given.insert("source".to_owned(), text.into());
             ("_program", given)
         }
@@ -164,7 +163,7 @@ fn seconds(call: &ModuleCall<'_>, var: Option<&InventoryVar>) -> Result<Option<f
         .map(Some)
         .ok_or_else(|| {
             Diagnostic::new(format!(
-                "a number of seconds was expected; this is {}",
+                "a number of seconds was expected, this is {}",
                 value.repr()
             ))
             .at(&var.place)

@@ -384,9 +384,11 @@ impl PlayBatch {
                 Some(Ok((index, done))) => found[index] = Some(done),
                 Some(Err(error)) => {
                     return Err(StopReason::Fault(
-                        Diagnostic::new(format!("a task of the runner itself broke down: {error}"))
+                        Diagnostic::new(format!("internal error while running the task: {error}"))
                             .at(&task.place)
-                            .hint("This is a defect of kopsrun: please report it with the run's journal."),
+                            .hint(
+                                "This is a bug in kopsrun: please report it with the run record.",
+                            ),
                     ));
                 }
             }

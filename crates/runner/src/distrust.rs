@@ -17,7 +17,7 @@ impl ModuleCall<'_> {
         }
         Err(self
             .fault(format!(
-                "the name `{name}` came from a host, and isn't taken for an argument"
+                "the name `{name}` came from a host, so it is refused as an argument name"
             ))
             .hint("Write the name into the playbook; its value may come from a host."))
     }
@@ -31,7 +31,7 @@ impl ModuleCall<'_> {
                 path.display()
             ))
             .at(self.place(arg))
-            .hint("When you know what is in it, copy it into the playbook's directory."));
+            .hint("Review its content, then copy it into the playbook's directory."));
         }
         if !self.is_foreign(arg) {
             return Ok(());
@@ -45,7 +45,7 @@ impl ModuleCall<'_> {
             return Ok(());
         }
         Err(Diagnostic::new(format!(
-            "{} isn't read: a host had a part in its name, and it is outside of the playbook",
+            "{} isn't read: part of its path came from a host, and it is outside the playbook's directory",
             path.display()
         ))
         .at(self.place(arg))
@@ -114,9 +114,12 @@ impl ModuleCall<'_> {
     pub(super) fn own_name(&self, arg: &str) -> Result<(), Diagnostic> {
         match self.args.get(arg) {
             Some(value) if value.holds_untrusted() && as_text(value).contains(['/', '\\']) => {
-                let message = format!("`{}` came from a host, and is a path", as_text(value));
+                let message = format!(
+                    "`{}` is refused: it came from a host and contains a path separator",
+                    as_text(value)
+                );
                 Err(Diagnostic::new(message).at(self.place(arg)).hint(format!(
-                    "Write the directory into the playbook: `{arg}` of `{}` can be a name only.",
+                    "Write the directory into the playbook: `{arg}` of `{}` can only be a name if it comes from a host.",
                     self.does
                 )))
             }

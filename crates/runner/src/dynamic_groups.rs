@@ -104,9 +104,7 @@ impl PlaybookRun {
         if let Some(Some(members)) = self.members.get()
             && let Err(error) = members.save()
         {
-            self.warn(&format!(
-                "the members of groups can't be remembered: {error}"
-            ));
+            self.warn(&format!("group memberships can't be saved: {error}"));
         }
     }
 }

@@ -74,7 +74,7 @@ impl FactCache {
             Ok(Json::Object(facts)) => Ok(Some(facts)),
             Ok(_) => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "it doesn't hold facts",
+                "it doesn't contain facts",
             )),
             Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
         }
@@ -183,7 +183,7 @@ impl PlaybookRun {
                 && limited.as_ref().is_none_or(|in_it| in_it.contains(&host))
             {
                 if let Err(error) = cache.clear(&host) {
-                    self.warn(&format!("facts of {host} can't be forgotten: {error}"));
+                    self.warn(&format!("cached facts of {host} can't be cleared: {error}"));
                 }
                 continue;
             }
@@ -195,9 +195,7 @@ impl PlaybookRun {
                     self.store.learned_vars(&host).add_facts(facts);
                 }
                 Ok(None) => {}
-                Err(error) => self.warn(&format!(
-                    "facts of {host} in the cache can't be read: {error}"
-                )),
+                Err(error) => self.warn(&format!("cached facts of {host} can't be read: {error}")),
             }
         }
     }

@@ -19,7 +19,8 @@ impl PlayBatch {
         };
         let permits = Arc::new(Semaphore::new(permits));
         if self.max_fail.is_some() {
-            self.run.warn("max_fail_percentage has no meaning where hosts don't wait for each other (strategy: free)");
+            self.run
+                .warn("max_fail_percentage has no effect with the strategies free and host_pinned");
         }
         let mut running = tokio::task::JoinSet::new();
         for host in self.roster.active(&self.hosts) {
@@ -42,9 +43,10 @@ impl PlayBatch {
                 Err(error) => {
                     running.shutdown().await;
                     return Err(StopReason::Fault(
-                        Diagnostic::new(format!("a host's part of the play broke down: {error}")).hint(
-                            "This is a defect of kopsrun: please report it with the run's journal.",
-                        ),
+                        Diagnostic::new(format!(
+                            "internal error while running the play on a host: {error}"
+                        ))
+                        .hint("This is a bug in kopsrun: please report it with the run record."),
                     ));
                 }
             }
@@ -63,18 +65,19 @@ impl PlayBatch {
         if bypass {
             return Err(StopReason::Fault(
                 Diagnostic::new(format!(
-                    "`{}` happens once for all hosts, which the strategies free and host_pinned can't do",
+                    "`{}` runs once for all hosts, which the strategies free and host_pinned don't support",
                     task.module
                 ))
                 .at(&task.place)
-                .hint("Put it into a play of its own."),
+                .hint("Move the task into a separate play."),
             ));
         }
         if once {
-            self.run.warn("run_once has no meaning where hosts don't wait for each other (strategy: free): the task runs on every host");
+            self.run.warn("run_once has no effect with the strategies free and host_pinned: the task runs on every host");
         }
         if fatal {
-            self.run.warn("any_errors_fatal has no meaning where hosts don't wait for each other (strategy: free)");
+            self.run
+                .warn("any_errors_fatal has no effect with the strategies free and host_pinned");
         }
         Ok(())
     }

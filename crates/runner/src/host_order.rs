@@ -57,7 +57,7 @@ pub(super) fn batches(
 
 /// `20%` of the hosts, at least one; 0 means all that are left.
 fn batch_size(size: &Value, hosts: usize) -> Result<usize, String> {
-    let wrong = || format!("`{}` is not a size of a batch", as_text(size));
+    let wrong = || format!("`{}` is not a valid batch size", as_text(size));
     if let Value::Str(text) = size
         && let Some(share) = text.text.trim().strip_suffix('%')
     {

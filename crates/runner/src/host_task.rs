@@ -350,7 +350,7 @@ impl HostTask {
                 done.result.insert("failed".to_owned(), true.into());
                 done.result
                     .entry("msg")
-                    .or_insert_with(|| "the condition of `until` never came true".into());
+                    .or_insert_with(|| "the `until` condition was never met".into());
                 return Ok(done);
             }
             self.emit_retry(self.is_no_log(templar), &done, attempts - attempt, attempts);
@@ -556,7 +556,7 @@ fn whole_number(value: &Value, what: &str, var: &InventoryVar) -> Result<u32, Di
         .filter(|count| count.is_finite())
         .ok_or_else(|| {
             Diagnostic::new(format!(
-                "`{what}` needs a number; this is {}",
+                "`{what}` must be a number, this is {}",
                 text_of(value).unwrap_or_else(|| value.repr())
             ))
             .at(&var.place)

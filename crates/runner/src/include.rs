@@ -379,7 +379,7 @@ fn check_recursion(
             .at(&task.place)
             .absent()
             .hint(format!(
-                "It was inside itself {DEPTH} times; a condition has to end the circle."
+                "It included itself {DEPTH} times. Add a condition that ends the recursion."
             )),
     ])
 }

@@ -254,7 +254,7 @@ impl HostTask {
                     as_text(&value)
                 ))
                 .at(at)
-                .hint("Wrap one item as `[item]`; make a list of a mapping with `dict2items`.")),
+                .hint("Wrap one item as `[item]`; convert a mapping to a list with `dict2items`.")),
             };
         };
         let short = lookup.rsplit('.').next().unwrap_or(lookup);

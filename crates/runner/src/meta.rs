@@ -102,7 +102,7 @@ impl PlayBatch {
             "end_host" => {
                 for host in chosen {
                     self.roster.set(host, HostState::Ended);
-                    self.note(host, "ends here");
+                    self.note(host, "play ended for this host");
                 }
             }
             "clear_facts" => {
@@ -112,7 +112,7 @@ impl PlayBatch {
                         && let Err(error) = cache.clear(host)
                     {
                         self.run
-                            .warn(&format!("facts of {host} can't be forgotten: {error}"));
+                            .warn(&format!("cached facts of {host} can't be cleared: {error}"));
                     }
                 }
             }
@@ -298,7 +298,7 @@ impl PlayBatch {
         let near = nearest(name, known.iter().map(String::as_str), 3);
         if near.is_empty() {
             fault.hint(
-                "Handlers stand in `handlers:` of the play or in handlers/main.yml of its roles.",
+                "Define handlers in `handlers:` of the play or in handlers/main.yml of its roles.",
             )
         } else {
             fault.hint(format!("Did you mean `{}`?", near.join("` or `")))

@@ -149,7 +149,7 @@ impl<'a> ModuleCall<'a> {
                     "invalid or malformed argument: '{}'",
                     as_text(&value)
                 ))
-                .hint("Arguments that a template gives come as a mapping of names to values.")
+                .hint("Templated arguments must evaluate to a mapping of names to values.")
                 .at(&whole.place));
             };
             let entries = entries
@@ -312,9 +312,9 @@ impl<'a> ModuleCall<'a> {
             .map(|path| path.display().to_string())
             .collect();
         Err(
-            Diagnostic::new(format!("`{name}` is not there on the controller"))
+            Diagnostic::new(format!("`{name}` was not found on the controller"))
                 .at(self.place(arg))
-                .hint(format!("It was looked for as {}.", listed.join(", "))),
+                .hint(format!("Paths tried: {}.", listed.join(", "))),
         )
     }
 
@@ -379,7 +379,7 @@ impl<'a> ModuleCall<'a> {
             other => {
                 return Err(self
                     .fault(format!("the connection `{other}` is not supported"))
-                    .hint("Known are `ssh` and `local`."));
+                    .hint("Supported: `ssh` and `local`."));
             }
         };
         Ok(HostTarget {
@@ -435,10 +435,8 @@ impl<'a> ModuleCall<'a> {
         let method = method.rsplit('.').next().unwrap_or_default().to_owned();
         if !matches!(method.as_str(), "sudo" | "su") {
             return Err(self
-                .fault(format!(
-                    "becoming another user by `{method}` is not supported"
-                ))
-                .hint("Known are `sudo` and `su`."));
+                .fault(format!("the become method `{method}` is not supported"))
+                .hint("Supported: `sudo` and `su`."));
         }
         let mut password = None;
         for name in [

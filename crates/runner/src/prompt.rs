@@ -136,7 +136,7 @@ impl PlaybookRun {
             let value = render(&templar, var).map_err(StopReason::Refused)?;
             let question = PromptQuestion::from_value(&value).ok_or_else(|| {
                 StopReason::Refused(
-                    Diagnostic::new("a question of `vars_prompt` is a mapping with a `name`")
+                    Diagnostic::new("a `vars_prompt` entry must be a mapping with a `name`")
                         .at(&var.place),
                 )
             })?;

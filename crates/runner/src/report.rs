@@ -222,7 +222,7 @@ fn message(done: &TaskResult, status: TaskStatus) -> Option<String> {
                 (None, _, None) if done.result.contains_key("failed_when_result") => {
                     Some("`failed_when` is true".to_owned())
                 }
-                _ => Some("it failed without saying why".to_owned()),
+                _ => Some("the task failed without a message".to_owned()),
             }
         }
     }

@@ -200,7 +200,7 @@ impl PlaybookRun {
             batches(&hosts, serial.as_ref()).map_err(|message| {
                 let place = play.serial.as_ref().map_or(&play.place, |var| &var.place);
                 StopReason::Fault(Diagnostic::new(message).at(place).hint(
-                    "`serial:` takes a number of hosts, a share as `20%`, or a list of these.",
+                    "`serial:` takes a number of hosts, a percentage such as `20%`, or a list of these.",
                 ))
             })?;
         let force = ("force_handlers", play.force_handlers.as_ref());
@@ -271,7 +271,7 @@ impl PlaybookRun {
             };
             if !names_files(&value) {
                 let fault = Diagnostic::new(format!("Invalid vars_files entry found: {}", value.repr()))
-                    .hint("An entry is the name of a file, or a list of names of which the first that is there counts.");
+                    .hint("An entry must be a file name, or a list of file names of which the first existing one is used.");
                 return Err(StopReason::Fault(fault.at(&entry.place)));
             }
             let Some(path) = task_variables::file_of_vars(&value, &[play.dir()]) else {
@@ -334,7 +334,7 @@ impl PlaybookRun {
     pub(super) fn save_facts(&self, host: &HostName) {
         let Some(cache) = &self.cache else { return };
         if let Err(error) = cache.save(host, &self.store.learned_vars(host).facts()) {
-            self.warn(&format!("facts of {host} can't be kept: {error}"));
+            self.warn(&format!("facts of {host} can't be cached: {error}"));
         }
     }
 }

@@ -242,14 +242,14 @@ fn unpack([ok, changed, unreachable, failed, skipped, rescued, ignored]: [u32; 7
 fn stop(error: MeetingError) -> StopReason {
     let fault = match &error {
         MeetingError::Locked(held) => {
-            lock_error(LockHolder::describe_holder(held)).hint("a run that died lets go after half a minute")
+            lock_error(LockHolder::describe_holder(held)).hint("the lock of a crashed run expires after 30 seconds")
         }
         MeetingError::Taken { .. } => lock_error(error.to_string()),
         MeetingError::Missing(..) => Diagnostic::new(error.to_string())
-            .hint("Shards find each other by what they run: the same playbooks, inventory, limit and tags, and the same N.")
-            .hint("Run the same command for all shards again; what is done already is found done."),
+            .hint("All shards must use the same playbooks, inventory, limit and tags, and the same N.")
+            .hint("Run the same command again for all shards. Idempotent tasks that are already done change nothing."),
         MeetingError::Left(..) => Diagnostic::new(error.to_string())
-            .hint("Its own output says more. Run the same command for all shards again when that is mended."),
+            .hint("See that shard's output for the cause. Fix it, then run the same command again for all shards."),
         _ => Diagnostic::new(error.to_string()),
     };
     StopReason::Fault(fault)

@@ -169,7 +169,7 @@ impl PlayBatch {
                 Some(Err(fault)) => self.run.broken_file(fault.at(&entry.place)),
                 // As in Ansible, which goes on without them.
                 None => self.run.warn(&format!(
-                    "none of the files of this entry of `vars_files` is there ({})",
+                    "no file of this `vars_files` entry exists ({})",
                     entry.place
                 )),
             }

@@ -98,7 +98,7 @@ fn without_ranges(name: &str, accept: impl Fn(&str, &str) -> bool) -> Option<Str
 pub fn expand(name: &str) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     if name.matches('[').count() > MAX_RANGES {
-        return Err(format!("a name has at most {MAX_RANGES} ranges"));
+        return Err(format!("a name can have at most {MAX_RANGES} ranges"));
     }
     expand_into("", name, &mut names)?;
     Ok(names)
@@ -108,7 +108,7 @@ fn expand_into(done: &str, name: &str, names: &mut Vec<String>) -> Result<(), St
     let Some((head, tail)) = name.split_once('[') else {
         names.push(format!("{done}{name}"));
         return if names.len() > MAX_HOSTS {
-            Err(format!("ranges give more than {MAX_HOSTS} hosts"))
+            Err(format!("the ranges expand to more than {MAX_HOSTS} hosts"))
         } else {
             Ok(())
         };
@@ -180,7 +180,7 @@ fn steps(range: &str) -> Result<Vec<String>, String> {
     }
     if (last - first) / step as u64 >= MAX_HOSTS as u64 {
         return Err(format!(
-            "range `[{range}]` gives more than {MAX_HOSTS} hosts"
+            "range `[{range}]` expands to more than {MAX_HOSTS} hosts"
         ));
     }
     Ok((first..=last)

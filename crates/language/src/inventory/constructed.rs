@@ -163,7 +163,7 @@ pub fn apply(
             })?;
             if let Some(strange) = key.as_ref().filter(|key| !names_groups(key)) {
                 return Err(Diagnostic::new(format!(
-                    "a key of keyed_groups gives text, a list or a dictionary, not {}",
+                    "a keyed_groups key must evaluate to text, a list or a dictionary, not {}",
                     strange.type_name()
                 ))
                 .at(&rules.place)

@@ -110,7 +110,7 @@ fn list(dir: &Path, depth: u32, files: &mut Vec<PathBuf>) -> Result<(), Diagnost
             "directories below `{}` are nested more than {MAX_DEPTH} deep",
             dir.display()
         ))
-        .hint("is there a link that leads back to its own parent?"));
+        .hint("check for a symlink that points to its own parent directory"));
     }
     let entries = std::fs::read_dir(dir).map_err(|error| unreadable(dir, &error))?;
     let mut names = Vec::new();
@@ -157,7 +157,7 @@ fn read(
     }
     let Some(entries) = root.as_map() else {
         return Err(Diagnostic::new(format!(
-            "a file of variables must be a mapping, this is {}",
+            "a variables file must be a mapping, this is {}",
             root.describe()
         ))
         .at(&root.place)

@@ -57,9 +57,9 @@ impl IniInventory<'_, '_> {
     fn line(&mut self, line: &str, at: &dyn Fn(usize) -> SourceLocation) -> Result<(), Diagnostic> {
         if line == "---" {
             return Err(
-                Diagnostic::new("`---` starts a YAML file, this is read as INI")
+                Diagnostic::new("`---` starts a YAML file, but this file is read as INI")
                     .at(&at(0))
-                    .hint("name the file with the extension .yml"),
+                    .hint("give the file the extension .yml"),
             );
         }
         if let Some(title) = section_title(line) {
@@ -119,11 +119,11 @@ impl IniInventory<'_, '_> {
         let name = line.split_once('#').map_or(line, |(name, _)| name).trim();
         if name.is_empty() || name.contains([':', ']']) || name.contains(char::is_whitespace) {
             return Err(Diagnostic::new(format!(
-                "`{line}` isn't the name of a group, as [{}:children] needs",
+                "`{line}` isn't a group name, which [{}:children] requires",
                 self.group
             ))
             .at(place)
-            .hint("one name a line, no variables; hosts go into [group]"));
+            .hint("write one group name per line, without variables; hosts go into [group]"));
         }
         if let Some(pending) = self.pending.get_mut(name) {
             pending.parents.push(self.group.clone());
@@ -160,7 +160,7 @@ impl IniInventory<'_, '_> {
 
     fn not_an_assignment(&self, line: &str, place: &SourceLocation) -> Diagnostic {
         let fault = Diagnostic::new(format!(
-            "`{line}` isn't name=value, as [{}:vars] needs",
+            "`{line}` isn't name=value, which [{}:vars] requires",
             self.group
         ))
         .at(place);
@@ -185,7 +185,7 @@ impl IniInventory<'_, '_> {
         let written = first.text.as_str();
         let (name, port) = address::split_port(written).unwrap_or((written, None));
         if name.is_empty() || (name.ends_with(':') && port.is_none()) {
-            let fault = Diagnostic::new(format!("`{written}` isn't the name of a host")).at(&place);
+            let fault = Diagnostic::new(format!("`{written}` isn't a host name")).at(&place);
             return Err(if written.ends_with(':') {
                 fault.hint(
                     "a name ends with `:` only in YAML inventories; give those the extension .yml",
@@ -200,11 +200,13 @@ impl IniInventory<'_, '_> {
         for word in variables {
             let Some((variable, value)) = word.text.split_once('=') else {
                 return Err(Diagnostic::new(format!(
-                    "`{}` isn't name=value, as variables of a host need",
+                    "`{}` isn't name=value, which host variables require",
                     word.text
                 ))
                 .at(&at(word.column))
-                .hint("one host a line; quote values that hold spaces: name='a value'"));
+                .hint(
+                    "write one host per line, and quote values that contain spaces: name='a value'",
+                ));
             };
             values.push((variable, python_literal::value(value, &at(word.column))));
         }
@@ -233,7 +235,7 @@ impl IniInventory<'_, '_> {
         let meant = host::suggestions::nearest(name, known.iter().map(|known| &**known), 3);
         let meant: Vec<&str> = meant.into_iter().filter(|meant| meant != name).collect();
         Err(if meant.is_empty() {
-            fault.hint(format!("add a section [{name}], be it empty"))
+            fault.hint(format!("add a section [{name}], even an empty one"))
         } else {
             fault.hint(format!("did you mean {}?", meant.join(" or ")))
         })

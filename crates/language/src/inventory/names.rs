@@ -13,11 +13,11 @@ pub fn check(kind: &str, name: &str) -> Result<(), Diagnostic> {
     let why = match name.chars().find(strange) {
         None if matches!(name, "." | "..") => "is a directory".to_owned(),
         None => return Ok(()),
-        Some(c) => format!("holds {c:?}"),
+        Some(c) => format!("contains {c:?}"),
     };
     Err(
-        Diagnostic::new(format!("{name:?} can't be the name of a {kind}: it {why}"))
-            .hint("Names have letters, digits, `_`, `-`, `.` and `:`."),
+        Diagnostic::new(format!("{name:?} isn't a valid {kind} name: it {why}"))
+            .hint("Names may contain letters, digits, `_`, `-`, `.` and `:`."),
     )
 }
 

@@ -85,7 +85,7 @@ fn limit_patterns(limit: &str) -> Result<Vec<String>, Diagnostic> {
         let path = Path::new(name);
         let text = std::fs::read_to_string(path).map_err(|error| {
             Diagnostic::new(format!("cannot read the limit file `{name}`: {error}"))
-                .hint("after `@` comes a file with one host or pattern a line")
+                .hint("`@` must be followed by a file with one host or pattern per line")
         })?;
         let lines = text.lines().map(|line| line.trim().to_owned());
         let before = patterns.len();
@@ -200,7 +200,7 @@ impl HostFinder<'_> {
         let near = nearest(pattern, names(), 3);
         Err(if near.is_empty() {
             let some: Vec<&str> = names().take(12).collect();
-            fault.hint(format!("the inventory knows {}", some.join(", ")))
+            fault.hint(format!("the inventory has {}", some.join(", ")))
         } else {
             fault.hint(format!("did you mean {}?", near.join(" or ")))
         })
@@ -217,8 +217,8 @@ impl NameMatcher {
             None => glob(pattern),
         };
         Regex::new(&expression).map(Self).map_err(|error| {
-            Diagnostic::new(format!("`{pattern}` isn't a legal pattern: {error}"))
-                .hint("after `~` comes a regular expression as in Python")
+            Diagnostic::new(format!("`{pattern}` isn't a valid pattern: {error}"))
+                .hint("`~` must be followed by a Python regular expression")
         })
     }
 

@@ -205,7 +205,7 @@ impl<'a> SourceReader<'a> {
                 "group `{name}` can't be written as `groups.{name}` in templates"
             ))
             .at(place)
-            .hint("names of groups should hold letters, digits and underscores only");
+            .hint("group names should contain only letters, digits and underscores");
             self.warnings.push(warning);
         }
         self.graph.add_group(name);
@@ -234,7 +234,7 @@ impl<'a> SourceReader<'a> {
                 .find(|other| self.graph.hosts.contains_key(**other));
             if let Some(other) = other {
                 let warning = Diagnostic::new(format!(
-                    "`{name}` and `{other}` both mean this machine; `{other}` is used for delegation"
+                    "`{name}` and `{other}` both refer to the controller; `{other}` is used for delegation"
                 ));
                 self.warnings.push(warning.at(place));
             }

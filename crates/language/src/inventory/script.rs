@@ -132,12 +132,12 @@ fn answer(
 ) -> Result<YamlNode, Diagnostic> {
     let failed = |why: &str| {
         Diagnostic::new(format!(
-            "the inventory {} {} failed: {why}",
+            "the inventory script {} {} failed: {why}",
             path.display(),
             args.join(" ")
         ))
         .at(&SourceLocation::file(path))
-        .hint("a file that isn't a program must not be executable and not begin with `#!`")
+        .hint("if the file is not a script, it must not be executable or begin with `#!`")
     };
     let printed = run(path, args).map_err(|why| failed(&why))?;
     if printed.trim().is_empty() {

@@ -60,7 +60,7 @@ impl InventorySettings {
         let patterns = self.ignored_patterns.iter().map(|pattern| {
             Regex::new(pattern).map_err(|error| {
                 Diagnostic::new(format!(
-                    "inventory_ignore_patterns: `{pattern}` is no regular expression: {error}"
+                    "inventory_ignore_patterns: `{pattern}` is not a valid regular expression: {error}"
                 ))
             })
         });

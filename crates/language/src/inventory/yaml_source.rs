@@ -20,7 +20,7 @@ pub fn read(reader: &mut SourceReader, root: &YamlNode) -> Result<(), Diagnostic
     };
     if let Some((key, plugin)) = root.entry("plugin") {
         return Err(Diagnostic::new(format!(
-            "the inventory plugin `{}` isn't supported; `constructed` is",
+            "the inventory plugin `{}` isn't supported (only `constructed` is)",
             plugin.as_str().unwrap_or("plugin")
         ))
         .at(&key.place)

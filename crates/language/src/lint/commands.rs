@@ -55,7 +55,7 @@ pub(super) fn module_instead(task: &Task) -> Option<String> {
     let (_, module, needed) = MODULES.iter().find(|(name, ..)| *name == program)?;
     let first = words.next().unwrap_or_default();
     (!needed.contains(&first))
-        .then(|| format!("`{program}` is run where there is a module: {module}"))
+        .then(|| format!("`{program}` is run as a command instead of a module: {module}"))
 }
 
 pub(super) fn needs_no_shell(task: &Task) -> bool {

@@ -59,20 +59,20 @@ const fn about_files(name: &'static str, level: LintLevel, advice: &'static str)
 pub(super) const SYNTAX: LintRule = about_files(
     "syntax-check",
     LintLevel::Error,
-    "neither kopsrun nor Ansible runs it as it is written",
+    "neither kopsrun nor Ansible can run this as written",
 );
 
 /// What only Ansible can do.
 pub(super) const UNSUPPORTED: LintRule = about_files(
     "unsupported",
     LintLevel::Error,
-    "Ansible runs it and kopsrun doesn't: see docs/language.md",
+    "Ansible supports this, but kopsrun does not: see docs/language.md",
 );
 
 pub(super) const UNUSED: LintRule = about_files(
     "unused-variable",
     LintLevel::Note,
-    "remove it, or correct the name where it should be used",
+    "remove the variable, or correct its name where it should be used",
 );
 
 /// All rules, by name.
@@ -80,7 +80,7 @@ pub const RULES: &[LintRule] = &[
     about_tasks(
         "command-instead-of-module",
         LintLevel::Warning,
-        "the module knows whether there is anything to do, and what changed",
+        "use the module: it is idempotent and reports what changed",
         commands::module_instead,
     ),
     about_tasks(
@@ -92,10 +92,11 @@ pub const RULES: &[LintRule] = &[
     about_tasks(
         "ignore-errors",
         LintLevel::Warning,
-        "say with failed_when which failures are none, or register the result and look at it",
+        "define failure with failed_when, or register the result and check it",
         |task| {
             let ignored = own_keyword(task, InheritedKeyword::IgnoreErrors).is_some_and(is_true);
-            (ignored && task.register.is_none()).then(|| "every failure is passed over".to_owned())
+            (ignored && task.register.is_none())
+                .then(|| "every failure of this task is ignored".to_owned())
         },
     ),
     about_tasks(
@@ -107,22 +108,22 @@ pub const RULES: &[LintRule] = &[
             let mut conditions = conditions.map(|var| var.value.to_text());
             conditions
                 .find(|text| compares_a_literal(text))
-                .map(|text| format!("`{text}` compares with a truth value"))
+                .map(|text| format!("`{text}` compares with a literal true or false"))
         },
     ),
     about_tasks(
         "name[missing]",
         LintLevel::Note,
-        "give it a name: it is what people read while it runs",
+        "name the task: the name is shown while it runs",
         |task| {
             let named = task.name.is_some() || ["meta", "include_tasks"].contains(&&*task.module);
-            (!named).then(|| format!("a task of `{}` has no name", task.action))
+            (!named).then(|| format!("a `{}` task has no name", task.action))
         },
     ),
     about_tasks(
         "no-changed-when",
         LintLevel::Warning,
-        "say with changed_when when it changes something, or with creates or removes when there is nothing to do",
+        "set changed_when, or use creates or removes to skip the command when there is nothing to do",
         |task| {
             let tells = !task.changed_when.is_empty()
                 || ["creates", "removes"]
@@ -130,7 +131,7 @@ pub const RULES: &[LintRule] = &[
                     .iter()
                     .any(Option::is_some);
             (commands::runs_one(task) && !tells && !task.handler)
-                .then(|| "the command counts as a change each time".to_owned())
+                .then(|| "the command reports a change on every run".to_owned())
         },
     ),
     about_tasks(
@@ -148,7 +149,7 @@ pub const RULES: &[LintRule] = &[
                 " is succeeded and changed",
             ];
             (!task.handler && ends.iter().any(|end| text.trim().ends_with(end)))
-                .then(|| format!("it runs when another task changed something (`{text}`)"))
+                .then(|| format!("the task runs when another task reports a change (`{text}`)"))
         },
     ),
     about_tasks(
@@ -159,18 +160,20 @@ pub const RULES: &[LintRule] = &[
             let secret = task.args.map.keys().find(|name| name.contains("password"));
             let hidden = task.frame.get(InheritedKeyword::NoLog).is_some();
             let secret = secret.filter(|_| task.looping.is_some() && !hidden)?;
-            Some(format!("a loop with `{secret}` shows its items"))
+            Some(format!(
+                "a loop with `{secret}` prints its items, which may be secret"
+            ))
         },
     ),
     about_tasks(
         "package-latest",
         LintLevel::Warning,
-        "name a version, or state: present",
+        "pin a version, or use state: present",
         |task| {
             const MANAGERS: &[&str] = &["apt", "dnf", "dnf5", "package", "pip", "yum", "zypper"];
             let latest = task.args.get("state").map(|var| var.value.to_text());
             (MANAGERS.contains(&&*task.module) && latest.as_deref() == Some("latest"))
-                .then(|| "packages are upgraded by whoever runs this next".to_owned())
+                .then(|| "with state: latest, any run may upgrade packages".to_owned())
         },
     ),
     about_tasks(
@@ -200,14 +203,17 @@ pub const RULES: &[LintRule] = &[
                 _ => false,
             };
             (makes && task.args.get("mode").is_none() && task.args.whole.is_none())
-                .then(|| "a new file gets whatever mode the host's umask leaves".to_owned())
+                .then(|| "the mode of a new file depends on the host's umask".to_owned())
         },
     ),
     about_tasks(
         "risky-shell-pipe",
         LintLevel::Warning,
-        "begin with `set -o pipefail`, and run it by bash (executable: /bin/bash)",
-        |task| pipes_unseen(task).then(|| "only the last command of the pipe can fail".to_owned()),
+        "begin with `set -o pipefail`, and run it with bash (executable: /bin/bash)",
+        |task| {
+            pipes_unseen(task)
+                .then(|| "failures are ignored in all but the last command of the pipe".to_owned())
+        },
     ),
     SYNTAX,
     UNSUPPORTED,

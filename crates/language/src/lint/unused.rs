@@ -45,7 +45,7 @@ impl DefinedNames {
         let unused = self.0.iter().filter(|(name, _)| !is_used(name));
         unused
             .map(|(name, place)| {
-                Diagnostic::new(format!("`{name}` is given a value and never used")).at(place)
+                Diagnostic::new(format!("`{name}` is defined but never used")).at(place)
             })
             .collect()
     }

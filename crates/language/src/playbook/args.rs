@@ -34,7 +34,7 @@ impl LoadContext<'_> {
                         Diagnostic::new("no module or action is named in this task")
                             .at(&node.place)
                             .hint(format!(
-                                "{} names one module, as in `command: uptime`.",
+                                "{} needs one module, as in `command: uptime`.",
                                 if cx.handlers { "A handler" } else { "A task" }
                             )),
                     );
@@ -52,7 +52,7 @@ impl LoadContext<'_> {
                         names.join(", ")
                     ))
                     .at(&second.place)
-                    .hint("Start a new task with `- ` for each."),
+                    .hint("Start a new task with `- ` for each module."),
                 );
             }
             return None;
@@ -82,7 +82,7 @@ impl LoadContext<'_> {
                 Ok(Some(found)) => return self.foreign_task(name, found, &value, draft),
                 Ok(None) => {}
                 Err(fault) => self.warnings.push(fault.hint(format!(
-                    "kopsrun's own `{name}` is used instead, which does what Ansible's does."
+                    "kopsrun's built-in `{name}` is used instead. It behaves like Ansible's."
                 ))),
             }
         }
@@ -230,7 +230,7 @@ fn arguments(
         }
         Some((_, node)) => {
             return Err(Diagnostic::new(format!(
-                "`args:` is a mapping; this is {}",
+                "`args:` must be a mapping, this is {}",
                 node.describe()
             ))
             .at(&node.place));
@@ -255,7 +255,7 @@ fn arguments(
         }
         _ => {
             return Err(Diagnostic::new(format!(
-                "arguments of `{}` are a mapping or a line; this is {}",
+                "arguments of `{}` must be a mapping or a string, this is {}",
                 spec.name,
                 value.describe()
             ))
@@ -298,7 +298,7 @@ fn line_arguments(
     let command = matches!(spec.name, "command" | "shell" | "raw" | "script");
     let found = inline_args::split(line, command).map_err(|what| {
         Diagnostic::new(format!(
-            "the line of `{}` can't be split: {what}",
+            "the inline arguments of `{}` can't be parsed: {what}",
             spec.name
         ))
         .at(&node.place)

@@ -50,7 +50,7 @@ impl LoadContext<'_> {
         if options.as_map().is_none() {
             self.faults.push(
                 Diagnostic::new(format!(
-                    "`options` is a mapping of names to what they take; this is {}",
+                    "`options` must be a mapping of names to their specifications, this is {}",
                     options.describe()
                 ))
                 .at(&options.place),

@@ -132,7 +132,7 @@ pub(super) fn defaults(node: &YamlNode) -> Result<Vec<InventoryVar>, Diagnostic>
         let templated = matches!(&var.value, Value::Str(text) if text.text.contains("{{"));
         if !templated && !matches!(var.value, Value::Dict(_)) {
             return Err(Diagnostic::new(
-                "`module_defaults` is a mapping of modules to their arguments",
+                "`module_defaults` must be a mapping of modules to their arguments",
             )
             .at(&var.place));
         }
@@ -157,7 +157,7 @@ impl LoadContext<'_> {
                 into.groups.push((format!("group/{name}"), modules));
             } else {
                 self.faults.push(
-                    Diagnostic::new(format!("there is no group of modules named {name}"))
+                    Diagnostic::new(format!("there is no action group named {name}"))
                         .at(&key.place)
                         .hint(
                             "Collections define them in their meta/runtime.yml, as action_groups.",

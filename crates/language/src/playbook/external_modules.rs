@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 /// Stands for those that are run.
 pub(super) static MODULE: ModuleSpec =
-    ModuleSpec::new("foreign", "A module that kopsrun doesn't bring.", &[]);
+    ModuleSpec::new("foreign", "A module that is not built into kopsrun.", &[]);
 
 /// Stands for those that can only be listed.
 pub(super) static LISTED: ModuleSpec =
@@ -171,7 +171,7 @@ impl LoadContext<'_> {
             (Ok(known), _) => known,
             (Err(_), None) => return Ok(None),
             (Err(why), Some(path)) => {
-                let why = format!("it is written in Python, and Ansible can't pack it: {why}");
+                let why = format!("it is written in Python, and Ansible can't package it: {why}");
                 return Err(unrunnable_module(name, path, &why, place));
             }
         };
@@ -179,7 +179,7 @@ impl LoadContext<'_> {
             return Ok(None);
         };
         if known.action {
-            let why = "a part of it is a plugin of Python that works on the controller";
+            let why = "it needs a Python action plugin on the controller";
             return Err(unrunnable_module(name, &known.path, why, place));
         }
         let module_utils = library
@@ -313,7 +313,7 @@ fn style_of(path: &Path) -> Result<ArgumentStyle, String> {
         return Err("it is written for Windows".to_owned());
     }
     if holds("<<INCLUDE_ANSIBLE_MODULE_JSON_ARGS>>") {
-        return Err("it gets its arguments in a way that ansible-core gave up".to_owned());
+        return Err("it takes its arguments in the legacy JSON_ARGS style".to_owned());
     }
     if content.iter().take(1024).any(|byte| *byte == 0) {
         return Ok(ArgumentStyle::Json);
@@ -344,6 +344,6 @@ fn imports_ansible(line: &str) -> bool {
 fn unrunnable_module(name: &str, path: &Path, why: &str, place: &SourceLocation) -> Diagnostic {
     Diagnostic::new(format!("the module `{name}` can't be run: {why}"))
         .at(place)
-        .hint(format!("It was found as {}.", path.display()))
-        .hint("Modules of Python run on the host's own Python when ansible-core is installed on this machine (`pipx install ansible-core`).")
+        .hint(format!("It was found at {}.", path.display()))
+        .hint("Python modules run with the host's Python if ansible-core is installed on the controller (`pipx install ansible-core`).")
 }

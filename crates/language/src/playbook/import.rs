@@ -77,7 +77,7 @@ impl LoadContext<'_> {
             self.faults.push(
                 Diagnostic::new(format!("circular import_tasks: {}", chain.join(" -> ")))
                     .at(place)
-                    .hint("An import always happens; use `include_tasks` with a condition that ends the circle."),
+                    .hint("Imports are unconditional. Use `include_tasks` with a condition that ends the recursion."),
             );
             return Vec::new();
         }
@@ -144,9 +144,9 @@ impl LoadContext<'_> {
             return false;
         };
         self.faults.push(
-            Diagnostic::new(format!("`{import}` can't loop"))
+            Diagnostic::new(format!("`{import}` can't be used with a loop"))
                 .at(&terms.place)
-                .hint(format!("Use `{include}`, which happens at run time.")),
+                .hint(format!("Use `{include}`, which is evaluated at run time.")),
         );
         true
     }
@@ -184,7 +184,7 @@ pub fn find_tasks(
 
 /// The fault for a file of tasks that isn't there.
 pub fn missing_file(name: &str, looked: &[PathBuf], place: &SourceLocation) -> Diagnostic {
-    let fault = Diagnostic::new(format!("the file `{name}` is not there"))
+    let fault = Diagnostic::new(format!("the file `{name}` was not found"))
         .at(place)
         .absent();
     let listed: Vec<String> = looked
@@ -207,7 +207,7 @@ pub fn missing_file(name: &str, looked: &[PathBuf], place: &SourceLocation) -> D
     } else {
         fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
     };
-    fault.hint(format!("It was looked for as {}.", listed.join(", ")))
+    fault.hint(format!("Paths tried: {}.", listed.join(", ")))
 }
 
 fn also_listen(item: TaskListItem, listen: &[InventoryVar]) -> TaskListItem {

@@ -63,7 +63,7 @@ pub(super) fn vars(node: &YamlNode) -> Result<InventoryVars, Diagnostic> {
         }
         _ => {
             return Err(Diagnostic::new(format!(
-                "variables are a mapping of names to values; this is {}",
+                "variables must be a mapping of names to values, this is {}",
                 node.describe()
             ))
             .at(&node.place));
@@ -79,7 +79,7 @@ pub(super) fn name(key: &YamlNode) -> Result<String, Diagnostic> {
         YamlNodeKind::Int(number) => Ok(number.to_string()),
         YamlNodeKind::Bool(value) => Ok(if *value { "True" } else { "False" }.to_owned()),
         _ => Err(Diagnostic::new(format!(
-            "a name was expected here; this is {}",
+            "a name was expected here, this is {}",
             key.describe()
         ))
         .at(&key.place)),
@@ -98,7 +98,7 @@ pub(super) fn identifier(node: &YamlNode, what: &str) -> Result<Arc<str>, Diagno
     valid.map(Arc::from).ok_or_else(|| {
         Diagnostic::new(format!("`{what}` needs the name of a variable"))
             .at(&node.place)
-            .hint("Names of variables have letters, digits and underscores and don't start with a digit.")
+            .hint("Variable names contain only letters, digits and underscores, and don't start with a digit.")
     })
 }
 
@@ -110,7 +110,7 @@ fn names(items: Vec<InventoryVar>, field: &str) -> Result<Vec<InventoryVar>, Dia
     {
         None => Ok(items),
         Some(wrong) => Err(Diagnostic::new(format!(
-            "`{field}` is a list of names; this is {}",
+            "`{field}` must be a list of names, this is {}",
             wrong.value.repr()
         ))
         .at(&wrong.place)),
@@ -143,7 +143,7 @@ pub(super) fn names_of_variables(node: &YamlNode) -> Result<(), Diagnostic> {
             return Err(
                 Diagnostic::new(format!("'{name}' is not a valid variable name"))
                     .at(&key.place)
-                    .hint("Names of variables have letters, digits and underscores, don't start with a digit and are no words of Python."),
+                    .hint("Variable names contain only letters, digits and underscores, don't start with a digit, and aren't Python keywords."),
             );
         }
     }
@@ -154,7 +154,7 @@ pub(super) fn names_of_variables(node: &YamlNode) -> Result<(), Diagnostic> {
 pub(super) fn one_text(node: &YamlNode, field: &str) -> Result<(), Diagnostic> {
     match node.kind {
         YamlNodeKind::Seq(_) | YamlNodeKind::Map(_) => Err(Diagnostic::new(format!(
-            "`{field}` is a text; this is {}",
+            "`{field}` must be text, this is {}",
             node.describe()
         ))
         .at(&node.place)),
@@ -223,10 +223,10 @@ fn debugger(value: &YamlNode) -> Result<(), Diagnostic> {
             "`debugger: {word}` is not supported"
         ))
         .at(&value.place)
-        .hint("Take it away: `kopsrun runs show` tells what a failed task was given.")
+        .hint("Remove it. To see the arguments of a failed task: kopsrun runs show")
         .mark_unsupported()),
         _ => Err(Diagnostic::new(format!(
-            "`debugger` takes one of {}; this is {}",
+            "`debugger` must be one of {}, this is {}",
             words.join(", "),
             value.describe()
         ))

@@ -242,7 +242,7 @@ pub fn unknown(
     let near = nearest(name, known.chain(others.iter().copied()), 3);
     if near.is_empty() {
         return fault.hint(format!(
-            "Keywords here are {}.",
+            "Valid keywords here: {}.",
             KEYWORDS
                 .iter()
                 .filter(|(_, scopes, _)| scopes & on as u8 != 0)

@@ -173,7 +173,7 @@ impl PlaybookLoader {
             && node.as_seq().is_none()
         {
             let fault = Diagnostic::new(format!(
-                "a file of tasks is a list; this is {}",
+                "a task file must be a list, this is {}",
                 node.describe()
             ));
             return Err(vec![fault.at(&node.place).absent()]);
@@ -342,8 +342,8 @@ impl<'a> LoadContext<'a> {
         layers.push(self.statics(frame));
         let result = (self.loader.settings.render)(var, &layers).map_err(|fault| {
             fault.hint(
-                "Imports are made before the first connection: only extra variables, the play's and the role's own are \
-                 known then. `include_tasks` and `include_role` see all variables.",
+                "Imports are resolved before the first connection, when only extra, play and role variables are \
+                 known. `include_tasks` and `include_role` see all variables.",
             )
         });
         self.ok(result)
@@ -415,7 +415,7 @@ pub(super) fn unreadable(path: &Path, error: &std::io::Error) -> Diagnostic {
         std::io::ErrorKind::NotFound => fault.absent(),
         std::io::ErrorKind::InvalidData => fault.hint("It isn't UTF-8 text."),
         std::io::ErrorKind::PermissionDenied => {
-            fault.hint("The user who runs kopsrun needs to be allowed to read it.")
+            fault.hint("The user who runs kopsrun needs permission to read it.")
         }
         _ => fault,
     }

@@ -14,152 +14,152 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new("name", ArgKind::Str, "Name of the host.")
                 .required()
                 .aliases(&["host", "hostname"]),
-            ArgSpec::new("groups", ArgKind::Raw, "Groups that it joins.").aliases(&["group", "groupname"]),
+            ArgSpec::new("groups", ArgKind::Raw, "Groups to add the host to.").aliases(&["group", "groupname"]),
         ],
     ),
     ModuleSpec::new(
         "assert",
-        "Fails unless conditions are true.",
+        "Fails unless all conditions are true.",
         &[
-            ArgSpec::new("that", ArgKind::Raw, "Conditions.").required(),
-            ArgSpec::new("fail_msg", ArgKind::Raw, "What to say when one is false.").aliases(&["msg"]),
-            ArgSpec::new("success_msg", ArgKind::Raw, "What to say when all are true."),
-            ArgSpec::new("quiet", ArgKind::Bool, "Say nothing of conditions that hold."),
+            ArgSpec::new("that", ArgKind::Raw, "Conditions to check.").required(),
+            ArgSpec::new("fail_msg", ArgKind::Raw, "Message to show when a condition is false.").aliases(&["msg"]),
+            ArgSpec::new("success_msg", ArgKind::Raw, "Message to show when all conditions are true."),
+            ArgSpec::new("quiet", ArgKind::Bool, "Print no details when the conditions are true."),
         ],
     ),
     ModuleSpec::new(
         "debug",
-        "Shows a text or a variable.",
+        "Prints a message or a variable.",
         &[
-            ArgSpec::new("msg", ArgKind::Raw, "The text.").default("Hello world!"),
-            ArgSpec::new("var", ArgKind::Raw, "An expression to show."),
-            ArgSpec::new("verbosity", ArgKind::Int, "Show it from this many -v on.").default("0"),
+            ArgSpec::new("msg", ArgKind::Raw, "Message to print.").default("Hello world!"),
+            ArgSpec::new("var", ArgKind::Raw, "Variable or expression to print."),
+            ArgSpec::new("verbosity", ArgKind::Int, "Print only with at least this many -v.").default("0"),
         ],
     )
     .rules(&[ArgRule::Exclusive(&["msg", "var"])]),
     ModuleSpec::new(
         "etcd_health",
-        "Looks at the etcd cluster that the host belongs to, by a linearizable read on each member; fails when it isn't well. Settings and certificates are read from the host; nothing is changed, also without check mode.",
+        "Checks the host's etcd cluster with a linearizable read on each member, and fails if it is unhealthy. Settings and certificates are read from the host. It never changes anything.",
         &[
-            ArgSpec::new("require", ArgKind::Str, "all: every member serves, nobody is a learner, no alarm. quorum: a majority serves.")
+            ArgSpec::new("require", ArgKind::Str, "all: every member is a healthy voter, and there is no alarm. quorum: enough voters are healthy for quorum.")
                 .choices(&["all", "quorum"])
                 .default("all"),
-            ArgSpec::new("wait", ArgKind::Int, "Seconds to wait until it is well.").default("0"),
+            ArgSpec::new("wait", ArgKind::Int, "Seconds to wait for the cluster to become healthy.").default("0"),
         ],
     )
     .with_return_values(ETCD),
     ModuleSpec::new(
         "etcd_member",
-        "Adds, promotes or removes a member of the etcd cluster that the host belongs to, behind the gates of replace-node: never without quorum, nobody is added while a voter is dead, an alarm is raised or another learner is there, no healthy one goes while another is dead or quorum would be lost. A leader hands over before it goes. Takes the lock of kopsrun's operations.",
+        "Adds, promotes or removes a member of the host's etcd cluster, with the safety checks of replace-node. Nothing is changed without quorum. No member is added while a voter is unhealthy, an alarm is active or another learner exists. No healthy member is removed while another is unhealthy, or if quorum would be lost. A leader transfers leadership before it is removed. Takes the cluster lock.",
         &[
-            ArgSpec::new("state", ArgKind::Str, "present: listed, a new one as a learner. promoted: a voter. absent: not listed.")
+            ArgSpec::new("state", ArgKind::Str, "present: add the member as a learner if it is missing. promoted: make it a voter. absent: remove it.")
                 .choices(&["present", "promoted", "absent"])
                 .default("present"),
-            ArgSpec::new("peer_urls", ArgKind::List, "Where the others reach it; needed to add it."),
-            ArgSpec::new("name", ArgKind::Str, "Its name, without peer_urls."),
-            ArgSpec::new("id", ArgKind::Str, "Its id, as etcdctl shows it; before the others."),
+            ArgSpec::new("peer_urls", ArgKind::List, "Peer URLs of the member. Required to add it."),
+            ArgSpec::new("name", ArgKind::Str, "Member name. Used only if neither id nor peer_urls is given."),
+            ArgSpec::new("id", ArgKind::Str, "Member ID, as etcdctl shows it. Takes precedence over name and peer_urls."),
         ],
     )
     .rules(&[ArgRule::OneOf(&["id", "name", "peer_urls"])])
     .with_return_values(ETCD),
     ModuleSpec::new(
         "etcd_snapshot",
-        "Takes a snapshot of the etcd cluster that the host belongs to into a backup set of its own on the controller: from the healthy follower that has applied most, read back page by page before it gets its name. Each run makes one.",
+        "Saves a snapshot of the host's etcd cluster as a new backup set on the controller. It is taken from the most up-to-date healthy follower, and checked page by page before it gets its final name. Every run creates a new set.",
         &[
-            ArgSpec::new("dest", ArgKind::Path, "Directory of the controller for backup sets; relative to the playbook.").required(),
-            ArgSpec::new("without_quorum", ArgKind::Bool, "Also when quorum is lost and the last writes may be missing.").default("no"),
+            ArgSpec::new("dest", ArgKind::Path, "Directory for backup sets on the controller, relative to the playbook.").required(),
+            ArgSpec::new("without_quorum", ArgKind::Bool, "Take the snapshot even if quorum is lost. The latest writes may be missing.").default("no"),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("member", "From whom it is."),
-        ReturnSpec::new("set, dest, path", "Name of the set, its directory and the file."),
-        ReturnSpec::new("size, sha256, revision, key_count", "What was read back."),
+        ReturnSpec::new("member", "The member that the snapshot was taken from."),
+        ReturnSpec::new("set, dest, path", "Name of the backup set, its directory, and the snapshot file."),
+        ReturnSpec::new("size, sha256, revision, key_count", "Values read from the saved snapshot."),
     ]),
     ModuleSpec::new(
         "fail",
-        "Fails.",
-        &[ArgSpec::new("msg", ArgKind::Raw, "Why.").default("Failed as requested from task")],
+        "Fails with a message.",
+        &[ArgSpec::new("msg", ArgKind::Raw, "The failure message.").default("Failed as requested from task")],
     ),
     ModuleSpec::new(
         "gather_facts",
         "Gathers facts, as a play does at its start.",
         &[
-            ArgSpec::new("gather_subset", ArgKind::List, "Which facts, as for setup."),
-            ArgSpec::new("gather_timeout", ArgKind::Int, "As for setup: no effect."),
+            ArgSpec::new("gather_subset", ArgKind::List, "Subsets of facts to gather, as for setup."),
+            ArgSpec::new("gather_timeout", ArgKind::Int, "Has no effect, as for setup."),
             ArgSpec::new(
                 "filter",
                 ArgKind::List,
-                "Only facts whose names fit one of these patterns.",
+                "Only facts whose names match one of these patterns.",
             ),
             ArgSpec::new(
                 "fact_path",
                 ArgKind::Path,
-                "Where the administrator's own facts are.",
+                "Directory with custom local facts.",
             ),
             ArgSpec::new(
                 "parallel",
                 ArgKind::Bool,
-                "Has no effect: there is one fact module.",
+                "Has no effect: there is only one fact module.",
             ),
         ],
     ),
     ModuleSpec::new(
         "fetch",
-        "Copies a file of the host to the controller. It is skipped in check mode.",
+        "Copies a file from the host to the controller. It is skipped in check mode.",
         &[
-            ArgSpec::new("src", ArgKind::Path, "File of the host.").required(),
+            ArgSpec::new("src", ArgKind::Path, "File on the host.").required(),
             ArgSpec::new(
                 "dest",
                 ArgKind::Path,
-                "Directory of the controller; the file goes below HOST/path/of/src.",
+                "Directory on the controller. The file is saved below it as HOST/path/of/src.",
             )
             .required(),
             ArgSpec::new(
                 "flat",
                 ArgKind::Bool,
-                "dest is the file itself, or with a slash at its end the directory.",
+                "Save the file as dest, or directly in dest if that ends with a slash.",
             )
             .default("no"),
             ArgSpec::new(
                 "fail_on_missing",
                 ArgKind::Bool,
-                "Fail when the file isn't there.",
+                "Fail if the file does not exist.",
             )
             .default("yes"),
             ArgSpec::new(
                 "validate_checksum",
                 ArgKind::Bool,
-                "Compare what arrived with what was sent.",
+                "Compare the checksums of the source and the copy.",
             )
             .default("yes"),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("dest, checksum, md5sum", "The file here, and the hashes of its content."),
-        ReturnSpec::new("remote_checksum", "What the host said of it, where it is new here."),
-        ReturnSpec::new("file", "The host's file, where nothing had to be done or it isn't there."),
+        ReturnSpec::new("dest, checksum, md5sum", "The file on the controller, and its checksums."),
+        ReturnSpec::new("remote_checksum", "The checksum that the host reported, if the copy changed."),
+        ReturnSpec::new("file", "The path on the host, if nothing changed or the file is missing."),
     ]),
     ModuleSpec::new(
         "group_by",
-        "Puts hosts into groups by a name that is rendered on each.",
+        "Adds each host to a group whose name is rendered for that host.",
         &[
             ArgSpec::new("key", ArgKind::Str, "Name of the group.").required(),
             ArgSpec::new(
                 "parents",
                 ArgKind::List,
-                "Groups that the group becomes a child of.",
+                "Parent groups of the group.",
             )
             .default("all"),
         ],
     ),
     ModuleSpec::new(
         "import_role",
-        "Puts the tasks of a role here while the playbook is read.",
+        "Imports the tasks of a role when the playbook is parsed.",
         ROLE_ARGS,
     ),
     ModuleSpec::new(
         "import_tasks",
-        "Puts the tasks of a file here while the playbook is read.",
+        "Imports the tasks of a file when the playbook is parsed.",
         &[ArgSpec::new("file", ArgKind::Str, "The file.")],
     )
     .free_form(),
@@ -169,86 +169,86 @@ static ACTIONS: &[ModuleSpec] = &[
         "Runs the tasks of a file.",
         &[
             ArgSpec::new("file", ArgKind::Str, "The file."),
-            ArgSpec::new("apply", ArgKind::Dict, "Keywords for the tasks."),
+            ArgSpec::new("apply", ArgKind::Dict, "Keywords to apply to the included tasks."),
         ],
     )
     .free_form(),
     ModuleSpec::new(
         "include_vars",
-        "Reads variables from files of the controller.",
+        "Reads variables from files on the controller.",
         &[
             ArgSpec::new("file", ArgKind::Path, "The file."),
             ArgSpec::new("dir", ArgKind::Path, "A directory of files."),
-            ArgSpec::new("name", ArgKind::Str, "A variable that holds them all."),
+            ArgSpec::new("name", ArgKind::Str, "Store all loaded variables under this name."),
             ArgSpec::new(
                 "hash_behaviour",
                 ArgKind::Str,
-                "Mappings replace what is there, or are merged into it.",
+                "Whether mappings replace existing ones or are merged into them.",
             )
             .choices(&["replace", "merge"]),
-            ArgSpec::new("depth", ArgKind::Int, "How many levels of the directory; 0: all.").default("0"),
+            ArgSpec::new("depth", ArgKind::Int, "Directory levels to read. 0 reads all.").default("0"),
             ArgSpec::new(
                 "files_matching",
                 ArgKind::Str,
-                "A regular expression for names of files.",
+                "Read only files whose names match this regular expression.",
             ),
-            ArgSpec::new("ignore_files", ArgKind::List, "Names of files to leave out."),
-            ArgSpec::new("extensions", ArgKind::List, "Extensions of files.").default("json,yaml,yml"),
+            ArgSpec::new("ignore_files", ArgKind::List, "File names to skip."),
+            ArgSpec::new("extensions", ArgKind::List, "File extensions to read.").default("json,yaml,yml"),
             ArgSpec::new(
                 "ignore_unknown_extensions",
                 ArgKind::Bool,
-                "Leave other files out instead of failing.",
+                "Skip files with other extensions instead of failing.",
             ),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("ansible_facts", "The variables."),
-        ReturnSpec::new("ansible_included_var_files", "The files."),
+        ReturnSpec::new("ansible_facts", "The loaded variables."),
+        ReturnSpec::new("ansible_included_var_files", "The files that were read."),
     ])
     .free_form(),
-    ModuleSpec::new("meta", "Tells the runner something.", &[]).free_form(),
+    ModuleSpec::new("meta", "Controls the run, for example with flush_handlers or end_play.", &[]).free_form(),
     ModuleSpec::new(
         "pause",
-        "Waits.",
+        "Pauses for a time, or until the operator answers a prompt.",
         &[
-            ArgSpec::new("seconds", ArgKind::Raw, "For so many seconds."),
-            ArgSpec::new("minutes", ArgKind::Raw, "For so many minutes."),
-            ArgSpec::new("prompt", ArgKind::Raw, "For an answer of the operator."),
+            ArgSpec::new("seconds", ArgKind::Raw, "Seconds to pause."),
+            ArgSpec::new("minutes", ArgKind::Raw, "Minutes to pause."),
+            ArgSpec::new("prompt", ArgKind::Raw, "Prompt to show to the operator."),
             ArgSpec::new("echo", ArgKind::Bool, "Show what is typed.").default("yes"),
         ],
     )
     .with_return_values(&[
         ReturnSpec::new(
             "start, stop, delta",
-            "When it waited, and for how many seconds.",
+            "Start and end of the pause, and its length in seconds.",
         ),
-        ReturnSpec::new("stdout", "That it waited, and for how long."),
-        ReturnSpec::new("user_input", "What was typed, with prompt."),
-        ReturnSpec::new("echo", "As given."),
+        ReturnSpec::new("stdout", "A message with the length of the pause."),
+        ReturnSpec::new("user_input", "The answer to the prompt."),
+        ReturnSpec::new("echo", "The value of the argument."),
     ]),
     ModuleSpec::new(
         "raw",
         "Runs a command line without an agent.",
-        &[ArgSpec::new("executable", ArgKind::Str, "The shell.")],
+        &[ArgSpec::new("executable", ArgKind::Str, "Shell that runs the command.")],
     )
     .free_form(),
     ModuleSpec::new(
         "reboot",
-        "Restarts the host and waits until it is back.",
+        "Reboots the host and waits until it is back.",
         &[
             ArgSpec::new(
                 "boot_time_command",
                 ArgKind::Str,
-                "Prints something that each boot changes.",
+                "Command whose output changes with every boot.",
             )
             .default("cat /proc/sys/kernel/random/boot_id"),
             ArgSpec::new(
                 "connect_timeout",
                 ArgKind::Raw,
-                "Seconds for one attempt to reach the host.",
+                "Timeout of one connection attempt, in seconds.",
             )
             .aliases(&["connect_timeout_sec"]),
-            ArgSpec::new("msg", ArgKind::Str, "What users of the host are told.")
+            ArgSpec::new("msg", ArgKind::Str, "Message for users who are logged in to the host.")
                 .default("Reboot initiated by Ansible"),
             ArgSpec::new(
                 "post_reboot_delay",
@@ -260,52 +260,52 @@ static ACTIONS: &[ModuleSpec] = &[
             ArgSpec::new(
                 "pre_reboot_delay",
                 ArgKind::Raw,
-                "Seconds before the restart, in whole minutes.",
+                "Seconds to wait before the reboot, rounded down to whole minutes.",
             )
             .aliases(&["pre_reboot_delay_sec"])
             .default("0"),
             ArgSpec::new(
                 "reboot_command",
                 ArgKind::Str,
-                "Restarts the host, instead of shutdown.",
+                "Command that reboots the host, instead of shutdown.",
             ),
             ArgSpec::new(
                 "reboot_timeout",
                 ArgKind::Raw,
-                "Seconds that each wait may take.",
+                "Timeout in seconds, applied separately to the reboot and to test_command.",
             )
             .aliases(&["reboot_timeout_sec"])
             .default("600"),
-            ArgSpec::new("search_paths", ArgKind::List, "Where shutdown is looked for.")
+            ArgSpec::new("search_paths", ArgKind::List, "Directories to search for shutdown.")
                 .default("/sbin,/bin,/usr/sbin,/usr/bin,/usr/local/sbin"),
             ArgSpec::new(
                 "test_command",
                 ArgKind::Str,
-                "Has to succeed before the host counts as back.",
+                "Command that must succeed before the host counts as back.",
             )
             .default("whoami"),
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("rebooted", "Whether it did."),
-        ReturnSpec::new("elapsed", "Seconds that it took."),
+        ReturnSpec::new("rebooted", "Whether the host was rebooted."),
+        ReturnSpec::new("elapsed", "Elapsed time in seconds."),
     ]),
     ModuleSpec::new(
         "set_fact",
-        "Sets variables of the host.",
+        "Sets host variables.",
         &[ArgSpec::new(
             "cacheable",
             ArgKind::Bool,
-            "Keep them in the cache of facts.",
+            "Also store the variables in the fact cache.",
         )],
     ),
     ModuleSpec::new(
         "set_stats",
-        "Sets figures of the run.",
+        "Sets custom statistics for the run.",
         &[
             ArgSpec::new("data", ArgKind::Raw, "Names and values."),
-            ArgSpec::new("per_host", ArgKind::Raw, "For each host, not for the run.").default("no"),
-            ArgSpec::new("aggregate", ArgKind::Raw, "Add to what is there.").default("yes"),
+            ArgSpec::new("per_host", ArgKind::Raw, "Keep the statistics per host instead of for the whole run.").default("no"),
+            ArgSpec::new("aggregate", ArgKind::Raw, "Add to the existing values instead of replacing them.").default("yes"),
         ],
     ),
     super::synchronize::SPEC,
@@ -313,11 +313,11 @@ static ACTIONS: &[ModuleSpec] = &[
         "validate_argument_spec",
         "Checks the arguments of a role.",
         &[
-            ArgSpec::new("argument_spec", ArgKind::Dict, "What it takes.").required(),
+            ArgSpec::new("argument_spec", ArgKind::Dict, "Specification of the arguments.").required(),
             ArgSpec::new(
                 "provided_arguments",
                 ArgKind::Dict,
-                "Values beside the variables.",
+                "Arguments to validate in addition to the variables.",
             ),
             ArgSpec::new(
                 "validate_args_context",
@@ -327,67 +327,75 @@ static ACTIONS: &[ModuleSpec] = &[
         ],
     )
     .with_return_values(&[
-        ReturnSpec::new("argument_errors", "What is wrong."),
+        ReturnSpec::new("argument_errors", "The validation errors."),
         ReturnSpec::new("argument_spec_data", "The specification."),
-        ReturnSpec::new("validate_args_context", "As given."),
+        ReturnSpec::new("validate_args_context", "The value of the argument."),
     ]),
     ModuleSpec::new(
         "wait_for_connection",
-        "Waits until the host can be worked on.",
+        "Waits until the host is reachable and can run tasks.",
         &[
-            ArgSpec::new("connect_timeout", ArgKind::Int, "Seconds for one attempt.").default("5"),
+            ArgSpec::new("connect_timeout", ArgKind::Int, "Timeout of one connection attempt, in seconds.").default("5"),
             ArgSpec::new("delay", ArgKind::Int, "Seconds before the first attempt.").default("0"),
             ArgSpec::new("sleep", ArgKind::Int, "Seconds between attempts.").default("1"),
-            ArgSpec::new("timeout", ArgKind::Int, "Seconds in all.").default("600"),
+            ArgSpec::new("timeout", ArgKind::Int, "Total timeout in seconds.").default("600"),
         ],
     )
-    .with_return_values(&[ReturnSpec::new("elapsed", "Seconds that it took.")]),
+    .with_return_values(&[ReturnSpec::new("elapsed", "Elapsed time in seconds.")]),
 ];
 
 const ETCD: &[ReturnSpec] = &[
     ReturnSpec::new(
         "members",
-        "Each with id, name, peer_urls, client_urls, learner, health (healthy, learning, unstarted, sick with reason) and status.",
+        "Each with id, name, peer_urls, client_urls, learner, health (`healthy`, `learning`, `unstarted`, or `sick` with a reason) and status.",
     ),
     ReturnSpec::new(
         "leader",
         "Name of the leader on which the healthy members agree.",
     ),
     ReturnSpec::new("voters", "total, healthy, learners, quorum, tolerance."),
-    ReturnSpec::new("alarms, cluster_id", "As etcd says."),
-    ReturnSpec::new("id", "Of the member that was changed."),
+    ReturnSpec::new("alarms, cluster_id", "As reported by etcd."),
+    ReturnSpec::new("id", "ID of the member that was changed."),
 ];
 
 const ROLE_ARGS: &[ArgSpec] = &[
-    ArgSpec::new("name", ArgKind::Str, "The role.")
+    ArgSpec::new("name", ArgKind::Str, "Name of the role.")
         .required()
         .aliases(&["role"]),
     ArgSpec::new(
         "tasks_from",
         ArgKind::Str,
-        "A file of its tasks instead of main.",
+        "File to load from the role's tasks/ instead of main.",
     ),
     ArgSpec::new(
         "vars_from",
         ArgKind::Str,
-        "A file of its vars instead of main.",
+        "File to load from the role's vars/ instead of main.",
     ),
     ArgSpec::new(
         "defaults_from",
         ArgKind::Str,
-        "A file of its defaults instead of main.",
+        "File to load from the role's defaults/ instead of main.",
     ),
     ArgSpec::new(
         "handlers_from",
         ArgKind::Str,
-        "A file of its handlers instead of main.",
+        "File to load from the role's handlers/ instead of main.",
     ),
-    ArgSpec::new("apply", ArgKind::Dict, "Keywords for the tasks."),
-    ArgSpec::new("public", ArgKind::Bool, "The play sees its variables."),
+    ArgSpec::new(
+        "apply",
+        ArgKind::Dict,
+        "Keywords to apply to the included tasks.",
+    ),
+    ArgSpec::new(
+        "public",
+        ArgKind::Bool,
+        "Expose the role's variables to the play.",
+    ),
     ArgSpec::new(
         "allow_duplicates",
         ArgKind::Bool,
-        "Run it again although it has run.",
+        "Run the role again even if it has already run.",
     ),
     ArgSpec::new(
         "rolespec_validate",
@@ -398,7 +406,7 @@ const ROLE_ARGS: &[ArgSpec] = &[
 
 /// Stands for a module whose name is a template (`action: "{{ ansible_pkg_mgr }} name=vim"`).
 pub(super) static TEMPLATED: ModuleSpec =
-    ModuleSpec::new("templated", "The module that the rendered name means.", &[]).free_form();
+    ModuleSpec::new("templated", "A module whose name is a template.", &[]).free_form();
 
 /// The module or action that a rendered name means, by its short name.
 pub fn module_of(name: &str) -> Option<&'static str> {
@@ -440,15 +448,15 @@ pub(super) const META: &[&str] = &[
 pub(super) const REFUSED: &[(&str, &str)] = &[
     (
         "acl",
-        "Access control lists are not modelled; `command: setfacl …` sets them.",
+        "Access control lists are not supported; use `command: setfacl …`.",
     ),
     (
         "expect",
-        "Answers to prompts can't be checked or repeated; give them by `stdin` of `command`, or use options for unattended use.",
+        "Answers to prompts can't be checked or repeated; pass them with `stdin` of `command`, or use non-interactive options.",
     ),
     (
         "firewalld",
-        "It needs the Python library of firewalld; `command: firewall-cmd …` or the module `iptables` does the same.",
+        "It needs firewalld's Python library; use `command: firewall-cmd …` or the module `iptables`.",
     ),
     (
         "git",
@@ -456,35 +464,35 @@ pub(super) const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "interfaces_file",
-        "Its format belongs to ifupdown alone; write files with `template`.",
+        "Only ifupdown uses this format; write the files with `template`.",
     ),
     (
         "lvol",
-        "Volumes that hold data are not changed by a play; use `command: lvcreate …`.",
+        "kopsrun has no module that changes data volumes; use `command: lvcreate …`.",
     ),
     (
         "npm",
-        "Packages of npm are no part of a cluster; use `command: npm …`.",
+        "A cluster needs no npm packages; use `command: npm …`.",
     ),
     (
         "redhat_subscription",
-        "Registering needs Red Hat's servers, so it can't be proven; use `command: subscription-manager register …`.",
+        "Registering needs Red Hat's servers, so it can't be tested; use `command: subscription-manager register …`.",
     ),
     (
         "rhsm_repository",
-        "It needs a registered host, so it can't be proven; use `command: subscription-manager repos …`.",
+        "It needs a registered host, so it can't be tested; use `command: subscription-manager repos …`.",
     ),
     (
         "seboolean",
-        "It needs the Python libraries of SELinux; use `command: setsebool -P …`.",
+        "It needs SELinux's Python libraries; use `command: setsebool -P …`.",
     ),
     (
         "ufw",
-        "Its rules fight with those of Kubernetes; use the module `iptables`.",
+        "Its rules conflict with those of Kubernetes; use the module `iptables`.",
     ),
     (
         "xattr",
-        "Extended attributes are not modelled; use `command: setfattr …`.",
+        "Extended attributes are not supported; use `command: setfattr …`.",
     ),
     (
         "zypper",
@@ -559,7 +567,7 @@ pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
     let short = name.rsplit('.').next().unwrap_or(name);
     let near = nearest(short, names(), 3);
     if near.is_empty() {
-        fault.hint("It is neither one that kopsrun brings (`kopsrun doc -l`), nor in a library/ or collection on this machine; Ansible's own are found when ansible-core is installed here.")
+        fault.hint("It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller.")
     } else {
         fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
     }

@@ -60,7 +60,7 @@ impl LoadContext<'_> {
         let Some(entries) = node.as_seq() else {
             self.faults.push(
                 Diagnostic::new(format!(
-                    "a playbook is a list of plays; this is {}",
+                    "a playbook must be a list of plays, this is {}",
                     node.describe()
                 ))
                 .at(&node.place)
@@ -136,10 +136,10 @@ impl LoadContext<'_> {
         };
         if !path.is_file() {
             self.faults.push(
-                Diagnostic::new(format!("the playbook `{name}` is not there"))
+                Diagnostic::new(format!("the playbook `{name}` was not found"))
                     .absent()
                     .at(&target.place)
-                    .hint(format!("It was looked for as {}.", path.display())),
+                    .hint(format!("Paths tried: {}.", path.display())),
             );
             return Vec::new();
         }
@@ -156,9 +156,12 @@ impl LoadContext<'_> {
     fn play(&mut self, node: &YamlNode, file: &Arc<Path>, outer: &Keywords) -> Option<Play> {
         let Some(entries) = node.as_map() else {
             self.faults.push(
-                Diagnostic::new(format!("a play is a mapping; this is {}", node.describe()))
-                    .at(&node.place)
-                    .hint("A play looks like `- hosts: all` with `tasks:` or `roles:` below."),
+                Diagnostic::new(format!(
+                    "a play must be a mapping, this is {}",
+                    node.describe()
+                ))
+                .at(&node.place)
+                .hint("A play looks like `- hosts: all` with `tasks:` or `roles:` below."),
             );
             return None;
         };
@@ -312,7 +315,7 @@ impl LoadContext<'_> {
                         match inner {
                             TaskListItem::Task(task) => handlers.push(Arc::clone(task)),
                             TaskListItem::Block(inner) => self.faults.push(
-                                Diagnostic::new("a block of handlers can't hold another block")
+                                Diagnostic::new("a block of handlers can't contain another block")
                                     .at(&inner.place)
                                     .hint("Put its `when` and other keywords on the handlers."),
                             ),
@@ -333,11 +336,11 @@ impl LoadContext<'_> {
         };
         let name = key.as_str().unwrap_or_default();
         if !nearest(name, ["hosts"], 1).is_empty() || name == "host" {
-            return fault.hint(format!("Did you mean `hosts` where `{name}` stands?"));
+            return fault.hint(format!("Did you mean `hosts` instead of `{name}`?"));
         }
         if node.get("name").is_some() || super::modules::is_module_name(name) {
             return fault.hint(
-                "This looks like a task. A playbook is a list of plays; tasks go below `tasks:` of one.",
+                "This looks like a task. A playbook is a list of plays; tasks go below a play's `tasks:`.",
             );
         }
         fault.hint("Say which hosts the play is for, as in `hosts: all`.")
@@ -359,14 +362,14 @@ impl LoadContext<'_> {
             self.faults.push(
                 Diagnostic::new("the strategy `debug` is not supported")
                     .at(&given.place)
-                    .hint("It asks at a terminal what to do about each failure; `kopsrun runs show` tells what a failed task was given."),
+                    .hint("kopsrun has no interactive debugger. To see the arguments of a failed task: kopsrun runs show"),
             );
         } else if keyword == "strategy" && self.loader.settings.listing {
             // Ansible looks for the plugin when the play runs.
         } else if !choices.contains(&short) {
             let mut fault = Diagnostic::new(format!("`{name}` is not a {keyword}"))
                 .at(&given.place)
-                .hint(format!("Known are {}.", choices.join(", ")));
+                .hint(format!("Known: {}.", choices.join(", ")));
             fault.cause = match keyword {
                 "order" => DiagnosticCause::Choice,
                 _ => DiagnosticCause::Absent,
@@ -397,7 +400,7 @@ fn hosts_value(names: &[InventoryVar], node: &YamlNode) -> Result<InventoryVar, 
     for name in names {
         let Value::Str(word) = &name.value else {
             return Err(
-                Diagnostic::new("`hosts:` is a pattern or a list of patterns").at(&name.place),
+                Diagnostic::new("`hosts:` must be a pattern or a list of patterns").at(&name.place),
             );
         };
         words.push(word.text.to_string());
@@ -430,14 +433,12 @@ fn prompts(node: &YamlNode) -> Result<Vec<InventoryVar>, Diagnostic> {
                 return Err(
                     Diagnostic::new(format!("`{name}` is not a setting of `vars_prompt`"))
                         .at(&key.place)
-                        .hint(format!("Known are {}.", PROMPT.join(", "))),
+                        .hint(format!("Known: {}.", PROMPT.join(", "))),
                 );
             }
         }
         if question.get("name").is_none() {
-            return Err(
-                Diagnostic::new("a question of `vars_prompt` needs a `name`").at(&question.place),
-            );
+            return Err(Diagnostic::new("a `vars_prompt` entry needs a `name`").at(&question.place));
         }
     }
     list(node)

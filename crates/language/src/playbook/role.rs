@@ -43,8 +43,11 @@ impl LoadContext<'_> {
         };
         let Some(entries) = node.as_seq() else {
             self.faults.push(
-                Diagnostic::new(format!("`roles:` is a list; this is {}", node.describe()))
-                    .at(&node.place),
+                Diagnostic::new(format!(
+                    "`roles:` must be a list, this is {}",
+                    node.describe()
+                ))
+                .at(&node.place),
             );
             return Vec::new();
         };
@@ -102,10 +105,11 @@ impl LoadContext<'_> {
         }
         let name = ["role", "name"].into_iter().find_map(|key| node.get(key));
         let (Some(entries), Some(name)) = (node.as_map(), name) else {
-            let fault = Diagnostic::new("an entry of `roles:` is a name or a mapping with `role:`")
-                .at(&node.place);
+            let fault =
+                Diagnostic::new("an entry of `roles:` must be a name or a mapping with `role:`")
+                    .at(&node.place);
             self.faults.push(if node.get("src").is_some() {
-                fault.hint("Roles of Galaxy (`src:`) are not installed by kopsrun; put them beside the playbook.")
+                fault.hint("kopsrun does not install Galaxy roles (`src:`). Put them next to the playbook.")
             } else {
                 fault
             });
@@ -170,7 +174,7 @@ impl LoadContext<'_> {
         self.faults.push(
             Diagnostic::new(format!("circular use of roles: {}", chain.join(" -> ")))
                 .at(place)
-                .hint("A role can't need itself, not even through others."),
+                .hint("A role can't depend on itself, not even through others."),
         );
         true
     }
@@ -378,7 +382,7 @@ impl LoadContext<'_> {
             let wanted = from.unwrap_or_default();
             let mut fault = Diagnostic::new(format!("the role has no {folder}/{wanted}"))
                 .at(place)
-                .hint(format!("It was looked for in {}.", base.display()));
+                .hint(format!("Searched in: {}.", base.display()));
             let near = nearest(wanted, near.iter().map(String::as_str), 3);
             if !near.is_empty() {
                 fault = fault.hint(format!("Did you mean `{}`?", near.join("` or `")));
@@ -399,7 +403,7 @@ impl LoadContext<'_> {
                 Some((YamlNodeKind::Seq(items), _)) => needs.extend(items.iter().cloned()),
                 Some((_, node)) => self.faults.push(
                     Diagnostic::new(format!(
-                        "`dependencies` is a list; this is {}",
+                        "`dependencies` must be a list, this is {}",
                         node.describe()
                     ))
                     .at(&node.place),
@@ -454,7 +458,7 @@ impl LoadContext<'_> {
                 collection: None,
             });
         }
-        let mut fault = Diagnostic::new(format!("the role `{name}` is not there")).absent();
+        let mut fault = Diagnostic::new(format!("the role `{name}` was not found")).absent();
         let known: Vec<String> = places[..places.len() - 1]
             .iter()
             .flat_map(|place| names_in(place))
@@ -467,7 +471,7 @@ impl LoadContext<'_> {
             .iter()
             .map(|place| place.display().to_string())
             .collect();
-        Err(fault.hint(format!("It was looked for in {}.", listed.join(", "))))
+        Err(fault.hint(format!("Searched in: {}.", listed.join(", "))))
     }
 
     /// The directory of the playbook file that the play stands in.

@@ -18,7 +18,7 @@ pub fn schema() -> Value {
     definitions.insert("tasks".to_owned(), tasks);
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
-        "title": "Playbook or file of tasks, with the modules that kopsrun brings",
+        "title": "Playbook or task file, with kopsrun's built-in modules",
         "type": "array",
         "items": {
             "if": { "anyOf": [{ "required": ["hosts"] }, { "required": ["import_playbook"] }] },

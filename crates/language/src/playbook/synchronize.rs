@@ -7,39 +7,39 @@ use serde_json::{Map, Value};
 /// The module as playbooks write it.
 pub(super) const SPEC: ModuleSpec = ModuleSpec::new(
     "synchronize",
-    "Brings a directory of the host (or, with mode pull, of the controller) to what another one holds, as rsync does, but over the connection of the play: rsync is needed on neither side.",
+    "Synchronises a directory to the host (or, with mode pull, from the host) as rsync does. It uses the play's connection, so neither side needs rsync.",
     ARGS,
 )
 .rules(&[Between::OneOf(&["src"]), Between::OneOf(&["dest"])])
 .unsupported_args(LEFT_OUT)
 .with_return_values(&[
     ReturnSpec::new("msg, stdout_lines", "What changed, itemized as rsync does with --out-format='%i %n%L'."),
-    ReturnSpec::new("rc", "0; of a failure that rsync has a code for, that code."),
+    ReturnSpec::new("rc", "0, or rsync's exit code for the failure if it has one."),
 ]);
 
 const ARGS: &[ArgSpec] = &[
-    ArgSpec::new("src", ArgKind::Path, "What is carried over; with a slash at its end what is in it.").required(),
-    ArgSpec::new("dest", ArgKind::Path, "Where it goes.").required(),
+    ArgSpec::new("src", ArgKind::Path, "Source path. With a trailing slash, only the directory's contents are copied.").required(),
+    ArgSpec::new("dest", ArgKind::Path, "Destination path.").required(),
     ArgSpec::new("mode", ArgKind::Str, "push: src is on the controller or on the host that the task is delegated to, dest on the host. pull: the other way round.")
         .choices(&["push", "pull"])
         .default("push"),
-    ArgSpec::new("archive", ArgKind::Bool, "All of recursive, links, perms, times, owner and group, as far as they aren't said.").default("yes"),
-    ArgSpec::new("recursive", ArgKind::Bool, "Also what is in directories."),
-    ArgSpec::new("links", ArgKind::Bool, "Links as links."),
-    ArgSpec::new("perms", ArgKind::Bool, "Modes as at the source."),
-    ArgSpec::new("times", ArgKind::Bool, "Times of modification as at the source; without them every file is sent again."),
-    ArgSpec::new("owner", ArgKind::Bool, "Owners as at the source, by name, where root writes."),
-    ArgSpec::new("group", ArgKind::Bool, "Groups as at the source, by name."),
-    ArgSpec::new("dirs", ArgKind::Bool, "Directories without what is in them.").default("no"),
-    ArgSpec::new("copy_links", ArgKind::Bool, "What links lead to, in their place.").default("no"),
+    ArgSpec::new("archive", ArgKind::Bool, "Turn on recursive, links, perms, times, owner and group, unless they are set explicitly.").default("yes"),
+    ArgSpec::new("recursive", ArgKind::Bool, "Recurse into directories."),
+    ArgSpec::new("links", ArgKind::Bool, "Copy symlinks as symlinks."),
+    ArgSpec::new("perms", ArgKind::Bool, "Preserve permissions."),
+    ArgSpec::new("times", ArgKind::Bool, "Preserve modification times. Without them, every run sends every file again."),
+    ArgSpec::new("owner", ArgKind::Bool, "Preserve owners, by name. Needs root at the destination."),
+    ArgSpec::new("group", ArgKind::Bool, "Preserve groups, by name."),
+    ArgSpec::new("dirs", ArgKind::Bool, "Copy directories without their contents.").default("no"),
+    ArgSpec::new("copy_links", ArgKind::Bool, "Copy the targets of symlinks instead of the symlinks.").default("no"),
     ArgSpec::new("checksum", ArgKind::Bool, "Compare content, not size and time.").default("no"),
-    ArgSpec::new("existing_only", ArgKind::Bool, "Make nothing that isn't there.").default("no"),
-    ArgSpec::new("delete", ArgKind::Bool, "Delete what the source doesn't have, but for what is excluded.").default("no"),
-    ArgSpec::new("delay_updates", ArgKind::Bool, "Put files in their places together, when all have come.").default("yes"),
-    ArgSpec::new("rsync_opts", ArgKind::List, "Further options of rsync: --exclude, --include, --exclude-from, --include-from, --filter ('- x', '+ x'), --delete and its kinds, --delete-excluded, --force, --chmod, --chown, --existing, --ignore-existing, --update, --size-only, --ignore-times, --checksum, --numeric-ids, --omit-dir-times, --copy-links, and --no-… for what archive means. Options about the transfer (--compress, --partial, --whole-file, --no-motd…) have no effect; others are refused."),
-    ArgSpec::new("compress", ArgKind::Bool, "No effect: what is worth it is compressed.").default("yes"),
-    ArgSpec::new("partial", ArgKind::Bool, "No effect: files come whole or not at all.").default("no"),
-    ArgSpec::new("rsync_timeout", ArgKind::Int, "No effect: the connection has its own.").default("0"),
+    ArgSpec::new("existing_only", ArgKind::Bool, "Update existing files only, and create no new ones.").default("no"),
+    ArgSpec::new("delete", ArgKind::Bool, "Delete files in dest that are not in src, except excluded ones.").default("no"),
+    ArgSpec::new("delay_updates", ArgKind::Bool, "Move all files into place together, at the end of the transfer.").default("yes"),
+    ArgSpec::new("rsync_opts", ArgKind::List, "More rsync options: --exclude, --include, --exclude-from, --include-from, --filter ('- x', '+ x'), --delete and its variants, --delete-excluded, --force, --chmod, --chown, --existing, --ignore-existing, --update, --size-only, --ignore-times, --checksum, --numeric-ids, --omit-dir-times, --copy-links, and --no-… for the options that archive implies. Transfer options (--compress, --partial, --whole-file, --no-motd…) have no effect; others are refused."),
+    ArgSpec::new("compress", ArgKind::Bool, "No effect: data is compressed automatically where that helps.").default("yes"),
+    ArgSpec::new("partial", ArgKind::Bool, "No effect: files are transferred completely or not at all.").default("no"),
+    ArgSpec::new("rsync_timeout", ArgKind::Int, "No effect: the connection has its own timeout.").default("0"),
     ArgSpec::new("set_remote_user", ArgKind::Bool, "No effect: the play's connection is used.").default("yes"),
     ArgSpec::new("use_ssh_args", ArgKind::Bool, "No effect: the play's connection is used.").default("no"),
     ArgSpec::new("ssh_connection_multiplexing", ArgKind::Bool, "No effect: the play's connection is used.").default("no"),
@@ -57,9 +57,12 @@ const LEFT_OUT: &[(&str, &str)] = &[
     ),
     (
         "rsync_path",
-        "no rsync runs; for another user's rights give the task `become: true`.",
+        "rsync is not used; for privilege escalation, set `become: true` on the task.",
     ),
-    ("link_dest", "hard links to an older tree aren't made."),
+    (
+        "link_dest",
+        "kopsrun does not create hard links to an older tree.",
+    ),
 ];
 
 /// What the arguments of a task mean, or what of them is refused. `read` gives the text of a file of the controller.

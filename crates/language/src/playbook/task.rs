@@ -136,7 +136,7 @@ impl LoadContext<'_> {
             _ => {
                 self.faults.push(
                     Diagnostic::new(format!(
-                        "a list of tasks was expected; this is {}",
+                        "a list of tasks was expected, this is {}",
                         node.describe()
                     ))
                     .at(&node.place)
@@ -151,9 +151,12 @@ impl LoadContext<'_> {
         let Some(entries) = node.as_map() else {
             if !node.is_null() {
                 self.faults.push(
-                    Diagnostic::new(format!("a task is a mapping; this is {}", node.describe()))
-                        .at(&node.place)
-                        .hint("A task looks like `- name: …` with the module below."),
+                    Diagnostic::new(format!(
+                        "a task must be a mapping, this is {}",
+                        node.describe()
+                    ))
+                    .at(&node.place)
+                    .hint("A task looks like `- name: …` with the module below."),
                 );
             }
             return Vec::new();
@@ -394,7 +397,7 @@ impl LoadContext<'_> {
         let Some(entries) = node.as_map() else {
             self.faults.push(
                 Diagnostic::new(format!(
-                    "`apply:` is a mapping of keywords; this is {}",
+                    "`apply:` must be a mapping of keywords, this is {}",
                     node.describe()
                 ))
                 .at(&node.place),
@@ -444,7 +447,7 @@ impl LoadContext<'_> {
                     Diagnostic::new(format!("`{name}` is not a keyword of `{module}`"))
                         .at(&key.place)
                         .hint(format!(
-                            "To give it to what is included: `apply: {{{name}: …}}` among the arguments of `{module}`."
+                            "To apply it to the included tasks, add `apply: {{{name}: …}}` to the arguments of `{module}`."
                         )),
                 );
             }
@@ -472,9 +475,9 @@ impl LoadContext<'_> {
         let given = args.free_form.as_ref();
         let Some(Value::Str(name)) = given.map(|var| &var.value) else {
             self.faults.push(
-                Diagnostic::new("`meta` needs to be told what to do")
+                Diagnostic::new("`meta` needs an action")
                     .at(place)
-                    .hint(format!("Known are {}.", modules::META.join(", "))),
+                    .hint(format!("Known: {}.", modules::META.join(", "))),
             );
             return;
         };
@@ -482,7 +485,7 @@ impl LoadContext<'_> {
             let at = given.map_or(place, |var| &var.place);
             if cx.handlers || cx.frame.role().is_none() {
                 self.faults.push(
-                    Diagnostic::new("`meta: end_role` stands outside of the tasks of a role")
+                    Diagnostic::new("`meta: end_role` can only be used in the tasks of a role")
                         .at(at)
                         .hint("Use `meta: end_host` or a condition here."),
                 );
@@ -493,7 +496,7 @@ impl LoadContext<'_> {
                 .absent();
             let near = nearest(&name.text, modules::META.iter().copied(), 2);
             fault = if near.is_empty() {
-                fault.hint(format!("Known are {}.", modules::META.join(", ")))
+                fault.hint(format!("Known: {}.", modules::META.join(", ")))
             } else {
                 fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
             };
@@ -510,7 +513,7 @@ impl LoadContext<'_> {
         if let Some(control) = control.filter(|control| control.as_map().is_none()) {
             self.faults.push(
                 Diagnostic::new(format!(
-                    "`loop_control` is a mapping of its settings; this is {}",
+                    "`loop_control` must be a mapping, this is {}",
                     control.describe()
                 ))
                 .at(&control.place),
@@ -542,7 +545,7 @@ impl LoadContext<'_> {
                 "extended_allitems" => found.extended_allitems = self.ok(var(value)),
                 "break_when" => found.break_when = self.ok(list(value)).unwrap_or_default(),
                 _ => {
-                    let hint = "Known are loop_var, index_var, label, pause, extended, extended_allitems, break_when.";
+                    let hint = "Known: loop_var, index_var, label, pause, extended, extended_allitems, break_when.";
                     self.faults.push(
                         Diagnostic::new(format!("`{name}` is not a setting of `loop_control`"))
                             .at(&key.place)

@@ -224,13 +224,13 @@ fn a_module_that_is_not_there_is_named_with_its_neighbours() {
     assert_eq!(
         one("- hosts: all\n  tasks:\n    - acme.cloud.server: {name: x}\n"),
         [
-            "site.yml:3:7: the module `acme.cloud.server` is not known [It is neither one that kopsrun brings (`kopsrun doc -l`), nor in a library/ or collection on this machine; Ansible's own are found when ansible-core is installed here.]"
+            "site.yml:3:7: the module `acme.cloud.server` is not known [It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller.]"
         ]
     );
     assert_eq!(
         one("- hosts: all\n  tasks:\n    - ufw: {state: enabled}\n"),
         [
-            "site.yml:3:7: the module `ufw` is not supported [Its rules fight with those of Kubernetes; use the module `iptables`.]"
+            "site.yml:3:7: the module `ufw` is not supported [Its rules conflict with those of Kubernetes; use the module `iptables`.]"
         ]
     );
 }
@@ -251,7 +251,7 @@ fn options_of_rsync_that_mean_nothing_here_are_refused_where_they_stand() {
     assert_eq!(
         play("dest_port: 23"),
         [
-            "site.yml:3:39: synchronize doesn't take dest_port here: the play's own connection is used; its port is `ansible_port`. []"
+            "site.yml:3:39: synchronize doesn't support dest_port in kopsrun: the play's own connection is used; its port is `ansible_port`. []"
         ]
     );
 }
@@ -309,7 +309,7 @@ fn what_meta_can_do_is_told() {
     assert_eq!(
         one("- hosts: all\n  tasks:\n    - meta: end_role\n"),
         [
-            "site.yml:3:13: `meta: end_role` stands outside of the tasks of a role [Use `meta: end_host` or a condition here.]"
+            "site.yml:3:13: `meta: end_role` can only be used in the tasks of a role [Use `meta: end_host` or a condition here.]"
         ]
     );
 }
@@ -330,7 +330,7 @@ fn every_fault_is_found_not_only_the_first() {
     assert_eq!(
         heads,
         [
-            "site.yml:2:11: the role `missing` is not there",
+            "site.yml:2:11: the role `missing` was not found",
             "site.yml:4:7: the module `comand` is not known",
             "site.yml:6:7: one task names several modules: command, stat",
             "more.yml:1:3: the module `debg` is not known",
@@ -351,7 +351,7 @@ fn circles_are_told_with_their_chain() {
             ("b.yml", "- import_tasks: a.yml\n"),
         ]),
         [
-            "b.yml:1:17: circular import_tasks: a.yml -> b.yml -> a.yml [An import always happens; use `include_tasks` with a condition that ends the circle.]"
+            "b.yml:1:17: circular import_tasks: a.yml -> b.yml -> a.yml [Imports are unconditional. Use `include_tasks` with a condition that ends the recursion.]"
         ]
     );
     assert_eq!(
@@ -370,7 +370,7 @@ fn circles_are_told_with_their_chain() {
             ("roles/b/meta/main.yml", "dependencies: [a]\n"),
         ]),
         [
-            "roles/b/meta/main.yml:1:16: circular use of roles: roles/a/tasks/main -> roles/b/tasks/main -> roles/a/tasks/main [A role can't need itself, not even through others.]"
+            "roles/b/meta/main.yml:1:16: circular use of roles: roles/a/tasks/main -> roles/b/tasks/main -> roles/a/tasks/main [A role can't depend on itself, not even through others.]"
         ]
     );
 }
@@ -380,19 +380,19 @@ fn wrong_shapes_are_told_in_words() {
     assert_eq!(
         one("hosts: all\n"),
         [
-            "site.yml:1:1: a playbook is a list of plays; this is a mapping [Start each play with `- hosts: …`.]"
+            "site.yml:1:1: a playbook must be a list of plays, this is a mapping [Start each play with `- hosts: …`.]"
         ]
     );
     assert_eq!(
         one("- name: x\n  command: ls\n"),
         [
-            "site.yml:1:3: a play needs `hosts:` [This looks like a task. A playbook is a list of plays; tasks go below `tasks:` of one.]"
+            "site.yml:1:3: a play needs `hosts:` [This looks like a task. A playbook is a list of plays; tasks go below a play's `tasks:`.]"
         ]
     );
     assert_eq!(
         one("- hosts: all\n  tasks:\n    - command: ls\n      register: a-b\n"),
         [
-            "site.yml:4:17: `register` needs the name of a variable [Names of variables have letters, digits and underscores and don't start with a digit.]"
+            "site.yml:4:17: `register` needs the name of a variable [Variable names contain only letters, digits and underscores, and don't start with a digit.]"
         ]
     );
     let syntax = one("- hosts: all\n  tasks:\n  - debug: msg=a\n   bad: x\n");

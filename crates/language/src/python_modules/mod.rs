@@ -124,13 +124,14 @@ impl InstalledAnsible {
         };
         let answer = helper.send_request(request);
         if answer.is_err() {
-            *state = HelperState::Absent("the program that asks Ansible has ended".to_owned());
+            *state = HelperState::Absent("the Ansible helper process has exited".to_owned());
         }
         let answer = answer?;
         if let Some(error) = answer.get("error").and_then(serde_json::Value::as_str) {
             return Err(error.to_owned());
         }
-        serde_json::from_value(answer).map_err(|error| format!("Ansible's answer: {error}"))
+        serde_json::from_value(answer)
+            .map_err(|error| format!("invalid answer from the Ansible helper process: {error}"))
     }
 }
 
@@ -149,7 +150,7 @@ impl PythonHelper {
             .spawn()
             .map_err(|error| format!("{} can't be started: {error}", python.display()))?;
         let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("the program that asks Ansible has no pipes".to_owned());
+            return Err("the Ansible helper process has no stdin or stdout".to_owned());
         };
         let mut helper = Self {
             child,
@@ -165,11 +166,14 @@ impl PythonHelper {
 
     fn send_request(&mut self, request: &serde_json::Value) -> Result<serde_json::Value, String> {
         let line = format!("{request}\n");
-        let input = self.input.as_mut().ok_or("its input is closed")?;
+        let input = self
+            .input
+            .as_mut()
+            .ok_or("stdin of the Ansible helper process is closed")?;
         input
             .write_all(line.as_bytes())
             .and_then(|()| input.flush())
-            .map_err(|error| format!("Ansible can't be asked: {error}"))?;
+            .map_err(|error| format!("cannot write to the Ansible helper process: {error}"))?;
         self.read()
     }
 
@@ -177,8 +181,9 @@ impl PythonHelper {
         let mut line = String::new();
         self.output
             .read_line(&mut line)
-            .map_err(|error| format!("Ansible doesn't answer: {error}"))?;
-        serde_json::from_str(&line).map_err(|error| format!("Ansible's answer: {error}"))
+            .map_err(|error| format!("cannot read from the Ansible helper process: {error}"))?;
+        serde_json::from_str(&line)
+            .map_err(|error| format!("invalid answer from the Ansible helper process: {error}"))
     }
 }
 

@@ -355,7 +355,7 @@ fn lookups_read_files_of_the_search_path() {
     assert!(
         error(&templar, "{{ lookup('pipe', 'true') }}")
             .message
-            .contains("can't be run here")
+            .contains("can't run commands on the controller")
     );
 }
 

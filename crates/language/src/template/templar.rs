@@ -203,7 +203,7 @@ impl Templar {
                 Some(Value::Str(text)) if text.text.is_empty() => return Ok(false),
                 Some(value) if value.holds_untrusted() => {
                     return Err(TemplateError::new(
-                        "a condition that was made from text of a host is never evaluated",
+                        "a condition built from text that came from a host is never evaluated",
                     )
                     .hint("Write the condition without `{{ }}`."));
                 }
@@ -384,8 +384,8 @@ impl Templar {
                     .push(format!("`{base}` has: {}.", keys.join(", ")));
             } else if base.is_none() {
                 error.hints.push(format!(
-                    "Nothing that is defined has a similar name: define it (`vars:`, the inventory, `-e {last}=…`), or \
-                     give it a value here: `{last} | default('…')`."
+                    "No variable has a similar name. Define it (`vars:`, the inventory, `-e {last}=…`), or give it a \
+                     default: `{last} | default('…')`."
                 ));
             }
             return error;
@@ -509,7 +509,7 @@ impl Templar {
                 "recursive loop detected in template string: {}",
                 chain.join(" -> ")
             ))
-            .hint("A variable can't be made from itself; give one of them another name."));
+            .hint("A variable can't refer to itself. Rename one of them."));
         }
         let outer_names = std::mem::take(&mut trail.names);
         let outer_changing = std::mem::replace(&mut trail.changing, false);

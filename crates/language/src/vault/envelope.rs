@@ -77,7 +77,8 @@ impl VaultEnvelope {
 }
 
 fn unhex(digits: &[u8]) -> Result<Vec<u8>, VaultError> {
-    const WRONG: VaultError = VaultError::Damaged("it holds other things than hexadecimal digits");
+    const WRONG: VaultError =
+        VaultError::Damaged("it contains characters that are not hexadecimal digits");
     let digit = |byte: u8| {
         let value = char::from(byte).to_digit(16).ok_or(WRONG)?;
         u8::try_from(value).map_err(|_| WRONG)

@@ -118,7 +118,7 @@ impl VaultSecret {
         let mut salt = vec![0; SALT];
         rand::rngs::OsRng
             .try_fill_bytes(&mut salt)
-            .map_err(|_| VaultError::Damaged("the system gives no random numbers"))?;
+            .map_err(|_| VaultError::Damaged("the system's random number generator failed"))?;
         self.seal_with(plain, id, salt)
     }
 

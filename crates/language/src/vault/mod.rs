@@ -17,16 +17,16 @@ pub enum VaultError {
     NotEncrypted,
     #[error("the vault is damaged: {0}")]
     Damaged(&'static str),
-    #[error("vault format {0} isn't known: 1.1 and 1.2 are")]
+    #[error("vault format {0} isn't supported (only 1.1 and 1.2 are)")]
     Version(String),
-    #[error("the cipher {0} isn't known: AES256 is")]
+    #[error("the cipher {0} isn't supported (only AES256 is)")]
     Cipher(String),
     #[error("Attempting to decrypt but no vault secrets found")]
     NoSecrets,
     /// The ids of the secrets that were tried.
     #[error("Decryption failed (no vault secrets were found that could decrypt)")]
     Wrong(Vec<String>),
-    #[error("what was decrypted isn't UTF-8 text")]
+    #[error("the decrypted data isn't UTF-8 text")]
     NotText,
 }
 

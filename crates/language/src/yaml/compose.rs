@@ -201,7 +201,7 @@ impl<'a> NodeComposer<'a> {
             }
             Some(AnchorState::Done(built)) => Ok(built.clone()),
             Some(AnchorState::Open(anchor)) => Err(Diagnostic::new(format!(
-                "alias `*{name}` stands inside the value of its own anchor `&{name}` (line {})",
+                "alias `*{name}` is used inside the value of its own anchor `&{name}` (line {})",
                 anchor.line
             ))
             .at(place)
@@ -525,7 +525,7 @@ fn known_tag(tag: Option<&str>, place: &SourceLocation) -> Result<YamlTag, Diagn
         None => {
             return Err(Diagnostic::new(format!("unknown YAML tag `{tag}`"))
                 .at(place)
-                .hint("tags of Ansible: !vault and !unsafe")
+                .hint("Ansible's tags: !vault and !unsafe")
                 .hint("text that starts with `!` must be quoted"));
         }
     })

@@ -47,7 +47,7 @@ fn problem(words: &str) -> &str {
         "did not find expected key" => "expected a key (`name: value`) here",
         "did not find expected '-' indicator" => "expected a list item (`- value`) here",
         "could not find expected ':'" => "expected `:` after a key",
-        "mapping values are not allowed in this context" => "a `:` can't stand here",
+        "mapping values are not allowed in this context" => "a `:` isn't allowed here",
         "found character that cannot start any token" => {
             "this character can't start a value without quotes"
         }
@@ -110,12 +110,12 @@ fn hint(problem: &str, mark: Mark, context: Option<Mark>, text: &str) -> Option<
                 .into_iter()
                 .flatten()
                 .find_map(without_space);
-            Some(missing.unwrap_or_else(|| "write `key: value`; text that goes on in the next line must be indented deeper than its key".to_owned()))
+            Some(missing.unwrap_or_else(|| "write `key: value`; text that continues on the next line must be indented deeper than its key".to_owned()))
         }
         "did not find expected key" | "did not find expected '-' indicator" => {
             let column = context?.column + 1;
             Some(format!(
-                "keys of one mapping and items of one list must start at one column (here column {column}); check the indentation of this line and the ones above"
+                "keys of one mapping and items of one list must start in the same column (here column {column}); check the indentation of this line and the ones above"
             ))
         }
         "found character that cannot start any token" => Some("quote the whole value".to_owned()),
@@ -131,7 +131,7 @@ fn hint(problem: &str, mark: Mark, context: Option<Mark>, text: &str) -> Option<
                 .to_owned(),
         ),
         "did not find expected ',' or ']'" | "did not find expected ',' or '}'" => Some(
-            "a bracket or a comma is missing; quote values that hold `{`, `[` or `,`".to_owned(),
+            "a bracket or a comma is missing; quote values that contain `{`, `[` or `,`".to_owned(),
         ),
         _ => None,
     }
@@ -211,7 +211,7 @@ fn partly_quoted(line: &str) -> bool {
 fn colon_hint(here: &str, above: Option<&str>) -> String {
     if here.matches(": ").count() + usize::from(here.trim_end().ends_with(':')) > 1 {
         return format!(
-            "text that holds `: ` must be quoted: {}",
+            "text that contains `: ` must be quoted: {}",
             quoted_example(here)
         );
     }

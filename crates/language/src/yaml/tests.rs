@@ -206,7 +206,7 @@ fn classic_mistakes_have_hints() {
         ("a:\n\tb: 1\n", "2:1", "tab"),
         ("key: 1\nhosts:all\nother: 2\n", "2:1", "hosts: all"),
         ("a: 1\n  b: 2\n", "2:4", "indented too deep"),
-        ("a:\n    b: 1\n  c: 2\n", "3:3", "one column"),
+        ("a:\n    b: 1\n  c: 2\n", "3:3", "the same column"),
         ("when: \"ok\" in x\n", "1:12", "quote the whole value"),
         ("a: 'open\n", "1:4", "never closed"),
         ("a: @home\n", "1:4", "quote"),

@@ -20,7 +20,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         _ => {
             return Err(call
                 .fault(
-                    "validate_argument_spec: argument_spec is a mapping of names to what they take",
+                    "validate_argument_spec: argument_spec must be a mapping of names to their specifications",
                 )
                 .into());
         }

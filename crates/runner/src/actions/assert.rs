@@ -13,7 +13,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let that = match call.args.get("that") {
         Some(Value::List(items)) => items.read().map(|items| items.clone()).unwrap_or_default(),
         Some(one) => vec![one.clone()],
-        None => return Err(call.fault("assert: the argument that is missing").into()),
+        None => return Err(call.fault("assert: the argument `that` is missing").into()),
     };
     let quiet = call.flag("quiet", false);
     let detail = if quiet {

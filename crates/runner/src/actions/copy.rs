@@ -29,7 +29,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     {
         if call.text("src").is_some() {
             return Err(call
-                .fault("copy: src and content exclude each other")
+                .fault("copy: src and content are mutually exclusive")
                 .into());
         }
         let text = match content {
@@ -49,7 +49,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     }
     let src = call
         .text("src")
-        .ok_or_else(|| call.fault("copy: one of the arguments src and content is needed"))?;
+        .ok_or_else(|| call.fault("copy: either src or content is required"))?;
     let path = call.find("files", src.trim_end_matches('/'), "src")?;
     args.shift_remove("src");
     if path.is_dir() {

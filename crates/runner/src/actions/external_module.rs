@@ -79,7 +79,12 @@ async fn pack_module(
     module: &Arc<ExternalModule>,
 ) -> Result<(Vec<u8>, usize), TaskProblem> {
     let Some(ansible) = call.attempt.batch.run.request.ansible.clone() else {
-        return Err(fault(call, module, "there is no ansible-core to pack it").into());
+        return Err(fault(
+            call,
+            module,
+            "ansible-core is needed to package it, but was not found",
+        )
+        .into());
     };
     let wanted = Arc::clone(module);
     let packed = tokio::task::spawn_blocking(move || {
@@ -87,8 +92,10 @@ async fn pack_module(
     });
     match packed.await {
         Ok(Ok(packed)) => Ok((packed.text.clone(), packed.at)),
-        Ok(Err(why)) => Err(fault(call, module, &format!("Ansible can't pack it: {why}")).into()),
-        Err(ended) => Err(fault(call, module, &format!("packing it ended: {ended}")).into()),
+        Ok(Err(why)) => {
+            Err(fault(call, module, &format!("Ansible can't package it: {why}")).into())
+        }
+        Err(ended) => Err(fault(call, module, &format!("packaging was aborted: {ended}")).into()),
     }
 }
 
@@ -99,5 +106,5 @@ fn read(call: &ModuleCall<'_>, module: &ExternalModule) -> Result<Vec<u8>, Diagn
 
 fn fault(call: &ModuleCall<'_>, module: &ExternalModule, why: &str) -> Diagnostic {
     call.fault(format!("the module `{}` can't be run: {why}", module.name))
-        .hint(format!("It was found as {}.", module.path.display()))
+        .hint(format!("It was found at {}.", module.path.display()))
 }

@@ -26,7 +26,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     let target = target(call, &src, &dest);
     let parent = target.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(parent)
-        .map_err(|error| call.fault(format!("{} can't be made: {error}", parent.display())))?;
+        .map_err(|error| call.fault(format!("{} can't be created: {error}", parent.display())))?;
     let before = checksum(&target);
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     let begin = format!(".{name}.{}.", call.host());

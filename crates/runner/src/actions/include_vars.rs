@@ -180,7 +180,7 @@ impl VarsDirectoryWalk {
                     path.display(),
                     self.extensions.join(", ")
                 ))
-                .hint("Set `ignore_unknown_extensions: true` to leave others out."));
+                .hint("Set `ignore_unknown_extensions: true` to skip such files."));
             }
         }
         if self.depth == 0 || level < self.depth {

@@ -57,10 +57,10 @@ fn names(call: &ModuleCall<'_>, template: &Value) -> Result<Vec<String>, Diagnos
             Ok(entries["path"].as_str().unwrap_or_default().to_owned())
         }
         _ => Err(Diagnostic::new(
-            "k8s: template is the name of a template, a mapping with path only, or a list of both",
+            "k8s: template must be a file name, a mapping with only path, or a list of these",
         )
         .at(call.place("template"))
-        .hint("Other settings stand in the template's first line: `#jinja2: …`.")),
+        .hint("Put other settings in the template's first line: `#jinja2: …`.")),
     };
     match template.to_json() {
         Json::Array(items) => items.iter().map(one).collect(),

@@ -45,7 +45,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     let (rc, boot) = shell(call, &wanted.boot).await?;
     if rc != 0 {
         return Ok(nothing(TaskResult::failed(format!(
-            "`{}` failed, so that a restart couldn't be told: {boot}",
+            "`{}` failed, so a reboot could not be detected: {boot}",
             wanted.boot
         ))));
     }
@@ -145,7 +145,7 @@ async fn wait(
     loop {
         let why = match tokio::time::timeout(wanted.connect + AGAIN, shell(call, line)).await {
             Ok(Ok(said)) if good(&said) => return Ok(Ok(())),
-            Ok(Ok((rc, said))) => format!("`{line}` gave {rc}: {said}"),
+            Ok(Ok((rc, said))) => format!("`{line}` exited with {rc}: {said}"),
             Ok(Err(TaskProblem::Lost(lost))) => lost.message,
             Ok(Err(problem)) => return Err(problem),
             Err(_) => format!("{} didn't answer", at.name),

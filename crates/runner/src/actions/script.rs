@@ -10,9 +10,9 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         .free
         .clone()
         .or_else(|| call.text("cmd"))
-        .ok_or_else(|| call.fault("script: no script is named"))?;
+        .ok_or_else(|| call.fault("script: no script is given"))?;
     let (script, rest) = first_word(line.trim()).ok_or_else(|| -> Diagnostic {
-        call.fault("script: no script is named, or a quote is missing")
+        call.fault("script: no script is given, or a quote is missing")
             .hint("Write the script and its arguments, as in `script: files/check.sh --all`.")
     })?;
     let path = call.find("files", &script, "cmd")?;

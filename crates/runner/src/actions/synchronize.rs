@@ -72,7 +72,7 @@ fn transfer_ends(
         if path.contains("://") || remote {
             let fault = call.fault(format!("synchronize: {name}: {path} names a host"));
             return Err(fault
-                .hint("Hosts are those of the play and of `delegate_to`.")
+                .hint("Use a plain path, and select hosts with `hosts:` and `delegate_to`.")
                 .into());
         }
     }
@@ -226,9 +226,8 @@ impl SyncTransfer<'_, '_> {
         for (name, blob) in &blobs {
             let found = sums.blob_ref(name, blob, blobs.len() == 1).await;
             task.blobs.push(found.map_err(|error| {
-                self.call.fault(format!(
-                    "synchronize: what is to be sent can't be read: {error}"
-                ))
+                self.call
+                    .fault(format!("synchronize: a source file can't be read: {error}"))
             })?);
         }
         Ok(self
@@ -281,7 +280,7 @@ impl SyncTransfer<'_, '_> {
             let names: Vec<&str> = small.iter().map(|(_, name, _)| *name).collect();
             let bundle = SingleFileBundle::new().map_err(|error| {
                 self.call.fault(format!(
-                    "synchronize: there is no room for files on their way: {error}"
+                    "synchronize: a temporary file for the transfer can't be created: {error}"
                 ))
             })?;
             let args = json!({"src": self.source.path, "names": names});

@@ -88,7 +88,7 @@ fn encode_output(call: &ModuleCall<'_>, text: String) -> Result<Vec<u8>, Diagnos
     bytes.map_err(|failure| {
         Diagnostic::new(format!("template: {}", failure.message))
             .at(call.place("output_encoding"))
-            .hint("Others: convert the file on the host with `iconv`.")
+            .hint("For other encodings, convert the file on the host with `iconv`.")
     })
 }
 

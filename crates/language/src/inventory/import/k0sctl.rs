@@ -8,8 +8,8 @@ pub fn k0sctl(root: &YamlNode) -> Option<ImportedInventory> {
     let hosts = root.get("spec")?.get("hosts")?.as_seq()?;
     let mut draft = ImportedInventory {
         notes: vec![
-            "etcd is a part of k0s itself, and kopsrun doesn't look after it: the group etcd stays empty.".to_owned(),
-            "Kubernetes is reached by what `k0sctl kubeconfig` prints: --kubeconfig FILE".to_owned(),
+            "etcd is built into k0s, and kopsrun does not manage it: the group etcd stays empty.".to_owned(),
+            "To reach Kubernetes, save the output of `k0sctl kubeconfig` and pass it: --kubeconfig FILE".to_owned(),
         ],
         ..ImportedInventory::default()
     };
@@ -20,7 +20,7 @@ pub fn k0sctl(root: &YamlNode) -> Option<ImportedInventory> {
             let what = word(host, &["winRM", "address"]).unwrap_or_else(|| "a host".to_owned());
             draft
                 .notes
-                .push(format!("{what} was left out: it isn't reached by SSH."));
+                .push(format!("{what} was left out: it has no SSH address."));
             continue;
         };
         let name = word(host, &["hostname"]).unwrap_or_else(|| address.clone());

@@ -53,7 +53,7 @@ impl ImportedMachine {
 impl ImportedInventory {
     /// The file, in YAML. `from`: what it was made from.
     pub fn text(&self, from: &str) -> String {
-        let mut text = format!("# Machines of {from}, in groups as kubespray has them.\n");
+        let mut text = format!("# Hosts from {from}, in kubespray's groups.\n");
         for note in &self.notes {
             text += &format!("# {note}\n");
         }
@@ -135,9 +135,9 @@ mod tests {
         ))
         .expect("nodes");
         insta::assert_snapshot!(draft.text("RKE's cluster.yml"), @r#"
-        # Machines of RKE's cluster.yml, in groups as kubespray has them.
-        # RKE runs etcd in Docker, where kopsrun doesn't look after it: the group etcd stays empty.
-        # Kubernetes is reached by the file that RKE wrote: --kubeconfig kube_config_cluster.yml
+        # Hosts from RKE's cluster.yml, in kubespray's groups.
+        # RKE runs etcd in Docker, where kopsrun does not manage it: the group etcd stays empty.
+        # To reach Kubernetes, pass the file that RKE wrote: --kubeconfig kube_config_cluster.yml
         all:
           hosts:
             cp1:
@@ -173,10 +173,10 @@ mod tests {
         ))
         .expect("hosts");
         insta::assert_snapshot!(draft.text("k0sctl's file"), @r#"
-        # Machines of k0sctl's file, in groups as kubespray has them.
-        # etcd is a part of k0s itself, and kopsrun doesn't look after it: the group etcd stays empty.
-        # Kubernetes is reached by what `k0sctl kubeconfig` prints: --kubeconfig FILE
-        # 192.0.2.9 was left out: it isn't reached by SSH.
+        # Hosts from k0sctl's file, in kubespray's groups.
+        # etcd is built into k0s, and kopsrun does not manage it: the group etcd stays empty.
+        # To reach Kubernetes, save the output of `k0sctl kubeconfig` and pass it: --kubeconfig FILE
+        # 192.0.2.9 was left out: it has no SSH address.
         all:
           hosts:
             one:

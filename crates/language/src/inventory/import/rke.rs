@@ -36,8 +36,8 @@ pub fn rke(root: &YamlNode) -> Option<ImportedInventory> {
     Some(ImportedInventory {
         machines: nodes.iter().filter_map(machine).collect(),
         notes: vec![
-            "RKE runs etcd in Docker, where kopsrun doesn't look after it: the group etcd stays empty.".to_owned(),
-            "Kubernetes is reached by the file that RKE wrote: --kubeconfig kube_config_cluster.yml".to_owned(),
+            "RKE runs etcd in Docker, where kopsrun does not manage it: the group etcd stays empty.".to_owned(),
+            "To reach Kubernetes, pass the file that RKE wrote: --kubeconfig kube_config_cluster.yml".to_owned(),
         ],
     })
 }

@@ -87,11 +87,11 @@ impl CallArgs {
 fn unknown_argument(what: &str, name: &Arc<str>, params: &[&str]) -> TemplateError {
     let error = TemplateError::new(format!("{what}() got an unexpected argument '{name}'"));
     if params.is_empty() {
-        return error.hint(format!("{what} takes no arguments with names."));
+        return error.hint(format!("{what} takes no keyword arguments."));
     }
     match host::suggestions::nearest(name, params.iter().copied(), 1).first() {
         Some(near) => error.hint(format!("Did you mean `{near}`?")),
-        None => error.hint(format!("It knows: {}.", params.join(", "))),
+        None => error.hint(format!("Known: {}.", params.join(", "))),
     }
 }
 

@@ -60,7 +60,9 @@ pub fn percent(format: &OperatorText, value: &Value) -> Result<Value, ValueError
             named = true;
             let key = &inner[..end];
             item = Some(value.get(key).ok_or_else(|| {
-                ValueError::new(format!("the format names '{key}', which isn't given"))
+                ValueError::new(format!(
+                    "the format string refers to '{key}', which isn't given"
+                ))
             })?);
             rest = &inner[end + 1..];
         }
@@ -429,7 +431,9 @@ fn field_value(path: &str, args: &CallArgs, next: &mut usize) -> EvalResult {
         let named = args.named.iter().find(|(name, _)| &**name == first);
         let named = named.map(|(_, value)| value.clone());
         named.ok_or_else(|| {
-            TemplateError::new(format!("the format names '{first}', which isn't given"))
+            TemplateError::new(format!(
+                "the format string refers to '{first}', which isn't given"
+            ))
         })?
     };
     while !rest.is_empty() {
@@ -453,7 +457,10 @@ fn field_value(path: &str, args: &CallArgs, next: &mut usize) -> EvalResult {
             _ => None,
         };
         value = found.ok_or_else(|| {
-            TemplateError::new(format!("'{}' has nothing under '{key}'", value.type_name()))
+            TemplateError::new(format!(
+                "'{}' has no item or attribute '{key}'",
+                value.type_name()
+            ))
         })?;
         rest = after;
     }

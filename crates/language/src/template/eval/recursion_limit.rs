@@ -58,7 +58,7 @@ pub fn with_stack_guard<T: Send>(
     }
     let too_deep = || {
         TemplateError::new("recursive loop detected in template: it is nested too deeply")
-            .hint("A macro, a loop or variables that use each other have no end.")
+            .hint("Check for endless recursion in a macro, in a loop, or in variables that refer to each other.")
     };
     if BASE.get().1 == OWN_USED {
         return Err(too_deep());

@@ -45,7 +45,7 @@ pub(super) fn hash(secret: &[u8], wanted: &BcryptOptions) -> EvalResult<String> 
     };
     if secret.contains(&0) {
         return Err(TemplateError::new(
-            "bcrypt takes no secret that holds a zero byte",
+            "a bcrypt secret can't contain a zero byte",
         ));
     }
     let salt = match &wanted.salt {
@@ -105,7 +105,7 @@ fn encode(bytes: &[u8]) -> String {
 fn decode(text: &str) -> EvalResult<[u8; 16]> {
     let wrong = || {
         TemplateError::new(format!(
-            "the salt of bcrypt is {SALT} characters of letters, digits, `.` and `/`"
+            "a bcrypt salt must be {SALT} characters from letters, digits, `.` and `/`"
         ))
     };
     if text.len() != SALT {

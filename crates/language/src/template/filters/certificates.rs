@@ -47,7 +47,7 @@ fn x509_certificate_info(_: &mut TemplateInterpreter, value: &Value, args: CallA
     let text = only_text("x509_certificate_info", value)?;
     let wrong = |problem: String| {
         TemplateError::new(format!("x509_certificate_info: {problem}"))
-            .hint("Give it the text of a certificate in PEM.")
+            .hint("Pass it a certificate as PEM text.")
     };
     let (_, pem) = x509_parser::pem::parse_x509_pem(text.as_bytes())
         .map_err(|error| wrong(error.to_string()))?;
@@ -493,7 +493,7 @@ fn to_serial(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
         .filter(|number| number.sign() != num_bigint::Sign::Minus);
     let Some(number) = number else {
         return Err(TemplateError::new(format!(
-            "to_serial: {} is no serial number",
+            "to_serial: {} is not a serial number",
             value.repr()
         )));
     };

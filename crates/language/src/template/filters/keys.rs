@@ -140,7 +140,7 @@ impl KeySelector {
                 }
                 _ if what == "replace_keys" => {
                     return Err(TemplateError::new(format!(
-                        "{what}: each target has `before` and `after`"
+                        "{what}: each target needs `before` and `after`"
                     )));
                 }
                 _ => (text_of(&item)?, None),

@@ -103,18 +103,21 @@ const ALIASES: [(&str, &str); 4] = [
 /// Filters of Ansible and of its collections that this program doesn't have, and what to do instead. The table in
 /// docs/language.md is made from this one.
 pub const REFUSED: &[(&str, &str)] = &[
-    ("urlize", "It makes HTML, which no configuration needs."),
+    (
+        "urlize",
+        "It produces HTML, which configuration files don't need.",
+    ),
     (
         "hashids_decode",
-        "It needs a Python library; keep the number beside its name.",
+        "It needs a Python library; store the number itself instead of a hash ID.",
     ),
     (
         "hashids_encode",
-        "It needs a Python library; keep the number beside its name.",
+        "It needs a Python library; store the number itself instead of a hash ID.",
     ),
     (
         "jc",
-        "It needs a Python library; ask the command for JSON and use `from_json`.",
+        "It needs a Python library; make the command print JSON and use `from_json`.",
     ),
     (
         "json_diff",
@@ -122,11 +125,11 @@ pub const REFUSED: &[(&str, &str)] = &[
     ),
     (
         "reveal_ansible_type",
-        "The classes of Python don't exist here; use `type_debug`.",
+        "kopsrun has no Python classes; use `type_debug`.",
     ),
     (
         "to_prettytable",
-        "It makes text for people; use `to_nice_yaml`.",
+        "It formats tables for display; use `to_nice_yaml`.",
     ),
     (
         "from_xml",
@@ -153,39 +156,39 @@ pub const REFUSED: &[(&str, &str)] = &[
     ("x509_crl_info", "Use `openssl crl` in a task."),
     (
         "parse_cli",
-        "It reads the output of network devices, which aren't hosts here.",
+        "It parses the output of network devices, which kopsrun does not manage.",
     ),
     (
         "parse_cli_textfsm",
-        "It reads the output of network devices, which aren't hosts here.",
+        "It parses the output of network devices, which kopsrun does not manage.",
     ),
     (
         "parse_xml",
-        "It reads the output of network devices, which aren't hosts here.",
+        "It parses the output of network devices, which kopsrun does not manage.",
     ),
     (
         "comp_type5",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
     (
         "hash_salt",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
     (
         "pop_ace",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
     (
         "type5_pw",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
     (
         "vlan_expander",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
     (
         "vlan_parser",
-        "It is for network devices, which aren't hosts here.",
+        "It is for network devices, which kopsrun does not manage.",
     ),
 ];
 
@@ -290,7 +293,7 @@ pub fn apply(
     let result = (filter.run)(interp, &value, args)?;
     let result = interp.with_input_trust(result);
     if result.as_str().is_some_and(|text| text.len() > LONGEST) {
-        let message = format!("what the filter '{name}' makes is too long");
+        let message = format!("the result of the filter '{name}' is too long");
         return Err(TemplateError::new(message));
     }
     Ok(match result {

@@ -45,10 +45,10 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
         "sha256" => (16, 535_000),
         "md5" => (8, 0),
         other => {
-            return Err(
-                TemplateError::new(format!("password_hash() has no hash '{other}' here"))
-                    .hint("Known: sha512, sha256, md5, bcrypt."),
-            );
+            return Err(TemplateError::new(format!(
+                "password_hash() doesn't support the hash '{other}'"
+            ))
+            .hint("Known: sha512, sha256, md5, bcrypt."));
         }
     };
     let salt = match salt {
@@ -62,7 +62,7 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
     let valid = salt.bytes().all(|byte| DIGITS.contains(&byte));
     if !valid || salt.len() > usize::try_from(longest).unwrap_or(0) {
         return Err(TemplateError::new(format!(
-            "the salt of {kind} is at most {longest} characters of letters, digits, `.` and `/`"
+            "the salt of {kind} must be at most {longest} characters from letters, digits, `.` and `/`"
         )));
     }
     let rounds = optional_int("rounds", rounds)?.unwrap_or(default_rounds);

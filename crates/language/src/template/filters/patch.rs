@@ -85,7 +85,7 @@ fn apply_operations(
 ) -> EvalResult {
     let mut json = match value {
         Value::Str(text) => serde_json::from_str(&text.text)
-            .map_err(|error| TemplateError::new(format!("{what}: no JSON: {error}")))?,
+            .map_err(|error| TemplateError::new(format!("{what}: invalid JSON: {error}")))?,
         other => other.to_json(),
     };
     for operation in operations {
@@ -116,7 +116,7 @@ fn apply(json: &mut Json, operation: &PatchOperation) -> Result<(), PatchError> 
         let from = operation.from.as_deref();
         from.ok_or_else(|| other(format!("the operation {} needs `from`", operation.op)))
     };
-    let missing = |path: &str| other(format!("nothing is at {path:?}"));
+    let missing = |path: &str| other(format!("there is no value at {path:?}"));
     match operation.op.as_str() {
         "add" => add(json, &operation.path, value()?),
         "remove" => remove(json, &operation.path).map(|_| ()),
@@ -147,7 +147,7 @@ fn apply(json: &mut Json, operation: &PatchOperation) -> Result<(), PatchError> 
 
 /// The container that the last part of a path is in, and that part.
 fn parent<'j>(json: &'j mut Json, path: &str) -> Result<(&'j mut Json, String), PatchError> {
-    let wrong = || PatchError::Other(format!("{path:?} leads nowhere"));
+    let wrong = || PatchError::Other(format!("the path {path:?} does not exist"));
     let (above, last) = path.rsplit_once('/').ok_or_else(wrong)?;
     let last = last.replace("~1", "/").replace("~0", "~");
     let container = json.pointer_mut(above).ok_or_else(wrong)?;
@@ -175,13 +175,17 @@ fn add(json: &mut Json, path: &str, value: Json) -> Result<(), PatchError> {
             };
             items.insert(at, value);
         }
-        _ => return Err(PatchError::Other(format!("{path:?} leads nowhere"))),
+        _ => {
+            return Err(PatchError::Other(format!(
+                "the path {path:?} does not exist"
+            )));
+        }
     }
     Ok(())
 }
 
 fn remove(json: &mut Json, path: &str) -> Result<Json, PatchError> {
-    let missing = || PatchError::Other(format!("nothing is at {path:?}"));
+    let missing = || PatchError::Other(format!("there is no value at {path:?}"));
     let (container, last) = parent(json, path)?;
     match container {
         Json::Object(entries) => entries.shift_remove(&last).ok_or_else(missing),

@@ -107,7 +107,7 @@ impl RandomSource {
             }
             Some(other) => other.to_bigint().map(|seed| seed.abs()).ok_or_else(|| {
                 TemplateError::new(format!(
-                    "the seed of random numbers is text or a whole number, not {}",
+                    "the random seed must be text or a whole number, not {}",
                     other.type_name()
                 ))
             })?,

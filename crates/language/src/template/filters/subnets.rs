@@ -303,7 +303,7 @@ fn spanning_network(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress
     };
     if nets.iter().any(|net| net.v6 != first.v6) {
         return Err(TemplateError::new(
-            "cidr_merge: addresses of version 4 and 6 have no network together",
+            "cidr_merge: IPv4 and IPv6 addresses can't be merged into one network",
         ));
     }
     let mut wide = *first;

@@ -62,7 +62,7 @@ fn from_csv(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     };
     let Some(delimiter) = delimiter.chars().next() else {
         return Err(TemplateError::new(
-            "from_csv: the delimiter is one character",
+            "from_csv: the delimiter must be one character",
         ));
     };
     let skip = skip.is_some_and(|skip| skip.truthy());
@@ -134,7 +134,7 @@ fn to_ini(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRes
     for (name, section) in sections {
         let Some(entries) = section.entries() else {
             return Err(TemplateError::new(format!(
-                "to_ini failed to parse given dict: section {} is no dictionary",
+                "to_ini failed to parse given dict: section {} is not a dictionary",
                 name.0.repr()
             )));
         };

@@ -52,7 +52,7 @@ fn vault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     let [secret, salt, id, wrap, old_id] = args.bind("vault", names)?;
     if wrap.is_some_and(|wrap| wrap.truthy()) {
         return Err(TemplateError::new("vault: `wrap_object` isn't supported")
-            .hint("The classes of Python don't exist here."));
+            .hint("kopsrun has no Python classes."));
     }
     let salt = salt.filter(|salt| !matches!(salt, Value::None));
     interp.trail.changing |= salt.is_none();
@@ -82,7 +82,7 @@ fn unvault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
     let plain = VaultKeyring::new(vec![key], false).open(text.as_bytes());
     let plain = plain.map_err(|error| TemplateError::new(format!("Unable to decrypt: {error}")))?;
     let plain = std::str::from_utf8(&plain)
-        .map_err(|_| TemplateError::new("unvault: what was decrypted isn't text in UTF-8"))?;
+        .map_err(|_| TemplateError::new("unvault: the decrypted data isn't UTF-8 text"))?;
     interp.taint();
     Ok(Value::untrusted(plain))
 }

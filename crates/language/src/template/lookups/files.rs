@@ -36,7 +36,7 @@ fn locate(interp: &TemplateInterpreter, kind: &str, name: &str) -> EvalResult<Pa
             .map(|dir| dir.display().to_string())
             .collect();
         TemplateError::new(format!("could not locate file in lookup: {name}")).hint(format!(
-            "Searched in {kind}/ of, and in: {}.",
+            "Searched in these directories and their {kind}/: {}.",
             dirs.join(", ")
         ))
     })
@@ -222,7 +222,7 @@ pub(super) fn first_found(
     Err(
         TemplateError::new("No file was found when using first_found.")
             .hint(format!("Looked for: {}.", names.join(", ")))
-            .hint("With `skip: true` nothing found is no error."),
+            .hint("Set `skip: true` to continue when no file is found."),
     )
 }
 
@@ -295,9 +295,9 @@ fn output(interp: &TemplateInterpreter, command: &str) -> EvalResult<String> {
         Some(run) => {
             run(command, &interp.templar.settings().playbook_dir).map_err(TemplateError::new)
         }
-        None => Err(
-            TemplateError::new("commands of the controller can't be run here")
-                .hint("Use a task with `delegate_to: localhost` and `register`."),
-        ),
+        None => Err(TemplateError::new(
+            "lookups can't run commands on the controller in this context",
+        )
+        .hint("Use a task with `delegate_to: localhost` and `register`.")),
     }
 }

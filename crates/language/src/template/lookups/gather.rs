@@ -33,7 +33,7 @@ pub(super) fn merge_variables(
         Some("warn" | "ignore") => false,
         Some(other) => {
             return Err(TemplateError::new(format!(
-                "merge_variables: override is error, warn or ignore, not {other}"
+                "merge_variables: override must be error, warn or ignore, not {other}"
             )));
         }
     };
@@ -47,7 +47,7 @@ pub(super) fn merge_variables(
         Some("suffix") => NameComparison::Suffix,
         Some(other) => {
             return Err(TemplateError::new(format!(
-                "merge_variables: pattern_type is prefix, suffix or regex, not {other}"
+                "merge_variables: pattern_type must be prefix, suffix or regex, not {other}"
             )));
         }
     };
@@ -179,7 +179,7 @@ pub(super) fn dependent(
         let entries = term.entries().filter(|entries| entries.len() == 1);
         let Some((name, source)) = entries.and_then(|mut entries| entries.pop()) else {
             return Err(TemplateError::new(
-                "dependent: every term is a dictionary with one entry, a name and what it goes through",
+                "dependent: every term must be a dictionary with one entry: a name and the items to loop over",
             ));
         };
         levels.push((name, source));

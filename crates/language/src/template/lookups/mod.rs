@@ -70,101 +70,104 @@ const LOOKUPS: &[(&str, LookupFunction)] = &[
 pub const REFUSED: &[(&str, &str)] = &[
     (
         "bitwarden",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "bitwarden_secrets_manager",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "credstash",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "cyberarkpassword",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "dsv",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "keyring",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "lastpass",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "manifold",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "onepassword",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "onepassword_doc",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "onepassword_raw",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "onepassword_ssh_key",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "passwordstore",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "revbitspss",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "tss",
-        "It asks a store of secrets; read the secret in a task.",
+        "It queries a secret manager; read the secret in a task.",
     ),
     (
         "chef_databag",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
     (
         "consul_kv",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
-    ("etcd", "It asks another service; read the value in a task."),
+    (
+        "etcd",
+        "It queries an external service; read the value in a task.",
+    ),
     (
         "etcd3",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
     (
         "github_app_access_token",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
     (
         "hiera",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
     (
         "lmdb_kv",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
     (
         "redis",
-        "It asks another service; read the value in a task.",
+        "It queries an external service; read the value in a task.",
     ),
-    ("dig", "It asks DNS; run `dig` in a task."),
-    ("dnstxt", "It asks DNS; run `dig` in a task."),
+    ("dig", "It queries DNS; run `dig` in a task."),
+    ("dnstxt", "It queries DNS; run `dig` in a task."),
     ("gpg_fingerprint", "Use `gpg --show-keys` in a task."),
     ("kustomize", "Run `kubectl kustomize` in a task."),
     ("k8s", "Run `kubectl get` in a task."),
     ("random_pet", "Use `random` on a list of names."),
     ("random_words", "Use `random` on a list of words."),
-    ("shelvefile", "It reads a format of Python."),
+    ("shelvefile", "It reads a Python-specific file format."),
     ("validate", "Use `validate_argument_spec` and `assert`."),
 ];
 

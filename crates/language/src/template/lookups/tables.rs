@@ -37,7 +37,7 @@ impl LookupOptions {
                         return Err(TemplateError::new(format!(
                             "{what}: '{name}' is not a valid option"
                         ))
-                        .hint(format!("It knows: {}.", names.join(", "))));
+                        .hint(format!("Known: {}.", names.join(", "))));
                     };
                     self.given
                         .insert(name, Value::from(value.trim_matches(['\'', '"'])));

@@ -21,7 +21,7 @@ pub(super) fn url(interp: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
     let settings = interp.templar.settings();
     let Some(run) = &settings.command else {
         return Err(TemplateError::new(
-            "commands of the controller can't be run here",
+            "lookups can't run commands on the controller in this context",
         ));
     };
     let folder = settings.environment.get("TMPDIR");
@@ -34,7 +34,7 @@ pub(super) fn url(interp: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
         let command = format!("curl --config '{}'", file.0.display());
         let text = run(&command, &settings.playbook_dir).map_err(|why| {
             TemplateError::new(format!("Failed lookup url for {address} : {why}"))
-                .hint("The controller's curl asks; is it installed, and does the address answer?")
+                .hint("This lookup runs curl on the controller. Check that curl is installed and that the URL is reachable.")
         })?;
         match split {
             true => found.extend(text.lines().map(Value::untrusted)),
@@ -112,7 +112,7 @@ fn options(args: &mut CallArgs) -> EvalResult<String> {
 fn line(config: &mut String, option: &str, value: &str) -> EvalResult<()> {
     if value.contains(['\n', '\r', '\0']) {
         return Err(TemplateError::new(format!(
-            "url: a line break can't stand in the {option}"
+            "url: the {option} can't contain a line break"
         )));
     }
     let quoted = value.replace('\\', "\\\\").replace('"', "\\\"");

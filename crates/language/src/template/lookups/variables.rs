@@ -77,8 +77,9 @@ pub(super) fn config(
     let plugin = args.take("plugin_type").is_some() | args.take("plugin_name").is_some();
     if plugin {
         return Err(
-            TemplateError::new("config: settings of plugins can't be asked for")
-                .hint("Plugins of Ansible don't run here; ask for the variable that sets it."),
+            TemplateError::new("config: plugin settings can't be looked up").hint(
+                "kopsrun does not run Ansible plugins. Read the variable for that setting instead.",
+            ),
         );
     }
     if !matches!(missing.as_str(), "error" | "warn" | "skip") {
@@ -92,7 +93,7 @@ pub(super) fn config(
             Some(value) => found.push(value.clone()),
             None if missing == "error" => {
                 return Err(TemplateError::new(format!("Unable to find setting {name}"))
-                    .hint("Only settings that are honoured here can be asked for."));
+                    .hint("Only settings that kopsrun supports can be looked up."));
             }
             None => {}
         }

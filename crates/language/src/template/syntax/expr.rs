@@ -144,9 +144,7 @@ impl Parser {
     fn link(&mut self) -> Result<(), TemplateError> {
         self.links += 1;
         if self.links > MAX_LINKS {
-            return Err(
-                self.error("this expression has too many parts; give names to some of them")
-            );
+            return Err(self.error("this expression has too many parts: move some into variables"));
         }
         Ok(())
     }
@@ -574,7 +572,7 @@ impl Parser {
             } else if arguments.named.is_empty() && arguments.star_star.is_none() {
                 arguments.positional.push(self.expression()?);
             } else {
-                return Err(self.error("arguments without a name must stand before those with one"));
+                return Err(self.error("positional arguments must come before keyword arguments"));
             }
         }
         self.expect_op(")")?;

@@ -26,9 +26,9 @@ impl std::fmt::Display for Token {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Text(_) => f.write_str("text outside of tags"),
-            Self::VariableBegin => f.write_str("the begin of a print tag"),
+            Self::VariableBegin => f.write_str("the start of a print tag"),
             Self::VariableEnd => f.write_str("the end of the print tag"),
-            Self::BlockBegin => f.write_str("the begin of a statement"),
+            Self::BlockBegin => f.write_str("the start of a statement"),
             Self::BlockEnd => f.write_str("the end of the statement"),
             Self::Name(name) => write!(f, "'{name}'"),
             Self::Str(text) => write!(f, "the text '{text}'"),
@@ -227,7 +227,7 @@ impl<'a> Lexer<'a> {
     fn comment(&mut self, begin: usize) -> Result<(), TemplateError> {
         let end = self.options.comment.1.as_str();
         let Some(offset) = self.remaining_text().find(end) else {
-            return Err(self.error(begin, "this comment has no end"));
+            return Err(self.error(begin, "this comment isn't closed"));
         };
         let sign = self.remaining_text()[..offset]
             .chars()

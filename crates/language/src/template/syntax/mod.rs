@@ -84,7 +84,7 @@ impl SyntaxOptions {
             "True" | "true" | "yes" => Ok(true),
             "False" | "false" | "no" => Ok(false),
             _ => Err(TemplateError::new(format!(
-                "'#jinja2:' header: {name} is True or False, not {value}"
+                "'#jinja2:' header: {name} must be True or False, not {value}"
             ))
             .with_position(1, 1)),
         };

@@ -154,7 +154,7 @@ impl Parser {
     fn unknown_statement(&self, word: &str, ends: &[&str]) -> TemplateError {
         let mut error = self.error(format!("unknown statement '{word}'"));
         if word.starts_with("end") || matches!(word, "elif" | "else") {
-            error = self.error(format!("'{word}' has no begin here"));
+            error = self.error(format!("'{word}' has no matching opening tag"));
             if let Some(end) = ends.last() {
                 error = error.hint(format!("`{end}` is expected first."));
             }
@@ -359,7 +359,7 @@ impl Parser {
         };
         let call = self.expression()?;
         if !matches!(call.kind, ExprKind::Call(..)) {
-            return Err(TemplateError::new("`call` needs the call of a macro")
+            return Err(TemplateError::new("`call` needs a macro call")
                 .with_position(call.span.line, call.span.column));
         }
         let outer: SeenArguments = self.seen;

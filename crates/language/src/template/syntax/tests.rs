@@ -23,10 +23,10 @@ fn mistakes_are_found_with_their_place() {
     );
     assert_eq!(
         fails("{% endif %}"),
-        "'endif' has no begin here at Some((1, 4))"
+        "'endif' has no matching opening tag at Some((1, 4))"
     );
     assert_eq!(fails("{{ 'abc }}"), "this ' isn't closed at Some((1, 4))");
-    assert_eq!(fails("{# abc"), "this comment has no end at Some((1, 1))");
+    assert_eq!(fails("{# abc"), "this comment isn't closed at Some((1, 1))");
     assert_eq!(
         fails("{{ a ? b }}"),
         "the character '?' has no meaning here at Some((1, 6))"

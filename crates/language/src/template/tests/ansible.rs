@@ -134,7 +134,7 @@ fn field(value: &Value, name: &str) -> EvalResult<Option<Value>> {
             "the '{name}' test expects a dictionary: the result of a task, not {}",
             value.type_name()
         ))
-        .hint("Give it the variable that `register` set."));
+        .hint("Pass it the variable that `register` set."));
     }
     Ok(value.get(name))
 }

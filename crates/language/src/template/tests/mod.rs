@@ -201,13 +201,13 @@ fn find(name: &str) -> Option<TestFunction> {
 pub const REFUSED: &[(&str, &str)] = &[
     (
         "a_module",
-        "Modules that don't exist are named before a run begins.",
+        "kopsrun reports missing modules before a run starts.",
     ),
     (
         "ansible_type",
-        "The classes of Python don't exist here; use `type_debug`.",
+        "kopsrun has no Python classes; use `type_debug`.",
     ),
-    ("resolvable", "Ask in a task, with `getent hosts NAME`."),
+    ("resolvable", "Run `getent hosts NAME` in a task."),
     ("validate", "Use `validate_argument_spec` and `assert`."),
 ];
 

@@ -46,7 +46,7 @@ fn parse_loose(text: &str) -> Vec<VersionPart> {
 /// When one has a number where the other has a word.
 pub fn order(one: &str, other: &str) -> EvalResult<Ordering> {
     if one.is_empty() || other.is_empty() {
-        return Err(TemplateError::new("an empty text is no version"));
+        return Err(TemplateError::new("a version can't be empty"));
     }
     let (one_parts, other_parts) = (parse_loose(one), parse_loose(other));
     for (a, b) in one_parts.iter().zip(&other_parts) {

@@ -40,7 +40,7 @@ async fn check_etcd_health(
     };
     let wrong = unmet_requirements(&view, require);
     let done = if wrong.is_empty() {
-        TaskResult::changed(false).with("msg", "etcd is well")
+        TaskResult::changed(false).with("msg", "etcd is healthy")
     } else {
         TaskResult::failed(wrong.join("; ")).with("changed", false)
     };
@@ -53,7 +53,7 @@ fn unmet_requirements(view: &ClusterView, require: &str) -> Vec<String> {
     let mut wrong = Vec::new();
     if view.stale || !voters.has_quorum() {
         wrong.push(format!(
-            "quorum is lost: {} of {} voters serve, {} are needed",
+            "quorum is lost: {} of {} voters are healthy, {} are needed",
             voters.healthy,
             voters.total,
             voters.quorum()

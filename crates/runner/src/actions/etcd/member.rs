@@ -124,7 +124,7 @@ impl MemberArgs {
                 } else {
                     if seen.healthy() && !view.alarms.is_empty() {
                         return Err(format!(
-                            "etcd has raised an alarm ({}): no healthy member is removed",
+                            "etcd has raised an alarm ({}): refusing to remove a healthy member",
                             view.alarms.join(", ")
                         ));
                     }
@@ -136,7 +136,7 @@ impl MemberArgs {
             ("promoted", Some(seen)) => {
                 if seen.health != MemberHealth::Learning {
                     return Err(format!(
-                        "{} doesn't answer: a learner has to run and to follow before it is promoted",
+                        "{} doesn't answer: a learner must be running and following the leader before it can be promoted",
                         seen.member.label()
                     ));
                 }
@@ -150,12 +150,12 @@ impl MemberArgs {
             }
             (_, Some(_)) => Ok(None),
             (_, None) if self.peer_urls.is_empty() => {
-                Err("etcd_member: a member is added by its peer_urls".to_owned())
+                Err("etcd_member: peer_urls is required to add a member".to_owned())
             }
             (_, None) => {
                 if !view.alarms.is_empty() {
                     return Err(format!(
-                        "etcd has raised an alarm ({}): nobody is added",
+                        "etcd has raised an alarm ({}): refusing to add a member",
                         view.alarms.join(", ")
                     ));
                 }
@@ -179,24 +179,26 @@ impl MemberArgs {
 fn words(why: UnsafeChange, now: VoterCount) -> String {
     let reason = match why {
         UnsafeChange::QuorumLost { healthy, quorum } => {
-            format!("quorum is lost: {healthy} voters serve, {quorum} are needed")
+            format!("quorum is lost: {healthy} voters are healthy, {quorum} are needed")
         }
         UnsafeChange::WouldLoseQuorum { healthy, quorum } => {
-            format!("quorum would be lost: {healthy} voters would serve, {quorum} would be needed")
+            format!(
+                "quorum would be lost: {healthy} voters would be healthy, {quorum} would be needed"
+            )
         }
         UnsafeChange::OtherDead { dead } => {
-            format!("{dead} voter(s) don't serve: heal or remove them first")
+            format!("{dead} voter(s) are unhealthy: repair or remove them first")
         }
         UnsafeChange::LearnerPresent => {
-            "there is a learner already: promote or remove it first".to_owned()
+            "the cluster already has a learner: promote or remove it first".to_owned()
         }
         UnsafeChange::LastCopy => {
-            "one voter would be left, and with it the only copy of the data".to_owned()
+            "only one voter would be left, with the only copy of the data".to_owned()
         }
         UnsafeChange::NoneToChange => "there is no such member".to_owned(),
     };
     format!(
-        "refused ({} of {} voters serve): {reason}",
+        "refused ({} of {} voters are healthy): {reason}",
         now.healthy, now.total
     )
 }
@@ -219,7 +221,7 @@ async fn carry_out(
     };
     let holder = serde_json::to_string(&holder).map_err(|error| error.to_string())?;
     let lock = ClusterLock::take(Arc::clone(etcd), holder, |_| false).await;
-    let lock = lock.map_err(|error| format!("etcd is locked: {error}"))?;
+    let lock = lock.map_err(|error| format!("the cluster lock could not be taken: {error}"))?;
     let result = async {
         let view = etcd.cluster_view().await.map_err(text)?;
         match (wanted.todo(&view)?, todo) {
@@ -239,7 +241,7 @@ async fn carry_out(
                     .map_err(text)
             }
             _ => Err(
-                "the cluster was changed by somebody else meanwhile: look and run it again"
+                "the etcd membership changed in the meantime: check the members, then run the task again"
                     .to_owned(),
             ),
         }

@@ -33,12 +33,12 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     };
     let Some(source) = SnapshotMember::choose_member(&view) else {
         return Ok(TaskResult::failed(
-            "no member answers, so there is nothing to take a snapshot from",
+            "no etcd member answers, so no snapshot can be taken",
         ));
     };
     if source.without_majority && !call.flag("without_quorum", false) {
         return Ok(TaskResult::failed(
-            "quorum is lost: writes that were accepted last may be missing from a snapshot; without_quorum: true takes it",
+            "quorum is lost, so a snapshot may miss the latest writes; to take it anyway, set without_quorum: true",
         ));
     }
     let from = source.member.label().to_owned();

@@ -61,14 +61,14 @@ mod tests {
     fn nothing_holds_itself() {
         let templar = templar(&serde_json::json!({}));
         for (text, ends) in [
-            ("{% set x = [] %}{{ x.append(x) }}", "can't hold itself"),
+            ("{% set x = [] %}{{ x.append(x) }}", "can't contain itself"),
             (
                 "{% set x = {} %}{{ x.update({'a': [x]}) }}",
-                "can't hold itself",
+                "can't contain itself",
             ),
             (
                 "{% set x = [] %}{% set y = [x] %}{{ x.append((1, y)) }}",
-                "can't hold itself",
+                "can't contain itself",
             ),
         ] {
             let error = templar.render_text(text).expect_err(text);

@@ -50,7 +50,7 @@ pub fn property(value: &Value, name: &str) -> Option<Value> {
 pub fn call(receiver: &Value, name: &str, args: CallArgs) -> EvalResult {
     if cycle::would_contain_itself(receiver, name, &args) {
         return Err(TemplateError::new(format!(
-            "{name}(): a {} can't hold itself",
+            "{name}(): a {} can't contain itself",
             receiver.type_name()
         ))
         .hint("Add a copy: `x.copy()`."));

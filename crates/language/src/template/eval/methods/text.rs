@@ -129,7 +129,7 @@ fn text_argument(what: &str, value: Option<Value>) -> EvalResult<std::sync::Arc<
         Value::Str(text) => Ok(text.text),
         Value::Undefined(missing) => Err(ValueError::undefined(&missing).into()),
         other => Err(TemplateError::new(format!(
-            "{what}() wants text, not {}",
+            "{what}() takes text, not {}",
             other.type_name()
         ))),
     }

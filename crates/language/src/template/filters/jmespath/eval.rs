@@ -98,7 +98,9 @@ pub fn eval(node: &JmesNode, value: &Value) -> Result<Value, String> {
             compare(*comparison, &eval(one, value)?, &eval(other, value)?)
         }
         JmesNode::Function(name, args) => functions::call(name, args, value)?,
-        JmesNode::Reference(_) => return Err("`&…` is only an argument of functions".to_owned()),
+        JmesNode::Reference(_) => {
+            return Err("`&…` is only allowed as a function argument".to_owned());
+        }
     })
 }
 

@@ -72,7 +72,7 @@ pub fn tokens(text: &str) -> Result<Vec<JmesToken>, String> {
                 let sign = SIGNS
                     .iter()
                     .find(|sign| rest.starts_with(**sign) && **sign != "-");
-                let sign = sign.ok_or_else(|| format!("'{first}' means nothing"))?;
+                let sign = sign.ok_or_else(|| format!("unexpected character '{first}'"))?;
                 (JmesToken::Sign(sign), &rest[sign.len()..])
             }
         };
@@ -101,7 +101,7 @@ fn split_quoted(text: &str, quote: char) -> Result<(&str, &str), String> {
         }
         escaped = !escaped && c == '\\';
     }
-    Err(format!("it ends inside {quote}…{quote}"))
+    Err(format!("unclosed {quote}…{quote}"))
 }
 
 /// JSON; what isn't JSON is text, as in the first versions of the language.

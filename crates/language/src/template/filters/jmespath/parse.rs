@@ -123,9 +123,9 @@ impl JmesParser {
             return Ok(());
         }
         Err(match self.peek() {
-            JmesToken::End => format!("it ends where '{sign}' is missing"),
+            JmesToken::End => format!("'{sign}' is missing at the end"),
             other => format!(
-                "{} stands where '{sign}' is expected",
+                "found {} where '{sign}' is expected",
                 other.describe_token()
             ),
         })
@@ -134,7 +134,7 @@ impl JmesParser {
     fn expression(&mut self, least: u8) -> Result<JmesNode, String> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err("it is nested too deeply".to_owned());
+            return Err("too many levels of nesting".to_owned());
         }
         let mut left = self.prefix()?;
         while power(&self.peek()) > least {
@@ -151,13 +151,13 @@ impl JmesParser {
             JmesToken::Name(name) if self.eat("(") => return self.function(name),
             JmesToken::Name(name) => return Ok(JmesNode::Field(name)),
             JmesToken::Quoted(_) if self.is_sign("(") => {
-                return Err("a function's name has no quotes".to_owned());
+                return Err("a function name must not be quoted".to_owned());
             }
             JmesToken::Quoted(name) => return Ok(JmesNode::Field(name)),
-            JmesToken::End => return Err("it ends where an expression is missing".to_owned()),
+            JmesToken::End => return Err("an expression is missing at the end".to_owned()),
             JmesToken::Number(number) => {
                 return Err(format!(
-                    "'{number}' isn't expected there; literals stand in backticks"
+                    "'{number}' isn't expected there; literals need backticks"
                 ));
             }
             JmesToken::Sign(sign) => sign,
@@ -186,7 +186,7 @@ impl JmesParser {
             "[" => self.bracket(),
             "&" => Ok(JmesNode::Reference(Box::new(self.expression(0)?))),
             "@" => Ok(JmesNode::Current),
-            other => Err(format!("'{other}' stands where an expression is expected")),
+            other => Err(format!("found '{other}' where an expression is expected")),
         }
     }
 
@@ -289,8 +289,13 @@ impl JmesParser {
                 JmesToken::Number(number) => parts[part] = Some(number),
                 JmesToken::Sign(":") if part < 2 => part += 1,
                 JmesToken::Sign("]") => break,
-                JmesToken::End => return Err("it ends where ']' is missing".to_owned()),
-                other => return Err(format!("{} stands in an index", other.describe_token())),
+                JmesToken::End => return Err("']' is missing at the end".to_owned()),
+                other => {
+                    return Err(format!(
+                        "{} isn't expected in an index",
+                        other.describe_token()
+                    ));
+                }
             }
         }
         match (part, parts[0]) {
@@ -329,8 +334,11 @@ impl JmesParser {
                 self.at += 1;
                 self.object()
             }
-            JmesToken::End => Err("it ends after '.'".to_owned()),
-            other => Err(format!("{} stands after '.'", other.describe_token())),
+            JmesToken::End => Err("a name is missing after '.'".to_owned()),
+            other => Err(format!(
+                "{} isn't expected after '.'",
+                other.describe_token()
+            )),
         }
     }
 
@@ -350,7 +358,7 @@ impl JmesParser {
                 JmesToken::Name(name) | JmesToken::Quoted(name) => name,
                 other => {
                     return Err(format!(
-                        "{} stands where a name is expected",
+                        "found {} where a name is expected",
                         other.describe_token()
                     ));
                 }
