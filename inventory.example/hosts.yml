@@ -1,12 +1,12 @@
-# A cluster of six machines: three control planes that also run etcd, three workers.
-# hosts.ini beside this file describes the very same cluster in the INI form; use one of the two:
+# A cluster of six hosts: three control-plane nodes that also run etcd, and three worker nodes.
+# hosts.ini beside this file describes the same cluster in INI format; use one of the two:
 #
 #   kopsrun inventory --graph -i inventory.example/hosts.yml
 #
-# The names of the groups are those of kubespray, so an inventory of kubespray can be used as it is.
+# The group names are the same as in kubespray, so a kubespray inventory works unchanged.
 all:
   hosts:
-    # The name on the left is how kopsrun calls the machine; ansible_host is where it is reached by SSH.
+    # The name on the left is the host's name in kopsrun; ansible_host is its SSH address.
     # `ip` is the address that the cluster itself uses, here the same private network.
     node1:
       ansible_host: 192.0.2.11
@@ -29,7 +29,7 @@ all:
     node6:
       ansible_host: 192.0.2.16
       ip: 10.0.0.16
-      # Any variable can stand here; it wins over those of groups.
+      # Any variable can be set here; it overrides group variables.
       node_labels:
         disk: ssd
   children:
@@ -38,7 +38,7 @@ all:
         node1:
         node2:
         node3:
-    # An odd number of members: three survive the loss of one, five the loss of two.
+    # Use an odd number of members: three survive the loss of one, five the loss of two.
     etcd:
       hosts:
         node1:
@@ -49,9 +49,9 @@ all:
         node4:
         node5:
         node6:
-    # A group of groups: all machines that are part of Kubernetes.
+    # A group of groups: all hosts that are part of Kubernetes.
     k8s_cluster:
       children:
         kube_control_plane:
         kube_node:
-# Variables of all machines are in group_vars/all.yml beside this file.
+# Variables for all hosts are in group_vars/all.yml beside this file.

@@ -1,10 +1,10 @@
 ---
-# The machine of a new node. `kopsrun add-node` and `kopsrun replace-node` run one tag of this file at a time, limited to one host:
-#   prepare  settings of the system, container runtime and programs are in place; nothing of Kubernetes is started
-#   join     kubeadm lets the node in (where `provisioner` is kubeadm)
-#   start    the services of the node run, now and at boot (everywhere else)
-# A playbook of your own with the same tags takes its place: `provisioner: /path/of/it.yml`.
-- name: Machine of a node
+# Provisions a new node. `kopsrun add-node` and `kopsrun replace-node` run one tag of this file at a time, limited to one host:
+#   prepare  install system settings, the container runtime and the binaries; do not start Kubernetes yet
+#   join     run `kubeadm join` (if `provisioner` is kubeadm)
+#   start    enable and start the node's services (all other provisioners)
+# To use your own playbook instead, give it the same tags and set `provisioner: /path/of/it.yml`.
+- name: Provision a node
   hosts: all
   gather_facts: false
   become: true

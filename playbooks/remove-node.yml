@@ -1,11 +1,11 @@
 ---
-# The machine of a node that leaves. `kopsrun remove-node` runs one tag of this file at a time, limited to one host:
-#   stop    neither the kubelet nor a control plane or etcd runs, and none starts with the machine
-#   start   undoes stop, when the removal is given up before the node was deleted
-#   end     no container of a pod runs any more
-#   reset   nothing on the machine opens the cluster to a kubelet any more
-# Pods are moved and the node is deleted by kopsrun itself, around these parts.
-- name: Machine of a node that leaves
+# Shuts down Kubernetes on a node that is being removed. `kopsrun remove-node` runs one tag of this file at a time, limited to one host:
+#   stop    stop and disable the kubelet, the control plane and etcd
+#   start   undo stop, if the removal is rolled back before the node is deleted
+#   end     stop all remaining pod containers
+#   reset   remove the kubelet's credentials, so that it cannot rejoin the cluster
+# kopsrun itself drains and deletes the node, between these tags.
+- name: Decommission a node
   hosts: all
   gather_facts: false
   become: true

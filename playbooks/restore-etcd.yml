@@ -1,14 +1,14 @@
 ---
-# The machines of an etcd that is restored from a backup set. `kopsrun restore etcd` runs one tag of this file at a time,
+# Restores etcd from a backup set. `kopsrun restore etcd` runs one tag of this file at a time,
 # limited to one host:
-#   stop           neither etcd nor Kubernetes' control plane runs, and nothing starts them
-#   prepare        user, directory and programs are in place
-#   aside          the data that were there lie beside their place; nothing is deleted
-#   restore        the data of the new cluster are in place, and so are the settings that name it
-#   start          etcd runs
-#   control-plane  Kubernetes' control plane starts again, by its kubelet or as services
-#   back           undoes aside, when the restore is given up before the start
-- name: Machine of a restored etcd
+#   stop           stop and disable etcd and the Kubernetes control plane
+#   prepare        install the user, the data directory and the binaries
+#   aside          move the old data aside; nothing is deleted
+#   restore        restore the snapshot and configure the new etcd cluster
+#   start          start etcd
+#   control-plane  start the Kubernetes control plane again, as static pods or as services
+#   back           undo aside, if the restore is rolled back before etcd starts
+- name: Restore an etcd member
   hosts: all
   gather_facts: false
   become: true

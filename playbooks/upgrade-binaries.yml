@@ -1,11 +1,11 @@
 ---
-# Kubernetes as programs that services start. `kopsrun upgrade` runs one tag of this file at a time:
-#   stage  the new programs are on the machine; nothing has changed for what runs (all machines at once)
-#   swap   the services run the new programs; the old ones are kept (one node)
-#   back   the services run the programs of an earlier version, which were kept (one node)
-# Nodes are drained before, and looked at after, by kopsrun itself. A playbook of your own with the same tags takes its place:
+# Upgrades Kubernetes binaries that run as systemd services. `kopsrun upgrade` runs one tag of this file at a time:
+#   stage  copy the new binaries to the host; running services are not affected (all hosts at once)
+#   swap   restart the services with the new binaries; keep the old ones (one node)
+#   back   roll back to the kept binaries of an earlier version (one node)
+# kopsrun itself drains each node before and checks it afterwards. To use your own playbook instead, give it the same tags and set
 # `provisioner: /path/of/it.yml`.
-- name: Programs of a Kubernetes node
+- name: Upgrade the Kubernetes binaries
   hosts: all
   gather_facts: false
   become: true

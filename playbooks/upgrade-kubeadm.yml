@@ -1,11 +1,11 @@
 ---
-# Kubernetes as packages, with a control plane of static pods that kubeadm has made. `kopsrun upgrade` runs one tag at a time:
-#   stage  the packages are on the machine, not installed (all machines at once)
-#   swap   kubeadm has upgraded the node, and its kubelet is the new one; etcd stays as it is (one node)
-#   back   packages and manifests are those of an earlier version (one node)
-#   follow kubeadm alone has that version and has run; the kubelet goes on (all workers that leave the version out, not drained)
-# Nodes are drained before, and looked at after, by kopsrun itself.
-- name: Packages of a Kubernetes node
+# Upgrades a kubeadm cluster (packages, and a control plane in static pods). `kopsrun upgrade` runs one tag at a time:
+#   stage  download the packages without installing them (all hosts at once)
+#   swap   run `kubeadm upgrade` and install the new kubelet; etcd is not upgraded (one node)
+#   back   roll back packages and manifests to an earlier version (one node)
+#   follow install and run only kubeadm; the kubelet keeps running (all worker nodes that skip this version, not drained)
+# kopsrun itself drains each node before and checks it afterwards.
+- name: Upgrade the Kubernetes packages
   hosts: all
   gather_facts: false
   become: true

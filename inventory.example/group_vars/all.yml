@@ -1,5 +1,5 @@
-# Variables of every machine. Those of a group go into group_vars/GROUP.yml, those of one machine into
-# host_vars/NAME.yml; the more particular one wins. A directory group_vars/GROUP/ of several files works too.
+# Variables for all hosts. Put group variables into group_vars/GROUP.yml and host variables into
+# host_vars/NAME.yml; the more specific one wins. A directory group_vars/GROUP/ with several files works too.
 
 # How to log in. The user must be root, or be allowed to become root with sudo.
 ansible_user: admin

@@ -118,7 +118,7 @@ unsafe extern "C" fn begin(stack: *const usize) -> ! {
     };
     let result = match paths {
         Some((own, name)) => receive(own, name),
-        None => Err(&b"this is the beginning of kopsrun's agent and nothing to start by hand"[..]),
+        None => Err(&b"this is kopsrun's agent loader; do not run it by hand"[..]),
     };
     if let Err(why) = result {
         write(STDERR, why).ok();
@@ -173,7 +173,7 @@ fn receive(own: ArgumentPath, name: ArgumentPath) -> Result<(), FailureText> {
     }
 }
 
-const DAMAGED: FailureText = b"damaged on the way";
+const DAMAGED: FailureText = b"corrupted upload";
 
 /// A new file in the place of this program, which runs on without a name.
 fn create(own: ArgumentPath) -> Result<usize, FailureText> {
@@ -198,7 +198,7 @@ fn read(mut buffer: &mut [u8]) -> Result<(), FailureText> {
         let count = usize::try_from(count).unwrap_or(0);
         buffer = match buffer.get_mut(count..) {
             Some(rest) if count > 0 => rest,
-            _ => return Err(b"it ended on the way"),
+            _ => return Err(b"incomplete upload"),
         };
     }
     Ok(())

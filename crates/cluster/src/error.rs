@@ -7,7 +7,7 @@ use tonic::Code;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EtcdError {
     /// No host gives access to the cluster.
-    #[error("no host gives access to etcd: {}", reasons(.closed))]
+    #[error("can't reach etcd through any host: {}", reasons(.closed))]
     NoWayIn { closed: Vec<(String, String)> },
     /// No connection to a member; the text says to which address.
     #[error("{0}")]

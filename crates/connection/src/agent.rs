@@ -195,7 +195,7 @@ impl RemoteAgent {
             end.end(if stderr.is_empty() {
                 reason
             } else {
-                format!("{reason}; it said: {stderr}")
+                format!("{reason}; stderr: {stderr}")
             });
         });
         Self {
@@ -208,7 +208,7 @@ impl RemoteAgent {
 
     /// Ends it; tasks that are under way are lost.
     pub(super) fn end(&self) {
-        self.shared.end("the link was closed".to_owned());
+        self.shared.end("kopsrun closed the connection".to_owned());
         self.reading.abort();
     }
 
@@ -269,7 +269,7 @@ impl RemoteAgent {
     fn unwritable(&self, error: &std::io::Error) -> LinkError {
         LinkError::Content {
             host: self.shared.host.clone(),
-            what: "what was fetched can't be written".to_owned(),
+            what: "failed to write the fetched data".to_owned(),
             reason: error.to_string(),
         }
     }
@@ -377,14 +377,14 @@ impl SharedAgent {
                 match decoder.next_frame() {
                     Ok(Some(frame)) => match self.room_for(&frame) {
                         Some(room) => self.take(frame, room),
-                        None => return "the agent sends more than it has credit for".to_owned(),
+                        None => return "the agent exceeded its flow-control limit".to_owned(),
                     },
                     Ok(None) => break,
                     Err(error) => return error.to_string(),
                 }
             }
             match reader.read(&mut buffer).await {
-                Ok(0) => return "the agent's stream ended".to_owned(),
+                Ok(0) => return "the agent closed its output".to_owned(),
                 Ok(count) => decoder.push(&buffer[..count]),
                 Err(error) => return error.to_string(),
             }
@@ -500,7 +500,7 @@ impl SharedAgent {
                         sent.map_err(|error| error.to_string())
                     }
                     (Some(_), Some(BlobContent::Bytes(_))) => Err(format!(
-                        "the content named {name} hasn't the size that the task says"
+                        "the content named {name} does not have the size that the task declared"
                     )),
                 };
                 if let Err(message) = sent {
@@ -523,7 +523,7 @@ impl SharedAgent {
         let failed = |error: std::io::Error| format!("{}: {error}", path.display());
         let changed = |found| {
             format!(
-                "{} has {found} bytes and had {size} when the task began",
+                "{} changed size from {size} to {found} bytes during the task",
                 path.display()
             )
         };
@@ -602,7 +602,7 @@ fn become_error(host: &str, doing: &str, refusal: &AgentRefusal) -> LinkError {
         },
         RefusalKind::NoProgram => LinkError::NoExec {
             host,
-            tried: vec![("as the other user".to_owned(), reason)],
+            tried: vec![("as the become user".to_owned(), reason)],
         },
         RefusalKind::Lost => LinkError::Lost {
             host,

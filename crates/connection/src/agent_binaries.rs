@@ -46,8 +46,7 @@ impl AgentPrograms {
         }
         if programs.is_empty() {
             return Err(
-                "this kopsrun carries no agent program; build one with `cargo xtask agent`"
-                    .to_owned(),
+                "this kopsrun binary includes no agent; build one: cargo xtask agent".to_owned(),
             );
         }
         Ok(Self(programs))

@@ -44,7 +44,7 @@ const FUNCTIONS: &str = concat!(
     "if [ -d \"$d\" ] || [ -L \"$d\" ]; then :; else e=$(mkdir -p \"$d\" 2>&1) || { n \"$e\"; return; }; fi; ",
     "g=$(ls -ldn \"$d\"); set -- $g; ",
     "case $1 in d*) ;; *) n \"is a symbolic link\"; return;; esac; ",
-    "if [ \"$3\" = \"$i\" ]; then :; else n \"belongs to somebody else\"; return; fi; ",
+    "if [ \"$3\" = \"$i\" ]; then :; else n \"owned by another user\"; return; fi; ",
     "case $g in drwx------*) ;; *) chmod 700 \"$d\" || { n \"mode is not 0700\"; return; };; esac; ",
     "if [ -f \"$f\" ] && [ -O \"$f\" ]; then case ${v:-$h}$(if [ \"$v\" ]; then k \"$f\"; fi) in v$h* | $h) ",
     "x; n \"mounted noexec\"; return;; esac; fi; ",
@@ -54,7 +54,7 @@ const FUNCTIONS: &str = concat!(
     "echo \"kopsrun-boot need $a ${v:-p} $d\"; read -r c || exit 0; case $c in [0-9]*) ",
     "e=$({ head -c \"$c\" | { cat > \"$p\" || { s=$?; cat > /dev/null; exit $s; }; }; } 2>&1) ",
     "|| { rm -f \"$p\"; n \"$e\"; return; }; ",
-    "case $(k \"$p\") in $h*) ;; *) e=$(k \"$p\"); rm -f \"$p\"; n \"damaged on the way: $e\"; return;; esac; ",
+    "case $(k \"$p\") in $h*) ;; *) e=$(k \"$p\"); rm -f \"$p\"; n \"corrupted upload: $e\"; return;; esac; ",
     "mv -f \"$p\" \"$f\" || { n \"cannot rename\"; return; };; *) ",
     "head -c \"${c#p}\" > \"$p\" || j; { e=$(\"$p\" \"$f\" 2>&1 1>&3 3>&-); } 3>&1; ",
     "case $? in 0) ;; 1) rm -f \"$p\"; n \"$e\"; return;; *) j;; esac;; esac; ",
@@ -156,7 +156,7 @@ pub(super) async fn boot(
             Ok(Some(Frame::Control(ControlMessage::Hello(hello)))) => return Ok((decoder, hello)),
             Ok(Some(_)) => {
                 return Err(BootFault::Broken(
-                    "the agent's first frame is no hello".to_owned(),
+                    "the agent's first message is not a handshake".to_owned(),
                 ));
             }
             Err(error) => return Err(BootFault::Broken(error.to_string())),
@@ -169,7 +169,7 @@ pub(super) async fn boot(
             if let Some((arch, whole)) = parse_agent_request(&line) {
                 let Some(program) = programs.and_then(|programs| programs.for_arch(arch)) else {
                     return Err(BootFault::Broken(format!(
-                        "the host asks for an agent that there isn't: {line}"
+                        "the host requested an agent that is not available: {line}"
                     )));
                 };
                 let parcel = program.prepare_upload(whole);

@@ -40,20 +40,20 @@ pub enum LinkError {
         limit: Duration,
     },
     /// TCP connects and then nobody speaks SSH.
-    #[error("{host}: {address} accepts the connection but says nothing for {}", seconds(.limit))]
+    #[error("{host}: {address} accepts the connection but sends no SSH banner within {}", seconds(.limit))]
     Frozen {
         host: String,
         address: String,
         limit: Duration,
     },
-    #[error("{host}: {address} doesn't speak SSH: {reason}")]
+    #[error("{host}: {address} is not an SSH server: {reason}")]
     NotSsh {
         host: String,
         address: String,
         reason: String,
     },
     /// Both sides speak SSH and share no algorithm of one kind.
-    #[error("{host}: no common {kind} algorithm: we offer {}, the host offers {}", .ours.join(" "), .theirs.join(" "))]
+    #[error("{host}: no common {kind} algorithm: kopsrun offers {}, the host offers {}", .ours.join(" "), .theirs.join(" "))]
     NoCommonAlgorithm {
         host: String,
         kind: String,
@@ -130,7 +130,7 @@ pub enum LinkError {
         arch: String,
         known: Vec<String>,
     },
-    #[error("{host}: the login shell isn't one of Linux: {output}")]
+    #[error("{host}: the login shell did not run a POSIX sh: {output}")]
     NotShell { host: String, output: String },
     #[error("{host}: the agent didn't start: {reason}")]
     Agent {
@@ -139,13 +139,13 @@ pub enum LinkError {
         stderr: String,
     },
     /// The login user may not become the other user, or there is no program for it.
-    #[error("{host}: {doing}: can't become the other user: {reason}")]
+    #[error("{host}: {doing}: privilege escalation failed: {reason}")]
     NoSudo {
         host: String,
         doing: String,
         reason: String,
     },
-    #[error("{host}: {doing}: becoming the other user needs a password: {reason}")]
+    #[error("{host}: {doing}: privilege escalation needs a password: {reason}")]
     SudoPassword {
         host: String,
         doing: String,
@@ -250,64 +250,64 @@ impl LinkError {
         match self {
             Self::Config { hints, .. } | Self::Key { hints, .. } => hints.clone(),
             Self::Unreachable { address, .. } => vec![
-                format!("is {address} right (ansible_host), and is there a route to it from here?"),
-                "behind a bastion? set ProxyJump in ~/.ssh/config or ansible_ssh_common_args: '-J bastion'".to_owned(),
+                format!("check that {address} is correct (ansible_host) and that the controller has a route to it"),
+                "if the host is behind a bastion, set ProxyJump in ~/.ssh/config or ansible_ssh_common_args: '-J bastion'".to_owned(),
             ],
             Self::Refused { address, .. } => vec![
-                format!("the machine is up but nothing listens on {address}: is sshd running, is the port right (ansible_port)?"),
-                "a machine that is just booting refuses for some seconds: try again".to_owned(),
+                format!("the machine is up but nothing listens on {address}: check that sshd is running and ansible_port is correct"),
+                "if the machine is still booting, try again in a few seconds".to_owned(),
             ],
             Self::Timeout { address, .. } => vec![
-                format!("nothing answers at {address}: is the machine powered on, is a firewall dropping packets?"),
-                "a slow network? raise ConnectTimeout in ~/.ssh/config".to_owned(),
+                format!("check that the machine is powered on and that no firewall drops packets to {address}"),
+                "on a slow network, raise ConnectTimeout in ~/.ssh/config".to_owned(),
             ],
             Self::Frozen { .. } => vec![
                 "the kernel answers but sshd doesn't: the machine is hung, out of memory, or its disk is stuck".to_owned(),
-                "look at its console; if it doesn't recover, power it off and replace it".to_owned(),
+                "check its console; if it doesn't recover, power it off and replace it".to_owned(),
             ],
-            Self::NotSsh { address, .. } => vec![format!("something else than sshd listens on {address}: check ansible_port")],
+            Self::NotSsh { address, .. } => vec![format!("a service other than sshd listens on {address}: check ansible_port")],
             Self::NoCommonAlgorithm { kind, .. } => vec![format!(
-                "the host's sshd offers no {kind} algorithm that kopsrun supports; update sshd or add a key of a current type (ssh-keygen -A on the host)"
+                "the host's sshd offers no {kind} algorithm that kopsrun supports; update sshd or add a modern host key (ssh-keygen -A on the host)"
             )],
             Self::UnknownHostKey { host, name, files, .. } => unknown_key_advice(host, name, files),
             Self::HostKeyChanged { host, name, .. } => vec![
-                "either the machine was replaced or reinstalled, or somebody is between you and it: find out which before you go on".to_owned(),
+                "either the machine was replaced or reinstalled, or this is a man-in-the-middle attack: find out which before you continue".to_owned(),
                 "compare the fingerprint with the one on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub".to_owned(),
-                format!("the machine was replaced on purpose: --accept-new-host-key {host}, or ssh-keygen -R '{name}'"),
+                format!("if the machine was replaced on purpose: --accept-new-host-key {host}, or ssh-keygen -R '{name}'"),
             ],
             Self::HostKeyRevoked { file, line, .. } => vec![format!(
-                "somebody marked this key as stolen or withdrawn ({}:{line}): don't connect; make new host keys on the machine's console",
+                "this key is marked @revoked ({}:{line}) and may be stolen: don't connect; generate new host keys on the machine's console",
                 file.display()
             )],
             Self::HostCertificate { .. } => {
-                vec!["sign the host's key again with your authority (ssh-keygen -s CA -h -n NAMES)".to_owned()]
+                vec!["sign the host key again with your SSH CA: ssh-keygen -s CA -h -n NAMES".to_owned()]
             }
             Self::AuthFailed { user, notes, .. } => auth_advice(user, notes),
             Self::Jump { source, .. } => source.advice(),
-            Self::NoSpace { .. } => vec!["free four megabytes in one of ~/.cache/kopsrun, /var/tmp, /dev/shm and /tmp of the host".to_owned()],
+            Self::NoSpace { .. } => vec!["free 4 MB on the host in ~/.cache/kopsrun, /var/tmp, /dev/shm or /tmp".to_owned()],
             Self::NoExec { .. } => vec![
-                "every candidate is mounted noexec or not writable: make one directory executable for this user, for example ~/.cache/kopsrun".to_owned(),
+                "all these directories are mounted noexec or not writable: let this user write and execute in one, for example ~/.cache/kopsrun".to_owned(),
             ],
             Self::UnsupportedArch { arch, known, .. } => vec![format!(
-                "this kopsrun carries agents for {}; build one for {arch} (see ARCHITECTURE.md) and put it beside the binary as kopsrun-agent-{arch}",
+                "this kopsrun binary includes agents for {}; build one for {arch} (see ARCHITECTURE.md) and put it beside the binary as kopsrun-agent-{arch}",
                 list(known)
             )],
             Self::NotShell { .. } => vec![
                 "the account's shell must be able to run a POSIX sh: check the user's shell, ForceCommand and .bashrc on the host".to_owned(),
             ],
-            Self::Agent { .. } => vec!["run again with -vvv to see what the host said".to_owned()],
+            Self::Agent { .. } => vec!["run again with -vvv to see the host's output".to_owned()],
             Self::NoSudo { .. } => vec![
-                "allow it in /etc/sudoers.d on the host, or log in as that user (ansible_user)".to_owned(),
-                "or use another way: ansible_become_method=su".to_owned(),
+                "allow sudo in /etc/sudoers.d on the host, or log in as the become user (ansible_user)".to_owned(),
+                "or use another method: ansible_become_method=su".to_owned(),
             ],
             Self::SudoPassword { .. } => {
                 vec!["give the password with -K (--ask-become-pass) or ansible_become_password".to_owned()]
             }
             Self::Lost { .. } => vec![
-                "whether the task was carried out is not known: look before you repeat it; tasks of kopsrun's modules can be repeated".to_owned(),
+                "the task may or may not have run: check the host before you repeat a command (kopsrun's modules are safe to repeat)".to_owned(),
             ],
             Self::Tunnel { address, .. } => vec![format!(
-                "does something listen on {address} on the host? sshd must allow it: AllowTcpForwarding yes"
+                "check that something listens on {address} and that the host's sshd allows tunnels: AllowTcpForwarding yes"
             )],
             Self::Content { .. } => Vec::new(),
         }
@@ -317,19 +317,19 @@ impl LinkError {
 fn unknown_key_advice(host: &str, name: &str, files: &[PathBuf]) -> Vec<String> {
     let files: Vec<_> = files.iter().map(|f| f.display().to_string()).collect();
     vec![
-        format!("{name} is in none of {}", list(&files)),
+        format!("searched for {name} in: {}", list(&files)),
         "compare the fingerprint with the one on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub".to_owned(),
-        format!("it is right: --accept-new-host-key {host}, or StrictHostKeyChecking accept-new for all new hosts"),
+        format!("if it matches: --accept-new-host-key {host}, or StrictHostKeyChecking accept-new for all new hosts"),
     ]
 }
 
 fn auth_advice(user: &str, notes: &[String]) -> Vec<String> {
     let mut advice = notes.to_vec();
     advice.push(format!(
-        "is {user} the right user (ansible_user)? is your public key in its ~/.ssh/authorized_keys?"
+        "check that {user} is the right user (ansible_user) and has your public key in ~/.ssh/authorized_keys"
     ));
     advice.push(
-        "name a key with ansible_ssh_private_key_file, add it to ssh-agent, or use a password (-k)"
+        "set a key with ansible_ssh_private_key_file, add it to ssh-agent, or use a password (-k)"
             .to_owned(),
     );
     advice

@@ -173,7 +173,7 @@ impl HostConnection {
             ConnectionMethod::Program(_) => Ok(TransportKind::Program),
             ConnectionMethod::Ssh(hops) => {
                 let Some((last, before)) = hops.split_last() else {
-                    return Err(self.config("there is no way to it"));
+                    return Err(self.config("no SSH address is configured"));
                 };
                 let _permit = pool.connects.acquire().await;
                 let via = pool.bastion(self.name(), before).await?;
@@ -208,7 +208,8 @@ impl HostConnection {
         let limit = self.pool.settings.bootstrap_timeout;
         if let TransportKind::Local = carrier {
             let Some(agent) = &self.pool.settings.local_agent else {
-                return Err(self.no_agent("there is no program for connection: local".to_owned()));
+                return Err(self
+                    .no_agent("no agent program is configured for connection: local".to_owned()));
             };
             let mut streams = RawStreams::from_process(process::local(self.name(), agent)?);
             return match bootstrap::boot(&mut streams.reader, &mut streams.writer, None, limit)
@@ -283,7 +284,7 @@ impl HostConnection {
                 &[],
                 Some(command),
             )?)),
-            _ => Err(self.config("nothing leads to it")),
+            _ => Err(self.config("no connection method is configured")),
         }
     }
 
@@ -326,7 +327,7 @@ impl HostConnection {
                     .map_or(String::new(), |s| format!(" with status {s}"));
                 LinkError::Agent {
                     host,
-                    reason: format!("it ended at once{status} in {folder} {said}"),
+                    reason: format!("it exited immediately{status} in {folder} {said}"),
                     stderr,
                 }
             }
@@ -341,7 +342,7 @@ impl HostConnection {
                 },
                 (_, TransportKind::Local) => LinkError::Agent {
                     host,
-                    reason: format!("it ended without a word {said}"),
+                    reason: format!("it exited before the handshake {said}"),
                     stderr,
                 },
                 _ => LinkError::NotShell {
@@ -353,7 +354,7 @@ impl HostConnection {
                 let limit = self.pool.settings.bootstrap_timeout.as_secs_f64();
                 LinkError::Agent {
                     host,
-                    reason: format!("the host said nothing for {limit} s {said}"),
+                    reason: format!("the host sent nothing for {limit} s {said}"),
                     stderr,
                 }
             }

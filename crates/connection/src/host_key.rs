@@ -229,8 +229,11 @@ fn fingerprint(key: &PublicKey) -> String {
 fn unreadable(host: &str, file: &std::path::Path, error: &io::Error) -> LinkError {
     LinkError::Config {
         host: host.to_owned(),
-        message: format!("file of known hosts {}: {error}", file.display()),
-        hints: vec!["it must be readable and its folder writable for you; without it no host key can be checked".to_owned()],
+        message: format!("known_hosts file {}: {error}", file.display()),
+        hints: vec![
+            "make the file readable and its directory writable: it is needed to verify host keys"
+                .to_owned(),
+        ],
     }
 }
 
@@ -261,7 +264,7 @@ pub fn replace_known_host(target: &ConnectionTarget, key: &HostKey) -> Result<()
         return Err(no_ssh(target));
     };
     let parsed = PublicKey::from_openssh(&key.line)
-        .map_err(|error| config(target, &format!("no host key: {}: {error}", key.line)))?;
+        .map_err(|error| config(target, &format!("invalid host key: {}: {error}", key.line)))?;
     let rules = &last.host_key;
     known_hosts::replace(&rules.user_files, &key.name, &parsed, rules.hash).map_err(|error| {
         unreadable(
@@ -275,7 +278,7 @@ pub fn replace_known_host(target: &ConnectionTarget, key: &HostKey) -> Result<()
 fn no_ssh(target: &ConnectionTarget) -> LinkError {
     config(
         target,
-        "it isn't reached by our own SSH, so there is no host key to see",
+        "can't fetch the host key: this host is not reached with the built-in SSH client",
     )
 }
 

@@ -77,7 +77,7 @@ fn read(path: &Path, prompt: &dyn SshPrompt) -> Result<SigningKey, KeyFault> {
     if PublicKey::from_openssh(text.trim()).is_ok() {
         return Err(fault(
             "it is a public key",
-            "name the private key, or add it to ssh-agent",
+            "specify the private key, or add it to ssh-agent",
         ));
     }
     let key = decode(path, &text, prompt)?;
@@ -94,16 +94,16 @@ fn decode(path: &Path, text: &str, prompt: &dyn SshPrompt) -> Result<PrivateKey,
     if !is_encrypted(text) {
         return decode_secret_key(text, None).map_err(|error| {
             fault(
-                &format!("it can't be understood: {error}"),
-                "is it an OpenSSH, PEM or PKCS#8 private key?",
+                &format!("it can't be parsed: {error}"),
+                "use a private key in OpenSSH, PEM or PKCS#8 format",
             )
         });
     }
     for attempt in 0..TRIES {
         let Some(passphrase) = prompt.passphrase(path, attempt > 0) else {
             return Err(fault(
-                "it is encrypted and nobody gave the passphrase",
-                "add it to ssh-agent (ssh-add), or run at a terminal",
+                "it is encrypted and no passphrase was given",
+                "add it to ssh-agent (ssh-add), or run kopsrun in a terminal",
             ));
         };
         if let Ok(key) = decode_secret_key(text, Some(passphrase.expose())) {
@@ -141,7 +141,7 @@ fn unreadable(path: &Path, error: &std::io::Error) -> KeyFault {
     let hint = if missing {
         "check ansible_ssh_private_key_file or --private-key".to_owned()
     } else {
-        format!("it must be readable for you: ls -l {}", path.display())
+        format!("make sure that you can read it: ls -l {}", path.display())
     };
     KeyFault {
         missing,
@@ -238,7 +238,7 @@ mod tests {
                     .unwrap()
                     .reason
             };
-            assert!(reason(&answers(&[])).contains("nobody gave"));
+            assert!(reason(&answers(&[])).contains("no passphrase was given"));
             assert!(reason(&answers(&["a", "b", "c", "right"])).contains("wrong"));
         }
     }
@@ -265,7 +265,7 @@ mod tests {
         std::fs::set_permissions(&public, std::fs::Permissions::from_mode(0o600)).unwrap();
         assert!(load(&public).reason.contains("public key"));
         std::fs::write(&public, "nonsense").unwrap();
-        assert!(load(&public).reason.contains("understood"));
+        assert!(load(&public).reason.contains("can't be parsed"));
         assert!(load(folder.path()).reason.contains("directory"));
     }
 }

@@ -65,7 +65,7 @@ impl ExecOutput {
     pub(crate) fn check_size(printed: usize) -> std::io::Result<()> {
         match printed > Self::MOST {
             true => Err(std::io::Error::other(format!(
-                "it prints more than {} MiB",
+                "the output is larger than {} MiB",
                 Self::MOST >> 20
             ))),
             false => Ok(()),
@@ -345,8 +345,8 @@ impl HostLink {
                         }
                         russh::Error::ChannelOpenFailure(
                             ChannelOpenFailure::AdministrativelyProhibited,
-                        ) => failed("sshd allows no tunnel".to_owned()),
-                        other => failed(format!("no tunnel ({other})")),
+                        ) => failed("sshd refused the tunnel".to_owned()),
+                        other => failed(format!("failed to open a tunnel ({other})")),
                     })
             }
             (TransportKind::Program, ConnectionMethod::Program(program)) => {
@@ -382,7 +382,7 @@ impl HostLink {
             (TransportKind::Ssh(ssh), _) => ssh.subsystem(name).await?.ok_or_else(|| {
                 none(
                     format!("its sshd has no subsystem '{name}'"),
-                    "sshd_config has to name it, for example: Subsystem sftp internal-sftp",
+                    "add it to sshd_config, for example: Subsystem sftp internal-sftp",
                 )
             }),
             (TransportKind::Program, ConnectionMethod::Program(program)) => {
@@ -391,8 +391,8 @@ impl HostLink {
                 Ok(process::tunnel(process))
             }
             _ => Err(none(
-                "this machine isn't entered by SSH".to_owned(),
-                "name a directory instead",
+                "this host has a local connection, not SSH".to_owned(),
+                "use a local directory instead",
             )),
         }
     }

@@ -61,7 +61,7 @@ fn spawn(mut command: Command, ask: Option<AskPass>) -> io::Result<ChildProcess>
         // Ctrl-C at the terminal is for kopsrun, which ends its tasks in order.
         .process_group(0)
         .spawn()?;
-    let missing = || io::Error::other("the child has no streams");
+    let missing = || io::Error::other("the child process has no standard streams");
     let reader = child.stdout.take().ok_or_else(missing)?;
     let writer = child.stdin.take().ok_or_else(missing)?;
     let mut errors = child.stderr.take().ok_or_else(missing)?;
@@ -110,7 +110,8 @@ pub(super) fn ssh(
             program.because
         ),
         hints: vec![
-            "install openssh-client, or use options that kopsrun honours itself".to_owned(),
+            "install openssh-client, or use only options that the built-in SSH client supports"
+                .to_owned(),
         ],
     };
     let ask = match &program.password {
@@ -182,7 +183,7 @@ pub(super) fn ssh_error(host: &str, program: &SshProgram, said: &str) -> LinkErr
     let reason = said
         .lines()
         .last()
-        .unwrap_or("it ended without a word")
+        .unwrap_or("exited without an error message")
         .to_owned();
     let fingerprint = said
         .split_whitespace()
@@ -193,9 +194,9 @@ pub(super) fn ssh_error(host: &str, program: &SshProgram, said: &str) -> LinkErr
     if has("Bad configuration option") || has("command-line line") || has("command-line: line") {
         LinkError::Config {
             host: name,
-            message: format!("ssh doesn't understand its options: {reason}"),
+            message: format!("ssh rejected its options: {reason}"),
             hints: vec![
-                "look at ansible_ssh_common_args, ansible_ssh_extra_args, --ssh-common-args and ~/.ssh/config"
+                "check ansible_ssh_common_args, ansible_ssh_extra_args, --ssh-common-args and ~/.ssh/config"
                     .to_owned(),
             ],
         }

@@ -95,7 +95,7 @@ impl TargetResolver<'_> {
             Some("local") => return Ok(ConnectionMethod::Local),
             None | Some("ssh" | "smart" | "paramiko" | "paramiko_ssh") => {}
             Some(other) => {
-                let hint = "kopsrun knows the connections ssh and local".to_owned();
+                let hint = "the supported connections are ssh and local".to_owned();
                 return Err(ResolveError(
                     format!("the connection {other} is not supported"),
                     vec![hint],
@@ -128,7 +128,7 @@ impl TargetResolver<'_> {
         } = way;
         let last = hops
             .last_mut()
-            .ok_or_else(|| "no way to the host".to_owned())?;
+            .ok_or_else(|| "no SSH address is configured".to_owned())?;
         self.finish(last, &wanted);
         if unhonoured.is_empty() {
             return Ok(ConnectionMethod::Ssh(hops));
@@ -305,8 +305,8 @@ impl HopBuilder<'_> {
         depth: usize,
     ) -> Result<(), ResolveError> {
         if depth > MAX_HOPS {
-            let hint = "a bastion's own ProxyJump leads back to it: write `ProxyJump none` for it"
-                .to_owned();
+            let hint =
+                "ProxyJump probably forms a loop: set `ProxyJump none` for the bastion".to_owned();
             return Err(ResolveError(
                 format!("more than {MAX_HOPS} bastions on the way to {alias}"),
                 vec![hint],

@@ -24,7 +24,7 @@ pub(super) fn parse(words: &[String]) -> Result<RawArgs, String> {
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let Some(mut letters) = word.strip_prefix('-').filter(|rest| !rest.is_empty()) else {
-            return Err(format!("{word} isn't an option of ssh"));
+            return Err(format!("{word} is not an ssh option"));
         };
         while let Some(letter) = letters.chars().next() {
             letters = &letters[letter.len_utf8()..];

@@ -82,7 +82,7 @@ pub fn feed(name: &str, samples: &[&[u8]], eat: impl Fn(&[u8])) {
         let input = mutate_sample(samples, &mut dice);
         fs::write(&kept, &input).expect("a place for the input");
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| eat(&input))) {
-            eprintln!("{name}: this input is in {}", kept.display());
+            eprintln!("{name}: the failing input is saved in {}", kept.display());
             resume_unwind(panic);
         }
         count.fetch_add(1, Ordering::Relaxed);
@@ -129,7 +129,7 @@ pub fn histories(name: &str, play: impl Fn(u64) + Sync) {
                 return;
             }
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| play(seed))) {
-                eprintln!("to play it again: KOPSRUN_SEEDS={seed}..{}", seed + 1);
+                eprintln!("to reproduce: KOPSRUN_SEEDS={seed}..{}", seed + 1);
                 next.store(seeds.end, Ordering::Relaxed);
                 resume_unwind(panic);
             }
@@ -155,7 +155,7 @@ fn watch(count: &'static AtomicU64, kept: PathBuf) {
                 other => (last, since) = (other, 0),
             }
             if since > PATIENCE {
-                eprintln!("this input never ends: {}", kept.display());
+                eprintln!("this input causes a hang: {}", kept.display());
                 process::abort();
             }
         }

@@ -1,5 +1,5 @@
 ---
-- name: Look for the container runtime
+- name: Check for the container runtime
   command:
     argv: ["systemctl", "cat", "{{ container_runtime_service }}.service"]
   register: container_runtime_there
@@ -9,7 +9,7 @@
   when: container_runtime | length > 0
   tags: prepare
 
-- name: Container runtime
+- name: Install the container runtime
   package:
     name: "{{ container_runtime_packages }}"
     state: present
@@ -19,7 +19,7 @@
     - container_runtime_there.rc != 0
   tags: prepare
 
-- name: Start the container runtime, now and at boot
+- name: Enable and start the container runtime
   systemd:
     name: "{{ container_runtime_service }}.service"
     state: started

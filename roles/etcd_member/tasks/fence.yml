@@ -1,22 +1,22 @@
 ---
-- name: Stop the earlier etcd and keep it from starting
+- name: Stop and disable the old etcd
   import_role:
     name: etcd_service
     tasks_from: stop
 
-# A kubelet takes its time; without one nobody ends a pod.
-- name: Wait until it has ended
+# A kubelet needs some time to stop a pod. Without a running kubelet, the pod is not stopped.
+- name: Wait for etcd to exit
   shell: |
     for half in $(seq 240); do
       for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; [ "$n" != etcd ] || { sleep 0.5; continue 2; }; done
       exit 0
     done
-    echo "etcd still runs, two minutes after it was stopped: its kubelet or systemd doesn't end it" >&2
+    echo "etcd is still running two minutes after the stop request: check the kubelet or systemd" >&2
     exit 1
   changed_when: false
 
-# A disk of its own can't be moved; what lies on it can.
-- name: Move the data of the earlier member aside
+# If the data directory is a mount point, it can't be moved, so its content is moved instead.
+- name: Move the old member's data aside
   shell: |
     set -e
     from="{{ etcd_data_dir }}" to="{{ etcd_aside }}"

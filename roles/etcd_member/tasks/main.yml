@@ -1,5 +1,5 @@
 ---
-- name: Keep earlier etcds from coming back
+- name: Fence the old etcd
   import_tasks: fence.yml
   tags: fence
 
@@ -8,7 +8,7 @@
   tags: prepare
   when: not etcd_pod
 
-- name: Data directory, empty and private
+- name: Create the data directory
   file:
     path: "{{ etcd_data_dir }}"
     state: directory

@@ -1,5 +1,5 @@
 ---
-- name: Look for the user of etcd
+- name: Check for the etcd user
   command:
     argv: ["getent", "passwd", "etcd"]
   register: etcd_user_there
@@ -7,13 +7,13 @@
   failed_when: etcd_user_there.rc not in [0, 2]
   check_mode: false
 
-- name: Group of etcd
+- name: Create the etcd group
   group:
     name: etcd
     system: true
   when: etcd_user_there.rc != 0
 
-- name: User of etcd
+- name: Create the etcd user
   user:
     name: etcd
     group: etcd
@@ -23,25 +23,25 @@
     create_home: false
   when: etcd_user_there.rc != 0
 
-- name: Directory for the certificates
+- name: Create the certificate directory
   file:
     path: /etc/ssl/etcd
     state: directory
     mode: "0755"
 
-- name: Look for the program
+- name: Check for the etcd binary
   stat:
     path: "{{ etcd_program }}"
   register: etcd_program_there
 
-- name: Directory for the program
+- name: Create the directory for the etcd binary
   file:
     path: "{{ etcd_program | dirname }}"
     state: directory
     mode: "0755"
   when: etcd_binary | length > 0
 
-- name: Bring the program of a healthy member
+- name: Copy the etcd binary of a healthy member
   copy:
     src: "{{ etcd_binary }}"
     dest: "{{ etcd_program }}"
@@ -50,7 +50,7 @@
     mode: "0755"
   when: etcd_binary | length > 0
 
-- name: Bring what lies beside it, which restores snapshots
+- name: Copy etcdctl and etcdutl
   copy:
     src: "{{ item }}"
     dest: "{{ etcd_program | dirname }}/"
@@ -60,14 +60,14 @@
   loop: "{{ query('fileglob', (etcd_binary | dirname) ~ '/etcd?tl') }}"
   when: etcd_binary | length > 0
 
-- name: Refuse to go on without the program
+- name: Fail if the etcd binary is missing
   fail:
-    msg: "there is no {{ etcd_program }} on {{ inventory_hostname }}; install it, or set etcd_binary to a program on the controller"
+    msg: "{{ etcd_program }} is missing on {{ inventory_hostname }}; install it, or set etcd_binary to an etcd binary on the controller"
   when:
     - etcd_binary | length == 0
     - not etcd_program_there.stat.exists
 
-- name: Settings
+- name: Write the etcd environment file
   template:
     src: etcd.env.j2
     dest: "{{ etcd_environment_file }}"
@@ -75,7 +75,7 @@
     group: root
     mode: "0640"
 
-- name: Service, as on the other members
+- name: Copy the systemd unit of a healthy member
   copy:
     content: "{{ etcd_unit }}"
     dest: "{{ etcd_unit_file }}"
@@ -84,7 +84,7 @@
     mode: "0644"
   when: etcd_unit | length > 0
 
-- name: Service
+- name: Write the default systemd unit
   template:
     src: etcd.service.j2
     dest: "{{ etcd_unit_file }}"
@@ -93,6 +93,6 @@
     mode: "0644"
   when: etcd_unit | length == 0
 
-- name: Tell systemd of the service
+- name: Reload systemd
   systemd:
     daemon_reload: true

@@ -1,22 +1,22 @@
 ---
-# kopsrun sets these from the machine, from the backup set and for the run.
+# kopsrun sets these for each run, from the host and the backup set.
 etcd_user: root
 etcd_data_dir: /var/lib/etcd
 etcd_environment_file: /etc/etcd.env
-# Programs on the controller and their places here: a list of src and dest.
+# Binaries to copy from the controller to the host: a list of src and dest.
 etcd_programs: []
-# Where the data that were there go, below the data directory, so that it may be a disk of its own.
+# Where the old data is moved. It stays inside the data directory, which may be a separate disk.
 etcd_aside: "{{ etcd_data_dir }}/member.before"
-# The snapshot on the controller, and where it is unpacked.
+# The snapshot on the controller, and the directory on the host that it is restored into.
 etcd_snapshot: ""
 etcd_restoring: "{{ etcd_data_dir }}/restoring-snapshot"
-# What unpacks it: the words of a command.
+# The command that restores the snapshot, as a list of arguments.
 etcd_restore_command: []
-# Lines NAME=value of the settings that name the new cluster.
+# NAME=value lines that configure the new cluster.
 etcd_environment: []
-# The same for a static pod: its whole manifest.
+# The full manifest for the new cluster, if etcd is a static pod.
 etcd_manifest: ""
-# False on a control-plane node whose etcd is elsewhere: only the parts stop and control-plane run there.
+# False on a control-plane node with external etcd: only the tags stop and control-plane run there.
 etcd_is_member: true
 # See the role etcd_service.
 etcd_pod: false

@@ -1,13 +1,13 @@
 ---
-- name: Give the manifests of the control plane back to the kubelet
+- name: Put the control-plane manifests back
   command:
     argv: ["mv", "-T", "--", "{{ etcd_manifests_aside }}/{{ item }}.yaml", "/etc/kubernetes/manifests/{{ item }}.yaml"]
     removes: "{{ etcd_manifests_aside }}/{{ item }}.yaml"
-    # One that others have put there since is newer.
+    # Do not overwrite a manifest that was created in the meantime: it is newer.
     creates: "/etc/kubernetes/manifests/{{ item }}.yaml"
   loop: "{{ etcd_control_plane }}"
 
-- name: Start the services of the control plane
+- name: Start the control-plane services
   shell: |
     set -e
     for note in "$aside"/*.unit; do
@@ -25,7 +25,7 @@
   register: etcd_units
   changed_when: etcd_units.stdout != ""
 
-- name: Start a kubelet that was stopped
+- name: Start the kubelet if it is stopped
   shell: |
     [ "$(systemctl is-enabled kubelet 2>/dev/null)" = enabled ] || exit 0
     systemctl is-active -q kubelet || { systemctl start kubelet && echo started; }

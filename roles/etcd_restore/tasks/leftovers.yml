@@ -1,6 +1,6 @@
 ---
-# Also those of a try with another token, and a copy that a power cut has left half-written under its hidden name.
-- name: Look for what earlier tries have left
+# This includes attempts with another cluster token, and hidden partial copies left by a power loss.
+- name: Find leftovers of earlier attempts
   find:
     paths: "{{ etcd_data_dir }}"
     patterns: ["restoring-*", ".restoring-*"]
@@ -8,7 +8,7 @@
     file_type: any
   register: etcd_leftovers
 
-- name: Remove it, because a snapshot holds all Secrets
+- name: Remove the leftovers (they contain Secrets)
   file:
     path: "{{ item.path }}"
     state: absent

@@ -1,5 +1,5 @@
 ---
-- name: Stop etcd and what uses it
+- name: Stop etcd and the control plane
   import_tasks: stop.yml
   tags: stop
 
@@ -21,7 +21,7 @@
     tasks_from: start
   tags: start
 
-- name: Let the control plane start
+- name: Start the control plane
   import_tasks: control-plane.yml
   tags: control-plane
 

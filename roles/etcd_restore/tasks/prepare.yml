@@ -1,15 +1,15 @@
 ---
-- name: Look for the user of etcd
+- name: Check for the etcd users
   command:
     argv: ["getent", "passwd", "{{ item }}"]
   register: etcd_user_there
   changed_when: false
   failed_when: etcd_user_there.rc not in [0, 2]
   check_mode: false
-  # Certificates of kubespray belong to etcd also where it runs as root; kubeadm has no such user.
+  # With kubespray, the user etcd owns the certificates even if etcd runs as root; kubeadm has no such user.
   loop: "{{ [etcd_user] if etcd_pod else ['etcd', etcd_user] }}"
 
-- name: Groups of etcd
+- name: Create the etcd groups
   group:
     name: "{{ item.item }}"
     system: true
@@ -18,7 +18,7 @@
     label: "{{ item.item }}"
   when: item.rc != 0
 
-- name: Users of etcd
+- name: Create the etcd users
   user:
     name: "{{ item.item }}"
     group: "{{ item.item }}"
@@ -31,14 +31,14 @@
     label: "{{ item.item }}"
   when: item.rc != 0
 
-- name: Data directory, private
+- name: Create the data directory
   file:
     path: "{{ etcd_data_dir }}"
     state: directory
     owner: "{{ etcd_user }}"
     mode: "0700"
 
-- name: Directories of the programs
+- name: Create the directories for the binaries
   file:
     path: "{{ item.dest | dirname }}"
     state: directory
@@ -47,7 +47,7 @@
   loop_control:
     label: "{{ item.dest }}"
 
-- name: Bring the programs
+- name: Copy the binaries
   copy:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -58,7 +58,7 @@
   loop_control:
     label: "{{ item.dest }}"
 
-- name: Tell systemd of the service
+- name: Reload systemd
   systemd:
     daemon_reload: true
   when: not etcd_pod

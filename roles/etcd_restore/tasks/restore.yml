@@ -1,8 +1,8 @@
 ---
-- name: Remove what an earlier try has left
+- name: Remove leftovers of earlier attempts
   import_tasks: leftovers.yml
 
-- name: Bring the snapshot
+- name: Copy the snapshot
   copy:
     src: "{{ etcd_snapshot }}"
     dest: "{{ etcd_restoring }}.db"
@@ -10,19 +10,19 @@
     group: root
     mode: "0600"
 
-- name: Make a data directory of it
+- name: Restore the snapshot to a temporary directory
   command:
     argv: "{{ etcd_restore_command }}"
   environment:
     ETCDCTL_API: "3"
 
-- name: Owner of the data
+- name: Set the owner of the restored data
   file:
     path: "{{ etcd_restoring }}"
     owner: "{{ etcd_user }}"
     recurse: true
 
-- name: Settings that name the new cluster
+- name: Configure etcd for the new cluster
   lineinfile:
     path: "{{ etcd_environment_file }}"
     regexp: "^{{ item | regex_replace('=.*', '') }}="
@@ -30,25 +30,25 @@
   loop: "{{ etcd_environment }}"
   when: not etcd_pod
 
-- name: Manifest that names the new cluster
+- name: Write the manifest for the new cluster
   import_role:
     name: etcd_service
     tasks_from: manifest
   when: etcd_pod
 
-- name: Take the data out of their directory
+- name: Move the data out of the temporary directory
   command:
     argv: ["mv", "-T", "--", "{{ etcd_restoring }}/member", "{{ etcd_restoring }}.member"]
 
-# A service keeps its programs beside it; a pod has its own.
-- name: Remove what was needed for it
+# A systemd service keeps the restore tool next to its binary. A static pod has its own in the image.
+- name: Remove the snapshot and temporary files
   file:
     path: "{{ item }}"
     state: absent
   loop: "{{ [etcd_restoring ~ '.db', etcd_restoring] + ([etcd_restore_command[0]] if etcd_pod else []) }}"
 
-# Last: once the data are in place, no later run comes here again to remove the snapshot, which holds all Secrets.
-- name: Put the data in place
+# This must be last. Once the data is in place, a resumed run skips these tasks and would leave the snapshot, which contains all Secrets.
+- name: Move the restored data into place
   command:
     argv: ["mv", "-T", "--", "{{ etcd_restoring }}.member", "{{ etcd_data_dir }}/member"]
     creates: "{{ etcd_data_dir }}/member"

@@ -1,10 +1,10 @@
 ---
-- name: Look for manifests of static pods
+- name: Check for static pod manifests
   stat:
     path: /etc/kubernetes/manifests
   register: etcd_manifests
 
-- name: Directory for the manifests of the control plane
+- name: Create the directory for disabled manifests
   file:
     path: "{{ etcd_manifests_aside }}"
     state: directory
@@ -13,15 +13,15 @@
   when: etcd_manifests.stat.exists
 
 # The kubelet stops a static pod when its manifest is gone.
-- name: Take the manifests of the control plane from the kubelet
+- name: Move the control-plane manifests aside
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/manifests/{{ item }}.yaml", "{{ etcd_manifests_aside }}/{{ item }}.yaml"]
     removes: "/etc/kubernetes/manifests/{{ item }}.yaml"
   loop: "{{ etcd_control_plane }}"
   when: etcd_manifests.stat.exists
 
-# They would start again with the machine, and speak to an etcd that isn't whole: so they are disabled too, and noted down.
-- name: Stop the services of the control plane
+# After a reboot they would connect to a partly restored etcd. So they are also disabled, and their state is recorded.
+- name: Stop and disable the control-plane services
   shell: |
     for unit in {{ etcd_control_plane | join(' ') }}; do
       enabled=$(systemctl is-enabled "$unit" 2>/dev/null || true)
@@ -45,9 +45,9 @@
     tasks_from: stop
   when: etcd_is_member
 
-# A kubelet may not run, or may end no pods (see the role etcd_service). They keep no state, and an API server without etcd waits for its
-# SIGKILL anyway. Those of other clusters, in pods, have a network of their own.
-- name: End the static pods of the control plane
+# The kubelet may be down, or may not stop pods (see the role etcd_service). Killing them is safe: they are stateless, and an API server
+# without etcd only exits on SIGKILL anyway. Other clusters' components that run in pods are spared: they have their own network namespace.
+- name: Kill the control-plane static pods
   command:
     argv: [pkill, -KILL, --ns, "1", --nslist, net, -x, "kube-apiserver|kube-controller|kube-scheduler"]
   register: etcd_pods

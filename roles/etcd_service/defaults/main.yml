@@ -1,5 +1,5 @@
 ---
-# kopsrun sets both from the machine. True: etcd is a static pod, which a kubelet runs; else a service of systemd.
+# kopsrun sets both from the host. True: etcd is a static pod. False: it is a systemd service.
 etcd_pod: false
-# Where the kubelet doesn't look for manifests.
+# Where disabled manifests are kept. The kubelet does not read this directory.
 etcd_manifests_aside: /etc/kubernetes/kopsrun-restore

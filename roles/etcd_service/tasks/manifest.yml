@@ -1,18 +1,18 @@
 ---
-- name: Directory for manifests
+- name: Create the static pod directory
   file:
     path: /etc/kubernetes/manifests
     state: directory
 
-- name: Directory for manifests that the kubelet isn't to see
+- name: Create the directory for disabled manifests
   file:
     path: "{{ etcd_manifests_aside }}"
     state: directory
     owner: root
     mode: "0700"
 
-# It is given to the kubelet by one rename, when all else is ready.
-- name: Manifest, where the kubelet doesn't see it yet
+# A single rename activates it later, when everything else is ready.
+- name: Write the etcd manifest (still disabled)
   copy:
     content: "{{ etcd_manifest }}"
     dest: "{{ etcd_manifests_aside }}/etcd.yaml"

@@ -1,6 +1,6 @@
 ---
-# Not waited for here: kopsrun watches the member list, where a member shows by its name that it has started.
-- name: Start etcd, now and at boot
+# This task does not wait. kopsrun watches the member list, where a member's name appears once it has started.
+- name: Enable and start etcd
   systemd:
     name: etcd.service
     daemon_reload: true
@@ -9,14 +9,14 @@
     no_block: true
   when: not etcd_pod
 
-- name: Give the kubelet the manifest of etcd
+- name: Move the etcd manifest into place
   command:
     argv: ["mv", "-T", "--", "{{ etcd_manifests_aside }}/etcd.yaml", "/etc/kubernetes/manifests/etcd.yaml"]
     removes: "{{ etcd_manifests_aside }}/etcd.yaml"
     creates: /etc/kubernetes/manifests/etcd.yaml
   when: etcd_pod
 
-- name: Start the kubelet, now and at boot
+- name: Enable and start the kubelet
   systemd:
     name: kubelet.service
     enabled: true

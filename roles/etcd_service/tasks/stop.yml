@@ -1,6 +1,6 @@
 ---
-# Whatever runs etcd there, also what is left of an earlier set-up.
-- name: Look for the service
+# Stops both the service and the static pod, including leftovers of an earlier installation.
+- name: Check for the etcd service
   command:
     argv: ["systemctl", "cat", "etcd.service"]
   register: etcd_unit_there
@@ -8,19 +8,19 @@
   failed_when: false
   check_mode: false
 
-- name: Stop etcd and keep it from starting
+- name: Stop and disable etcd
   systemd:
     name: etcd.service
     state: stopped
     enabled: false
   when: etcd_unit_there.rc == 0
 
-- name: Look for the manifest of etcd
+- name: Check for the etcd manifest
   stat:
     path: /etc/kubernetes/manifests/etcd.yaml
   register: etcd_manifest_there
 
-- name: Directory for manifests that the kubelet isn't to see
+- name: Create the directory for disabled manifests
   file:
     path: "{{ etcd_manifests_aside }}"
     state: directory
@@ -29,14 +29,14 @@
   when: etcd_manifest_there.stat.exists
 
 # The kubelet stops a static pod when its manifest is gone.
-- name: Take the manifest of etcd from the kubelet
+- name: Move the etcd manifest aside
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/manifests/etcd.yaml", "{{ etcd_manifests_aside }}/etcd.yaml"]
   when: etcd_manifest_there.stat.exists
 
-# But a kubelet that has seen no API server since it started ends no pod, and then starts no successor of it ("skipping delete because
-# sources aren't ready yet", kubernetes pkg/kubelet/kubelet.go). After a power loss without a quorum, that is every kubelet.
-- name: End the pod, and let the kubelet forget it
+# But a kubelet that has not reached an API server since it started neither stops a pod nor starts its replacement ("skipping delete because
+# sources aren't ready yet", kubernetes pkg/kubelet/kubelet.go). After a power loss without quorum, this affects every kubelet.
+- name: Restart the kubelet and stop the etcd pod
   shell: |
     systemctl try-restart kubelet
     pkill --ns 1 --nslist net -x etcd

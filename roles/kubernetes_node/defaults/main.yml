@@ -1,19 +1,19 @@
 ---
-# Packages that bring kubelet and kubeadm, as the package manager wants them: ["kubelet=1.34.2-1.1", "kubeadm=1.34.2-1.1"].
-# Without any, kopsrun brings the programs of a healthy node.
+# Packages that provide kubelet and kubeadm, in the package manager's syntax: ["kubelet=1.34.2-1.1", "kubeadm=1.34.2-1.1"].
+# If empty, kopsrun copies the binaries of a healthy node.
 kubernetes_packages: []
-# Names of checks before `kubeadm join` whose faults don't matter here.
+# Preflight checks of `kubeadm join` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
 
 # kopsrun sets these from a healthy node.
-# A path on the controller and one on the machine each: {src, dest}
+# Binaries to copy from the controller to the host: {src, dest}
 node_programs: []
 # Symbolic links: {path, to}
 node_links: []
-# Owners of files that have to be there.
+# Users and groups that must exist because they own files.
 node_users: []
 node_groups: []
-# In the order in which they start.
+# Services, in start order.
 node_services: [kubelet]
-# What kubeadm is told, a file that only root can read.
+# The configuration file for `kubeadm join`. Only root can read it.
 kubeadm_config: /run/kopsrun-join.yaml

@@ -1,6 +1,6 @@
 ---
-# Left by an earlier try, or by the node that this machine was before.
-- name: Take away what would let the kubelet into a cluster
+# They may be left from an earlier attempt, or from an earlier node on this machine.
+- name: Remove old kubelet credentials
   file:
     path: "{{ item }}"
     state: absent
@@ -9,15 +9,15 @@
     - /etc/kubernetes/bootstrap-kubelet.conf
     - /etc/kubernetes/pki/ca.crt
 
-- name: Start the kubelet at boot
+- name: Stop the kubelet and enable it at boot
   systemd:
     name: kubelet.service
     daemon_reload: true
     state: stopped
     enabled: true
 
-# Pods that every node has, such as a balancer for the API servers, came with the settings of the other nodes.
-- name: Let the node in
+# The manifest directory may not be empty: static pods that every node runs, such as an API load balancer, were copied from another node.
+- name: Run kubeadm join
   command:
     argv:
       - kubeadm

@@ -3,7 +3,7 @@
   import_tasks: prepare.yml
   tags: prepare
 
-- name: Let the node in
+- name: Join the cluster
   import_tasks: join.yml
   tags: join
 

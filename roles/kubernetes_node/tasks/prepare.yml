@@ -1,16 +1,16 @@
 ---
-- name: Modules of the kernel that container networks need
+- name: Configure kernel modules for containers
   copy:
     content: "overlay\nbr_netfilter\n"
     dest: /etc/modules-load.d/kubernetes.conf
     mode: "0644"
 
-# A container shares the modules of its host.
-- name: Load them now
+# Inside a container modprobe may fail: it uses the modules of its host.
+- name: Load the kernel modules
   shell: modprobe -a overlay br_netfilter || systemd-detect-virt -qc
   changed_when: false
 
-- name: Forwarding, also across bridges
+- name: Configure IP forwarding and bridge netfilter
   copy:
     content: |
       net.ipv4.ip_forward = 1
@@ -19,19 +19,19 @@
     dest: /etc/sysctl.d/99-kubernetes.conf
     mode: "0644"
 
-# Bridges have no such settings where the module isn't loaded.
-- name: Turn them on now
+# -e: the bridge settings do not exist if br_netfilter isn't loaded.
+- name: Apply the sysctl settings
   command:
     argv: [sysctl, -e, -q, -p, /etc/sysctl.d/99-kubernetes.conf]
   changed_when: false
 
-- name: Groups that own files of the node
+- name: Create the groups that own node files
   group:
     name: "{{ item }}"
     system: true
   loop: "{{ node_groups }}"
 
-- name: Users that own files of the node
+- name: Create the users that own node files
   user:
     name: "{{ item }}"
     system: true
@@ -39,33 +39,33 @@
     shell: /usr/sbin/nologin
   loop: "{{ node_users }}"
 
-- name: Directory of Kubernetes' settings
+- name: Create /etc/kubernetes
   file:
     path: /etc/kubernetes
     state: directory
     mode: "0755"
 
 # Without it, a kubelet logs an error every second.
-- name: Directory of static pods
+- name: Create the static pod directory
   file:
     path: /etc/kubernetes/manifests
     state: directory
 
-- name: Packages of Kubernetes
+- name: Install the Kubernetes packages
   package:
     name: "{{ kubernetes_packages }}"
     state: present
     update_cache: true
   when: kubernetes_packages | length > 0
 
-- name: Directories of programs and links
+- name: Create directories for binaries and symlinks
   file:
     path: "{{ item }}"
     state: directory
     mode: "0755"
   loop: "{{ (node_programs | map(attribute='dest') | list + node_links | map(attribute='path') | list) | map('dirname') | unique | list }}"
 
-- name: Programs, as on the other nodes
+- name: Copy the binaries of a healthy node
   copy:
     src: "{{ item.src }}"
     dest: "{{ item.dest }}"
@@ -76,7 +76,7 @@
   loop_control:
     label: "{{ item.dest }}"
 
-- name: Links, as on the other nodes
+- name: Create the symlinks of a healthy node
   file:
     src: "{{ item.to }}"
     path: "{{ item.path }}"

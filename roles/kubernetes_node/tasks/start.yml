@@ -1,6 +1,6 @@
 ---
-# One that runs already has read other settings.
-- name: Start the services of the node, now and at boot
+# Restart, because a service that is already running still has the old configuration.
+- name: Enable and restart the node's services
   systemd:
     name: "{{ item }}.service"
     daemon_reload: true

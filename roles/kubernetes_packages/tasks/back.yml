@@ -1,12 +1,12 @@
 ---
-- name: Look for the manifests of that version
+- name: Check for saved manifests of that version
   stat:
     path: "{{ kubernetes_kept }}/{{ kube_version }}/manifests"
   register: kubernetes_manifests
 
-- name: Refuse to go back to what was never there
+- name: Fail if the node never ran that version
   fail:
-    msg: "{{ kubernetes_kept }}/{{ kube_version }}/manifests isn't there: this node didn't run {{ kube_version }} before"
+    msg: "{{ kubernetes_kept }}/{{ kube_version }}/manifests is missing: this node didn't run {{ kube_version }} before"
   when: not kubernetes_manifests.stat.exists
 
 - name: Install the packages of that version
@@ -14,7 +14,7 @@
   vars:
     kubernetes_names: [kubeadm, kubelet, kubectl]
 
-- name: Put the manifests of the control plane back
+- name: Restore the control-plane manifests
   shell: |
     set -eu
     cd {{ kubernetes_kept }}/{{ kube_version }}/manifests

@@ -1,15 +1,15 @@
 ---
-- name: Look for the package manager
+- name: Detect the package manager
   setup:
     filter: [ansible_pkg_mgr]
   tags: [stage, swap, back, follow]
 
-- name: Say the version as it does
+- name: Format the version for the package manager
   set_fact:
     kubernetes_of: "{{ ('=' if ansible_pkg_mgr == 'apt' else '-') ~ kubernetes_package_version ~ ('-*' if ansible_pkg_mgr == 'apt' else '') }}"
   tags: [stage, swap, back, follow]
 
-- name: Fetch the packages, and install nothing
+- name: Download the packages without installing
   shell: |
     case {{ ansible_pkg_mgr }} in
       apt) apt-get -q update && apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
@@ -26,15 +26,15 @@
   import_tasks: swap.yml
   tags: swap
 
-- name: Let kubeadm follow the cluster
+- name: Upgrade with kubeadm only, keep the kubelet
   import_tasks: kubeadm.yml
   tags: follow
 
-- name: Go back to an earlier version
+- name: Roll back to an earlier version
   import_tasks: back.yml
   tags: back
 
-- name: Start the kubelet anew
+- name: Restart the kubelet
   systemd:
     name: kubelet.service
     daemon_reload: true

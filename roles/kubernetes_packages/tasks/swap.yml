@@ -1,5 +1,5 @@
 ---
-- name: Keep the manifests that are there
+- name: Save the current manifests
   shell: |
     set -eu
     kept={{ kubernetes_kept }}/$(kubelet --version | sed 's/.* //')/manifests

@@ -1,6 +1,6 @@
 ---
-# Lines like `kubelet /usr/local/bin/kubelet`.
-- name: Look for the programs that the services start
+# Prints lines like `kubelet /usr/local/bin/kubelet`.
+- name: Find the binary of each service
   shell: |
     for service in {{ kubernetes_services | join(' ') }}; do
       program=$(systemctl show --property ExecStart --value "$service.service" | sed -n 's/^{ path=\([^ ;]*\).*/\1/p' | head -n 1)
@@ -10,12 +10,12 @@
   changed_when: false
   tags: [stage, swap, back]
 
-- name: Bring the new programs
+- name: Stage the new binaries
   import_tasks: stage.yml
   tags: stage
 
-# The old ones are kept under their version, so the way back is this with another version.
-- name: Put the programs of the version in place
+# The old binaries are kept by version, so a rollback is the same task with another version.
+- name: Install the binaries of the target version
   shell:
     cmd: |
       set -eu
@@ -24,13 +24,13 @@
       programs=$(cat)
       new={{ kubernetes_kept }}/{{ kube_version }}
       echo "$programs" | while read -r service program; do
-        [ -x "$new/$service" ] || { echo "there is no $new/$service" >&2; exit 1; }
+        [ -x "$new/$service" ] || { echo "$new/$service is missing" >&2; exit 1; }
       done
       echo "$programs" | while read -r service program; do
         ! cmp -s "$new/$service" "$program" || continue
         old={{ kubernetes_kept }}/$("$program" --version | sed 's/.* //')
         mkdir -p "$old"
-        touch "$old"    # it ran last, whenever it was brought
+        touch "$old"    # mark it as the version that ran last
         [ -e "$old/$service" ] || keep "$program" "$old/$service"
         place "$new/$service" "$program"
         echo "$program"
@@ -40,7 +40,7 @@
   changed_when: kubernetes_placed.stdout | length > 0
   tags: [swap, back]
 
-- name: Start the services anew that run another program
+- name: Restart services that run a replaced binary
   shell:
     cmd: |
       set -eu
@@ -53,8 +53,8 @@
   changed_when: kubernetes_restarted.stdout | length > 0
   tags: [swap, back]
 
-# Newer ones wait for their turn.
-- name: Of the older versions, keep the one that ran last
+# Newer versions stay: they are staged for a later upgrade.
+- name: Delete old versions except the last one used
   shell: cd {{ kubernetes_kept }} && ls -1d v* | sort -V | sed '/^{{ kube_version }}$/,$d' | xargs -r ls -1dt | tail -n +2 | xargs -r rm -r --
   changed_when: false
   tags: swap

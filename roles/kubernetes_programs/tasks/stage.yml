@@ -1,12 +1,12 @@
 ---
-- name: Directory for the new programs
+- name: Create the directory for the new binaries
   file:
     path: "{{ kubernetes_kept }}/{{ kube_version }}"
     state: directory
     mode: "0755"
 
-# The host says which of our services it has. It never names a file of the controller.
-- name: Bring the new programs, and compare what has arrived
+# The host's output only selects from kubernetes_services, so a host cannot request other files from the controller.
+- name: Copy and verify the new binaries
   copy:
     src: "{{ kubernetes_source }}/{{ item }}"
     dest: "{{ kubernetes_kept }}/{{ kube_version }}/{{ item }}"
@@ -15,7 +15,7 @@
     mode: "0755"
   loop: "{{ kubernetes_services | select('in', kubernetes_started.stdout.split()) | list }}"
 
-- name: See that they run here, and are of the version that is wanted
+- name: Check the version of the new binaries
   command:
     argv: ["{{ kubernetes_kept }}/{{ kube_version }}/{{ item }}", "--version"]
   loop: "{{ kubernetes_services | select('in', kubernetes_started.stdout.split()) | list }}"
@@ -23,9 +23,9 @@
   changed_when: false
   failed_when: kubernetes_told.rc != 0 or kubernetes_told.stdout.split(' ')[-1] != kube_version
 
-# They read their flags before they print their version, feature gates only later: one whose name isn't in the program is unknown to it.
-# In a file of settings, only feature gates begin with a capital letter.
-- name: See that they know the flags and feature gates of those that run
+# The binaries parse flags before they print their version, but feature gates only later. A gate not found in the binary is unknown.
+# In a configuration file, only feature gates begin with a capital letter.
+- name: Check current flags and feature gates
   shell:
     cmd: |
       refuse() { echo "$service {{ kube_version }} wouldn't start, $1; remove it and restart the service" >&2; exit 1; }

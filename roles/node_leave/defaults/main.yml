@@ -1,5 +1,5 @@
 ---
-# Services that end with the node, in that order. kopsrun adds those of the control plane and etcd where the node has them.
+# Services to stop, in this order. kopsrun adds the control-plane and etcd services if the node has them.
 node_leaves: [kubelet]
-# Static pods that end with it.
+# Static pods to stop.
 node_leaves_pods: []

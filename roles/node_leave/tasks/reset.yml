@@ -1,17 +1,17 @@
 ---
-- name: Look for kubeadm
+- name: Check for kubeadm
   shell: command -v kubeadm
   register: node_kubeadm
   changed_when: false
   failed_when: false
 
-# It ends the containers, too. Rules of the firewall and of the network plugin stay until the machine starts anew.
-- name: Reset what kubeadm has set up
+# This also stops the containers. Firewall and network plugin rules remain until the next reboot.
+- name: Run kubeadm reset
   command:
     argv: ["{{ node_kubeadm.stdout }}", reset, --force]
   when: node_kubeadm.rc == 0
 
-- name: Take the kubelet's access to the cluster away
+- name: Remove the kubelet's credentials
   file:
     path: "/etc/kubernetes/{{ item }}"
     state: absent
@@ -19,7 +19,7 @@
     - kubelet.conf
     - bootstrap-kubelet.conf
 
-- name: Forget which services were at work
+- name: Remove the record of active services
   file:
     path: "/etc/kubernetes/{{ item }}.left"
     state: absent

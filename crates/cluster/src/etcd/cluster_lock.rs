@@ -100,7 +100,7 @@ pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, Etcd
 
 /// A lease that can't be given back ends by itself.
 pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
-    etcd.call_any_member("give the lease back", CALL, |mut client| async move {
+    etcd.call_any_member("revoke the lease", CALL, |mut client| async move {
         client.lease_revoke(lease).await
     })
     .await
@@ -117,7 +117,7 @@ async fn write(
     let mut expected = 0;
     loop {
         let response = etcd
-            .call_any_member("take the lock", CALL, |mut client| async move {
+            .call_any_member("take the cluster lock", CALL, |mut client| async move {
                 let put = PutOptions::new().with_lease(lease);
                 let txn = Txn::new()
                     .when([Compare::mod_revision(KEY, CompareOp::Equal, expected)])

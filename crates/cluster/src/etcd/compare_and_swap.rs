@@ -7,10 +7,14 @@ use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnOpResponse};
 impl EtcdCluster {
     /// All texts whose keys begin so, by key.
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, String)>, EtcdError> {
-        let read = self.call_any_member("read what is noted", CALL, |mut client| async move {
-            let all = GetOptions::new().with_prefix();
-            client.get(prefix, Some(all)).await
-        });
+        let read = self.call_any_member(
+            "read the shared state from etcd",
+            CALL,
+            |mut client| async move {
+                let all = GetOptions::new().with_prefix();
+                client.get(prefix, Some(all)).await
+            },
+        );
         let found = read.await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let pairs = found
@@ -27,18 +31,22 @@ impl EtcdCluster {
         before: Option<&str>,
         after: Option<&str>,
     ) -> Result<bool, EtcdError> {
-        let changed = self.call_any_member("change what is noted", CALL, |mut client| async move {
-            let still = match before {
-                Some(before) => Compare::value(key, CompareOp::Equal, before),
-                None => Compare::create_revision(key, CompareOp::Equal, 0),
-            };
-            let change = match after {
-                Some(after) => TxnOp::put(key, after, None),
-                None => TxnOp::delete(key, None),
-            };
-            let txn = Txn::new().when([still]).and_then([change]);
-            client.txn(txn.or_else([TxnOp::get(key, None)])).await
-        });
+        let changed = self.call_any_member(
+            "update the shared state in etcd",
+            CALL,
+            |mut client| async move {
+                let still = match before {
+                    Some(before) => Compare::value(key, CompareOp::Equal, before),
+                    None => Compare::create_revision(key, CompareOp::Equal, 0),
+                };
+                let change = match after {
+                    Some(after) => TxnOp::put(key, after, None),
+                    None => TxnOp::delete(key, None),
+                };
+                let txn = Txn::new().when([still]).and_then([change]);
+                client.txn(txn.or_else([TxnOp::get(key, None)])).await
+            },
+        );
         let changed = changed.await?;
         if changed.succeeded() {
             return Ok(true);

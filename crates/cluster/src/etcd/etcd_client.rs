@@ -87,7 +87,9 @@ impl EtcdCluster {
     /// A client of the member with these URLs, through its own host or, when that is closed, through another.
     pub(crate) async fn client(&self, urls: &[String]) -> Result<Client, EtcdError> {
         let url = first(urls).ok_or_else(|| {
-            EtcdError::Unreachable("the member has no client URLs: it never started".to_owned())
+            EtcdError::Unreachable(
+                "the member has never started (it has no client URLs)".to_owned(),
+            )
         })?;
         if let Some(client) = self.clients.lock().await.get(url) {
             return Ok(client.clone());
@@ -237,7 +239,7 @@ impl EtcdCluster {
             Ok((None, status)) => (
                 MemberHealth::Sick {
                     reason: format!(
-                        "its etcd runs but answered no linearizable read within {} s",
+                        "etcd is running but did not answer a linearizable read within {} s",
                         HEALTH.as_secs()
                     ),
                 },
@@ -279,12 +281,12 @@ impl EtcdCluster {
         };
         let (took, status) = tokio::join!(read, timeout(HEALTH, asker.status()));
         let status = status
-            .map_err(|_| EtcdError::timeout("read its status", HEALTH))?
-            .map_err(|e| EtcdError::call("read its status", e))?;
+            .map_err(|_| EtcdError::timeout("read the member status", HEALTH))?
+            .map_err(|e| EtcdError::call("read the member status", e))?;
         let answering = status.header().map(etcd_client::ResponseHeader::member_id);
         if answering.is_some_and(|id| id != member.id) {
             return Err(EtcdError::Unreachable(format!(
-                "at its address answers an etcd of another cluster, {:x}",
+                "the etcd at its address belongs to another cluster (ID {:x})",
                 status
                     .header()
                     .map_or(0, etcd_client::ResponseHeader::cluster_id)
@@ -385,13 +387,13 @@ async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, String> {
     let settings = etcd_settings::settings(host_access.as_ref())
         .await
         .map_err(|e| e.to_string())?
-        .ok_or("no etcd is set up there")?;
+        .ok_or("etcd is not configured")?;
     let credentials = etcd_settings::credentials(host_access.as_ref(), &settings)
         .await
         .map_err(|e| e.to_string())?
-        .ok_or("no client certificate for etcd was found there")?;
+        .ok_or("no etcd client certificate found")?;
     if settings.client_urls().is_empty() {
-        return Err(format!("{} names no client URL", settings.file));
+        return Err(format!("{} has no advertised client URL", settings.file));
     }
     Ok(EtcdHost {
         host_access,

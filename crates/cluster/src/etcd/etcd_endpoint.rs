@@ -33,7 +33,7 @@ impl EtcdEndpoint {
             }
             options = options.with_tls(tls);
         }
-        let what = format!("reach the etcd at {}", self.endpoints.join(", "));
+        let what = format!("connect to etcd at {}", self.endpoints.join(", "));
         Client::connect(&self.endpoints, Some(options))
             .await
             .map_err(|error| EtcdError::call(&what, error))

@@ -61,6 +61,6 @@ impl SharedFacts {
     pub async fn forget(&self, host: &str) -> Result<(), EtcdError> {
         let key = format!("{PREFIX}{host}");
         let ask = || async { self.0.kv_client().delete(key.as_str(), None).await };
-        call("forget facts", ask).await.map(drop)
+        call("delete facts", ask).await.map(drop)
     }
 }

@@ -42,7 +42,7 @@ impl LeaderKey {
         }
         let lease = grant(etcd, ttl).await?;
         let made = etcd.call_any_member(
-            "make the key of the leader",
+            "create the leader election key",
             PATIENCE,
             |mut client| async move {
                 let put = PutOptions::new().with_lease(lease);

@@ -29,7 +29,7 @@ impl EtcdCluster {
             let error = match added {
                 Ok(response) => match response.member() {
                     Some(member) => return Ok(member.id()),
-                    None => EtcdError::Refused("etcd added a member but named none".to_owned()),
+                    None => EtcdError::Refused("etcd added a member but returned no ID".to_owned()),
                 },
                 Err(error) => error,
             };
@@ -70,7 +70,7 @@ impl EtcdCluster {
                 Some(_) => {}
                 None => {
                     return Err(EtcdError::Refused(format!(
-                        "member {id:x} is not in the list any more"
+                        "member {id:x} is no longer in the member list"
                     )));
                 }
             }
@@ -142,7 +142,7 @@ impl EtcdCluster {
                         Err(_) => EtcdError::timeout("move the leader", CALL),
                     }
                 }
-                None => EtcdError::Refused("the members agree on no leader".to_owned()),
+                None => EtcdError::Refused("the members do not agree on a leader".to_owned()),
             };
             if Instant::now() > until {
                 return Err(error);
@@ -198,7 +198,7 @@ fn own_learner(listed: &EtcdMember) -> Result<u64, EtcdError> {
         return Ok(listed.id);
     }
     Err(EtcdError::Refused(format!(
-        "the address {} belongs to member {} ({:x}) already",
+        "the peer URL {} is already used by member {} ({:x})",
         listed.peer_urls.join(","),
         listed.label(),
         listed.id
@@ -215,7 +215,7 @@ fn only_that_one_went(before: &[EtcdMember], now: &[EtcdMember], id: u64) -> Res
         return Ok(());
     }
     Err(EtcdError::Refused(format!(
-        "{} went from the member list at the same time: something else changes this cluster",
+        "{} also disappeared from the member list: something else is changing the etcd membership",
         missing.join(", ")
     )))
 }

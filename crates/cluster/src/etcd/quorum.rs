@@ -195,18 +195,21 @@ impl fmt::Display for UnsafeChange {
         match *self {
             Self::QuorumLost { healthy, quorum } => write!(
                 f,
-                "quorum is lost: {healthy} healthy, {quorum} needed, so etcd accepts no change of members"
+                "quorum is lost: {healthy} healthy, {quorum} needed, so etcd rejects membership changes"
             ),
             Self::WouldLoseQuorum { healthy, quorum } => write!(
                 f,
-                "quorum would be lost: {healthy} healthy would be left where {quorum} are needed"
+                "quorum would be lost: {healthy} healthy would remain, {quorum} needed"
             ),
-            Self::OtherDead { dead: 1 } => write!(f, "another member is dead"),
-            Self::OtherDead { dead } => write!(f, "{dead} other members are dead"),
-            Self::LearnerPresent => write!(f, "there is a learner that belongs to something else"),
+            Self::OtherDead { dead: 1 } => write!(f, "another member is unhealthy"),
+            Self::OtherDead { dead } => write!(f, "{dead} other members are unhealthy"),
+            Self::LearnerPresent => write!(
+                f,
+                "etcd already has a learner that this operation did not add"
+            ),
             Self::LastCopy => write!(
                 f,
-                "one member would be left, and with it the only copy of the data"
+                "only one member would remain, holding the only copy of the data"
             ),
             Self::NoneToChange => write!(f, "there is no such member"),
         }

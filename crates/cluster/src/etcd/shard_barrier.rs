@@ -54,7 +54,7 @@ struct ShardState {
 
 #[derive(Debug, thiserror::Error)]
 pub enum MeetingError {
-    #[error("shard {index} of {count} runs already: {who}")]
+    #[error("shard {index} of {count} is already running: {who}")]
     Taken { index: u32, count: u32, who: String },
     /// What the lock holds.
     #[error("the cluster is locked: {0}")]
@@ -63,7 +63,7 @@ pub enum MeetingError {
     Missing(Vec<(u32, Option<String>)>, Duration),
     #[error("shard {0} has stopped: {1}")]
     Left(u32, String),
-    #[error("etcd heard nothing of this process for {} s, so the others have taken it for dead", TTL.as_secs())]
+    #[error("this shard's etcd lease expired after {} s without renewal, so the other shards consider it dead", TTL.as_secs())]
     Forgotten,
     #[error(transparent)]
     Etcd(#[from] EtcdError),
@@ -182,7 +182,7 @@ impl ShardBarrier {
                     Some(options),
                 )])
                 .or_else([TxnOp::get(key.as_str(), None)]);
-            let Some((revision, held)) = self.attempt("take the seat", txn).await? else {
+            let Some((revision, held)) = self.attempt("register the shard", txn).await? else {
                 return Ok(());
             };
             expected = match serde_json::from_str::<ShardState>(&held) {
@@ -244,9 +244,9 @@ impl ShardBarrier {
 
     fn describe_wait(&self, missing: &[(u32, Option<String>)]) -> String {
         match missing {
-            [] => "waiting for the other shards, which still work".to_owned(),
+            [] => "waiting for the other shards, which are still running".to_owned(),
             them => format!(
-                "{} missing; waiting up to {} s for it to be started (again)",
+                "{} missing; waiting up to {} s for a start or restart",
                 self::describe_missing(them),
                 self.invited.patience.as_secs()
             ),
@@ -279,7 +279,7 @@ impl ShardBarrier {
                 self.serialize_state(),
                 Some(options),
             )]);
-        match self.attempt("tell the other shards", txn).await? {
+        match self.attempt("publish the shard state", txn).await? {
             None => Ok(()),
             Some(_) => Err(MeetingError::Forgotten),
         }
@@ -293,7 +293,7 @@ impl ShardBarrier {
             let mut client = self.client.kv_client();
             client.get(folder.as_str(), Some(options)).await
         };
-        let response = call("hear of the other shards", get).await?;
+        let response = call("read the state of the other shards", get).await?;
         let revision = response
             .header()
             .map_or(0, etcd_client::ResponseHeader::revision);
@@ -335,7 +335,7 @@ impl ShardBarrier {
         let unlock = Txn::new()
             .when([Compare::lease(LOCK, CompareOp::Equal, self.lease)])
             .and_then([TxnOp::delete(LOCK, None)]);
-        self.attempt("let go of the lock", unlock).await.ok();
+        self.attempt("release the cluster lock", unlock).await.ok();
     }
 }
 
@@ -396,7 +396,7 @@ async fn lock(
         .when([Compare::version(LOCK, CompareOp::Equal, 0)])
         .and_then([TxnOp::put(LOCK, value, Some(options))])
         .or_else([TxnOp::get(LOCK, None)]);
-    match attempt(client, "take the lock", txn).await? {
+    match attempt(client, "take the cluster lock", txn).await? {
         Some((_, held)) if !ours(&held) => Err(MeetingError::Locked(held)),
         _ => Ok(()),
     }

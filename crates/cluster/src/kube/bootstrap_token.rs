@@ -51,12 +51,12 @@ impl KubeClient {
             },
             status: None,
         };
-        let what = format!("ask for a certificate for {node}");
+        let what = format!("request a certificate for {node}");
         let params = PostParams::default();
         made_once(self.call(&what, || api.create(&params, &object)).await)?;
         let approved = Patch::Merge(json!({ "status": { "conditions": [{
             "type": "Approved", "status": "True", "reason": "kopsrun",
-            "message": "its machine is in the hands of kopsrun",
+            "message": "approved by kopsrun, which provisions this node",
         }] } }));
         let what = format!("approve the certificate for {node}");
         let params = PatchParams::default();
@@ -95,7 +95,7 @@ impl KubeClient {
             ("token-id", id.as_str()),
             ("token-secret", secret.as_str()),
             ("expiration", until.as_str()),
-            ("description", "kopsrun lets a node in"),
+            ("description", "created by kopsrun to join a node"),
             ("usage-bootstrap-authentication", "true"),
             ("auth-extra-groups", JOINERS),
         ];
@@ -106,7 +106,7 @@ impl KubeClient {
             ..Object::default()
         };
         let params = PostParams::default();
-        let made = self.call("make a token", || api.create(&params, &object));
+        let made = self.call("create a bootstrap token", || api.create(&params, &object));
         made_once(made.await)?;
         Ok(Secret::new(format!("{id}.{secret}")))
     }
@@ -117,7 +117,7 @@ impl KubeClient {
             format!("{TOKEN}{}", token_id(node)),
             DeleteParams::default(),
         );
-        let deleted = self.call("take the token back", || api.delete(&name, &params));
+        let deleted = self.call("delete the bootstrap token", || api.delete(&name, &params));
         ignore_missing(deleted.await)
     }
 }
@@ -125,10 +125,10 @@ impl KubeClient {
 /// Whether a request (PEM) is for the kubelet of this node, and its machine has the key; else why not. Returns what was checked,
 /// encoded anew: of a text with several blocks, the cluster may read another one than we do.
 fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
-    let wrong = |why: &str| format!("the request for {node}'s certificate isn't signed: {why}");
+    let wrong = |why: &str| format!("refusing to sign the certificate request of {node}: {why}");
     let (_, pem) = parse_x509_pem(request.as_bytes()).map_err(|_| wrong("it isn't PEM"))?;
-    let (rest, request) =
-        X509CertificationRequest::from_der(&pem.contents).map_err(|_| wrong("it can't be read"))?;
+    let (rest, request) = X509CertificationRequest::from_der(&pem.contents)
+        .map_err(|_| wrong("it can't be parsed"))?;
     let info = &request.certification_request_info;
     let asked: Vec<(String, &str)> = info
         .subject
@@ -146,17 +146,20 @@ fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
         ("2.5.4.3".to_owned(), name.as_str()),
     ];
     if !rest.is_empty() || asked != ours {
-        return Err(wrong(&format!("it asks for '{}'", info.subject)));
+        return Err(wrong(&format!(
+            "it has the unexpected subject '{}'",
+            info.subject
+        )));
     }
     if request
         .requested_extensions()
         .is_some_and(|mut all| all.next().is_some())
     {
-        return Err(wrong("it asks for more than a name"));
+        return Err(wrong("it requests X.509 extensions"));
     }
     request
         .verify_signature()
-        .map_err(|_| wrong("whoever sent it doesn't have its key"))?;
+        .map_err(|_| wrong("its signature is invalid"))?;
     Ok(encode_pem("CERTIFICATE REQUEST", &pem.contents))
 }
 
@@ -213,7 +216,7 @@ mod tests {
             ),
             (
                 request("system:nodes", "system:node:node4", &["kubernetes"]),
-                "more than a name",
+                "X.509 extensions",
             ),
             ("nonsense".to_owned(), "PEM"),
         ] {

@@ -23,7 +23,7 @@ impl KubeClient {
     ) -> Result<WriteResult<ConfigMap>, KubeError> {
         let (namespace, name) = names(map);
         let (api, params) = (self.config_maps(namespace), PostParams::default());
-        let what = format!("make the ConfigMap {namespace}/{name}");
+        let what = format!("create the ConfigMap {namespace}/{name}");
         detect_conflict(self.call(&what, || api.create(&params, map)).await)
     }
 

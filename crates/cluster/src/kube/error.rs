@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum KubeError {
     /// No host gives access to the cluster.
-    #[error("no host gives access to Kubernetes: {}", reasons(.closed))]
+    #[error("can't reach the Kubernetes API through any host: {}", reasons(.closed))]
     NoWayIn { closed: Vec<(String, String)> },
     #[error("the kubeconfig can't be used: {0}")]
     Config(String),
@@ -35,7 +35,7 @@ impl KubeError {
             kube::Error::Api(status) => Self::Api { what, status },
             kube::Error::Service(cause) if cause.is::<http_body_util::LengthLimitError>() => {
                 Self::Refused(format!(
-                    "failed to {what}: the answer is too long ({cause})"
+                    "failed to {what}: the response is too large ({cause})"
                 ))
             }
             other => Self::Unreachable {

@@ -96,9 +96,9 @@ impl EventRecorder {
             "message": what.message,
             "lastTimestamp": Time(now),
         }));
-        let patched = self
-            .kube
-            .call("count an event", || api.patch(&told.event, &params, &patch));
+        let patched = self.kube.call("update an event", || {
+            api.patch(&told.event, &params, &patch)
+        });
         match patched.await {
             Err(error) if error.code() == 404 => Ok(None),
             Err(error) => Err(error),

@@ -47,13 +47,13 @@ impl AdminCredentials {
                 return Self::read(&text).map_err(|why| format!("{path}: {why}"));
             }
         }
-        Err("it has no kubeconfig of an administrator".to_owned())
+        Err("no admin kubeconfig found".to_owned())
     }
 
     fn read(text: &str) -> Result<Self, String> {
         let documents = yaml::parse(text, &Arc::from(Path::new("kubeconfig")));
-        let documents = documents.map_err(|_| "it isn't YAML")?;
-        let config = documents.first().ok_or("it is empty")?;
+        let documents = documents.map_err(|_| "not valid YAML")?;
+        let config = documents.first().ok_or("the file is empty")?;
         let context = entry(config, "contexts", config.get("current-context"), "context")?;
         let cluster = entry(config, "clusters", context.get("cluster"), "cluster")?;
         let user = entry(config, "users", context.get("user"), "user")?;
@@ -116,15 +116,15 @@ fn entry<'a>(
     entries
         .find(|entry| name.is_some() && entry.get("name").and_then(YamlNode::as_str) == name)
         .and_then(|entry| entry.get(kind))
-        .ok_or_else(|| format!("its current {kind} isn't in it"))
+        .ok_or_else(|| format!("the current {kind} is not defined"))
 }
 
 fn refuse_unknown_keys(entry: &YamlNode, known: &[&str]) -> Result<(), String> {
     let mut names = entry.as_map().into_iter().flatten();
     match names.find(|(name, _)| !name.as_str().is_some_and(|name| known.contains(&name))) {
         Some((name, _)) => Err(format!(
-            "it has {:?}, which isn't taken from a host; with --kubeconfig you can give a kubeconfig of this machine",
-            name.as_str().unwrap_or("a strange key")
+            "{:?} is not allowed in a kubeconfig read from a host; pass a kubeconfig on the controller with --kubeconfig",
+            name.as_str().unwrap_or("a non-string key")
         )),
         None => Ok(()),
     }
@@ -132,11 +132,11 @@ fn refuse_unknown_keys(entry: &YamlNode, known: &[&str]) -> Result<(), String> {
 
 fn pem(entry: &YamlNode, key: &str) -> Result<Secret<String>, String> {
     let text = entry.get(key).and_then(YamlNode::as_str);
-    let text = text.ok_or_else(|| format!("it has no {key}"))?;
+    let text = text.ok_or_else(|| format!("{key} is missing"))?;
     let text: String = text.split_whitespace().collect();
     match STANDARD.decode(&text).map(Secret::new) {
         Ok(pem) if pem.expose().starts_with(b"-----BEGIN ") => Ok(Secret::new(text)),
-        _ => Err(format!("its {key} isn't PEM in base64")),
+        _ => Err(format!("{key} is not base64-encoded PEM")),
     }
 }
 

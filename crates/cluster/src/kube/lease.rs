@@ -21,7 +21,7 @@ impl KubeClient {
     pub async fn create_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
         let (api, params) = (self.leases(namespace), PostParams::default());
-        let what = format!("make the lease {namespace}/{name}");
+        let what = format!("create the lease {namespace}/{name}");
         detect_conflict(self.try_once(&what, api.create(&params, lease)).await)
     }
 

@@ -122,7 +122,9 @@ impl KubeClient {
 
     /// The version of the API server that answers, like `v1.34.2`.
     pub async fn version(&self) -> Result<String, KubeError> {
-        let info = self.call("ask for the version", || self.client.apiserver_version());
+        let info = self.call("get the API server version", || {
+            self.client.apiserver_version()
+        });
         Ok(info.await?.git_version)
     }
 
@@ -137,7 +139,7 @@ impl KubeClient {
     }
 
     async fn text(&self, path: &str) -> Result<String, KubeError> {
-        let what = format!("ask for {path}");
+        let what = format!("get {path}");
         let ask = self.call(&what, || async {
             let request = http::Request::get(path).body(Vec::new());
             let request = request.map_err(kube::Error::HttpError)?;

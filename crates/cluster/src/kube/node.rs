@@ -166,7 +166,7 @@ impl KubeClient {
     /// Storage drivers that are registered on the node.
     pub async fn drivers(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<CSINode> = Api::all(self.client.clone());
-        let what = format!("read the storage drivers of {node}");
+        let what = format!("read the CSI drivers of {node}");
         let found = self.call(&what, || api.get_opt(node)).await?;
         let drivers = found.into_iter().flat_map(|node| node.spec.drivers);
         Ok(drivers.map(|driver| driver.name).collect())

@@ -37,12 +37,14 @@ impl KubeClient {
                 continue;
             }
             let name = request.metadata.name.unwrap_or_default();
-            let refused = |why: String| KubeError::Refused(format!("the request {name} {why}"));
-            let asked = names(&request.spec.request.0, &user)
-                .ok_or_else(|| refused("isn't a plain one of this kubelet".to_owned()))?;
+            let refused =
+                |why: String| KubeError::Refused(format!("the certificate request {name} {why}"));
+            let asked = names(&request.spec.request.0, &user).ok_or_else(|| {
+                refused("is not a standard serving certificate request for this kubelet".to_owned())
+            })?;
             if let Some(other) = asked.iter().find(|name| !known.contains(name)) {
                 return Err(refused(format!(
-                    "asks for {other}, which the inventory doesn't give to {node}"
+                    "asks for {other}, which is not a name or address of {node} in the inventory"
                 )));
             }
             let approved = Patch::Merge(json!({

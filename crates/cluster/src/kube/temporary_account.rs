@@ -55,12 +55,16 @@ impl KubeClient {
         let params = PostParams::default();
         let (accounts, bindings) = (self.accounts(), self.bindings());
         made_once(
-            self.call("make an account", || accounts.create(&params, &account))
-                .await,
+            self.call("create a ServiceAccount", || {
+                accounts.create(&params, &account)
+            })
+            .await,
         )?;
         made_once(
-            self.call("give it its role", || bindings.create(&params, &binding))
-                .await,
+            self.call("create a ClusterRoleBinding", || {
+                bindings.create(&params, &binding)
+            })
+            .await,
         )?;
         let request = TokenRequest {
             spec: TokenRequestSpec {
@@ -69,7 +73,7 @@ impl KubeClient {
             },
             ..TokenRequest::default()
         };
-        let made = self.call("make a token", || {
+        let made = self.call("create a ServiceAccount token", || {
             accounts.create_token_request(&name, &params, &request)
         });
         let token = made.await?.status.map(|status| status.token);
@@ -90,7 +94,7 @@ impl KubeClient {
     /// Accounts of visits that were killed. Their tokens have ended.
     async fn clean_up(&self) -> Result<(), KubeError> {
         let (accounts, ours) = (self.accounts(), ListParams::default().labels(LABEL));
-        let left = self.call("list the accounts of visitors", || accounts.list(&ours));
+        let left = self.call("list temporary ServiceAccounts", || accounts.list(&ours));
         for account in left.await?.items {
             let made = account.metadata.creation_timestamp.map(|time| time.0);
             let over = made.is_none_or(|made| Timestamp::now().duration_since(made) > LASTS);
@@ -104,9 +108,11 @@ impl KubeClient {
     async fn forget_account(&self, name: &str) -> Result<(), KubeError> {
         let params = DeleteParams::default();
         let (accounts, bindings) = (self.accounts(), self.bindings());
-        let binding = self.call("take a role back", || bindings.delete(name, &params));
+        let binding = self.call("delete a ClusterRoleBinding", || {
+            bindings.delete(name, &params)
+        });
         ignore_missing(binding.await)?;
-        let account = self.call("delete an account", || accounts.delete(name, &params));
+        let account = self.call("delete a ServiceAccount", || accounts.delete(name, &params));
         ignore_missing(account.await)
     }
 
@@ -135,7 +141,7 @@ impl KubeClient {
         service: &str,
     ) -> Result<Vec<(String, u16)>, KubeError> {
         let api: Api<Endpoints> = Api::namespaced(self.client.clone(), namespace);
-        let what = format!("ask who serves {namespace}/{service}");
+        let what = format!("read the endpoints of {namespace}/{service}");
         let found = self.call(&what, || api.get_opt(service)).await?;
         let subsets = found
             .into_iter()

@@ -165,7 +165,7 @@ impl IssuedCertificate {
             kind if kind == ELLIPTIC => SHA256_ECDSA,
             kind => {
                 return Err(format!(
-                    "the authority '{}' has a key of the kind {kind}; RSA and ECDSA can be used here",
+                    "the CA '{}' has a key of type {kind}; only RSA and ECDSA are supported",
                     authority.subject
                 ));
             }

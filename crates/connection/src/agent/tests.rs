@@ -255,7 +255,7 @@ async fn content_that_cannot_be_had_is_told_to_the_host() {
     for (blob, part) in [
         (
             Some(BlobContent::File(file.path().to_owned())),
-            "has 7 bytes and had 9",
+            "changed size from 9 to 7 bytes",
         ),
         (
             Some(BlobContent::File("/nonexistent".into())),
@@ -359,5 +359,5 @@ async fn an_agent_that_floods_is_ended() {
         .run(shell("true"), Arc::new(()), ())
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("credit"), "{error}");
+    assert!(error.to_string().contains("flow-control limit"), "{error}");
 }

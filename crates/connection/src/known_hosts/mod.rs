@@ -251,7 +251,7 @@ fn certificate_fault(
     now: u64,
 ) -> Option<String> {
     if certificate.cert_type() != CertType::Host {
-        return Some("it is a user's certificate".to_owned());
+        return Some("it is a user certificate, not a host certificate".to_owned());
     }
     if matches!(
         certificate.signature().algorithm(),
@@ -260,10 +260,10 @@ fn certificate_fault(
         return Some("it is signed with SHA-1".to_owned());
     }
     if !certificate.critical_options().is_empty() {
-        return Some("it has critical options that nobody knows".to_owned());
+        return Some("it has unknown critical options".to_owned());
     }
     if now < certificate.valid_after() {
-        return Some("it isn't valid yet (is the clock here right?)".to_owned());
+        return Some("it isn't valid yet (check the controller's clock)".to_owned());
     }
     if now >= certificate.valid_before() {
         return Some("it has expired".to_owned());
@@ -274,14 +274,14 @@ fn certificate_fault(
         .any(|p| pattern::matches(&p.to_ascii_lowercase(), name))
     {
         return Some(format!(
-            "it is for {}, not for {name}",
+            "it is issued for {}, not for {name}",
             principals.join(", ")
         ));
     }
     let fingerprint = authority.fingerprint(HashAlg::Sha256);
     match certificate.validate_at(now, [&fingerprint]) {
         Ok(()) => None,
-        Err(error) => Some(format!("its signature doesn't hold: {error}")),
+        Err(error) => Some(format!("its signature is invalid: {error}")),
     }
 }
 

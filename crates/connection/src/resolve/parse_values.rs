@@ -58,7 +58,7 @@ pub(super) fn number<T: std::str::FromStr>(
         None => Ok(default),
         Some(text) => text
             .parse()
-            .map_err(|_| ResolveError::from(format!("{keyword} is no number: {text}"))),
+            .map_err(|_| ResolveError::from(format!("{keyword} is not a valid number: {text}"))),
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn seconds(
     else {
         return Ok(None);
     };
-    let bad = || ResolveError::from(format!("{keyword} is no time: {text}"));
+    let bad = || ResolveError::from(format!("{keyword} is not a valid duration: {text}"));
     let mut total = 0u64;
     let mut digits = String::new();
     for c in text.chars().chain(['s']) {
@@ -141,7 +141,7 @@ pub(super) fn parse_jump(text: &str) -> Result<(String, SetOptions), ResolveErro
     }
     if let Some(port) = port {
         port.parse::<u16>()
-            .map_err(|_| format!("ProxyJump has no port {port}"))?;
+            .map_err(|_| format!("ProxyJump has an invalid port: {port}"))?;
         set.push(("port", port.to_owned()));
     }
     Ok((host.to_owned(), set))

@@ -76,7 +76,7 @@ pub(super) fn host_key_rules(
     let policy = match options.first_argument("stricthostkeychecking") {
         None => HostKeyPolicy::Ask,
         Some(text) => HostKeyPolicy::parse(text)
-            .ok_or_else(|| format!("StrictHostKeyChecking has no value {text}"))?,
+            .ok_or_else(|| format!("StrictHostKeyChecking has an invalid value: {text}"))?,
     };
     let alias = options.first_argument("hostkeyalias");
     Ok(HostKeyRules {

@@ -53,7 +53,7 @@ pub(super) async fn log_in(
     if untrusted && hop.auth.password.is_some() {
         log_in
             .notes
-            .push("no password is sent to a host whose key has changed".to_owned());
+            .push("the password was not sent because the host key has changed".to_owned());
     } else if log_in.by_password().await? {
         return Ok(());
     }
@@ -121,7 +121,7 @@ impl LogIn<'_> {
             } => {
                 if partial_success {
                     self.tried
-                        .push("(accepted, but the host wants more)".to_owned());
+                        .push("(accepted, but the host requires another method too)".to_owned());
                 }
                 // An empty answer is a connection that has ended.
                 self.offered = Some(remaining_methods);

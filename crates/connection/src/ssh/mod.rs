@@ -100,7 +100,7 @@ impl client::Handler for SshHandler {
     ) -> Result<(), russh::Error> {
         let (text, result) = match reason {
             DisconnectReason::ReceivedDisconnect(info) => {
-                (format!("the host said: {}", info.message), Ok(()))
+                (format!("the host disconnected: {}", info.message), Ok(()))
             }
             DisconnectReason::Error(error) => (error.to_string(), Err(error)),
         };
@@ -149,7 +149,7 @@ pub(super) async fn scan(
         Ok(_) => Err(LinkError::NotSsh {
             host: host.to_owned(),
             address: address(hop),
-            reason: "it shows no host key".to_owned(),
+            reason: "it presented no host key".to_owned(),
         }),
     }
 }
@@ -206,7 +206,9 @@ async fn exchange(
             .map_err(|message| LinkError::Config {
                 host: host.to_owned(),
                 message,
-                hints: vec!["name one that kopsrun supports, or remove the option".to_owned()],
+                hints: vec![
+                    "choose an algorithm that kopsrun supports, or remove the option".to_owned(),
+                ],
             })?;
     let config = Arc::new(client::Config {
         preferred,

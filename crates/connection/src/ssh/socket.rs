@@ -42,10 +42,12 @@ async fn tunnel_through(
 ) -> Result<HostTunnel, LinkError> {
     via.tunnel(&hop.address, hop.port).await.map_err(|error| {
         let reason = match error {
-            _ if via.is_closed() => format!("the bastion is gone: {}", via.reason()),
+            _ if via.is_closed() => {
+                format!("the connection to the bastion was lost: {}", via.reason())
+            }
             russh::Error::ChannelOpenFailure(
                 russh::ChannelOpenFailure::AdministrativelyProhibited,
-            ) => "the bastion doesn't allow it (AllowTcpForwarding, PermitOpen)".to_owned(),
+            ) => "the bastion doesn't allow forwarding (AllowTcpForwarding, PermitOpen)".to_owned(),
             russh::Error::ChannelOpenFailure(_) => "the bastion can't connect to it".to_owned(),
             other => format!("through the bastion: {other}"),
         };
@@ -126,7 +128,7 @@ impl ReceivedBytes {
         if text.is_empty() {
             otherwise.to_owned()
         } else {
-            format!("it says {text:?}")
+            format!("it sent {text:?}")
         }
     }
 }

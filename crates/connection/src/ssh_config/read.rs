@@ -147,7 +147,7 @@ impl ConfigReader<'_> {
             "exec" | "localnetwork" | "tagged" | "command" | "version" | "sessiontype" => {
                 return Ok(self.beyond_us(name, still));
             }
-            _ => return Err(format!("Match doesn't know {name}")),
+            _ => return Err(format!("Match has the unknown criterion {name}")),
         };
         Ok(pattern::list_matches(value.split(','), text))
     }

@@ -163,7 +163,7 @@ fn faults_name_file_and_line() {
         ("\nUser", "no value"),
         ("\nUser \"x", "quote"),
         ("\nMatch host", "no value"),
-        ("\nMatch x y", "know x"),
+        ("\nMatch x y", "unknown criterion x"),
     ] {
         std::fs::write(&file, text).unwrap();
         let message = from_file(&file, folder.path(), "h").unwrap_err();

@@ -181,8 +181,8 @@ impl TemporaryEtcdHost {
 impl fmt::Display for TemporaryEtcdHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Here(programs) => write!(f, "{} on this machine", programs.etcd.display()),
-            Self::Node(node) => write!(f, "{}, on that node", node.remote.name),
+            Self::Here(programs) => write!(f, "{} on the controller", programs.etcd.display()),
+            Self::Node(node) => write!(f, "{} (running on that node)", node.remote.name),
         }
     }
 }

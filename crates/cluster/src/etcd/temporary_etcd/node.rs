@@ -138,13 +138,13 @@ impl NodeEtcd {
         }
         Err(RemoteHostError {
             message: format!(
-                "{} has {} MiB free in /var/lib, and {} MiB are needed to start etcd there",
+                "{} has {} MiB free in /var/lib, but a temporary etcd needs {} MiB",
                 self.remote.name,
                 self.free >> 20,
                 needed >> 20
             ),
             hints: vec![
-                "name a directory of this machine that holds etcd and etcdutl: --programs DIR"
+                "run it on the controller instead, from a directory with etcd and etcdutl: --programs DIR"
                     .to_owned(),
             ],
         })
@@ -242,7 +242,7 @@ impl NodeEtcd {
     fn unreadable_answer(&self, told: &str) -> RemoteHostError {
         RemoteHostError {
             message: format!(
-                "{}: etcdctl gave no answer that can be read: {told:.200?}",
+                "{}: unexpected output from etcdctl: {told:.200?}",
                 self.remote.name
             ),
             hints: Vec::new(),
