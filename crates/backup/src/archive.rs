@@ -100,7 +100,7 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
 }
 
 fn invalid_path_error(path: &str) -> io::Error {
-    let message = format!("{path:?} is no path of a file that can be kept");
+    let message = format!("{path:?} is not a valid file path for a backup");
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
@@ -130,7 +130,7 @@ fn absolute(path: &Path) -> io::Result<String> {
             Component::ParentDir | Component::Prefix(_) => {
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("{} leads out of the archive", path.display()),
+                    format!("{} points outside the archive", path.display()),
                 ));
             }
         }

@@ -255,7 +255,7 @@ pub fn load(dir: &Path) -> Result<BackupSet, BackupError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             return Err(BackupError::Damaged {
                 path,
-                reason: "there is no manifest, so nothing says what the set holds".to_owned(),
+                reason: "there is no manifest, so the contents of the set are unknown".to_owned(),
             });
         }
         text => text.map_err(BackupError::io(&path))?,
@@ -272,7 +272,7 @@ pub fn load(dir: &Path) -> Result<BackupSet, BackupError> {
         None => Ok(set),
         Some(open) => Err(BackupError::Damaged {
             path: dir.entry(open),
-            reason: "it isn't encrypted, and the others of the set are: somebody has put it there"
+            reason: "this file is not encrypted, but the rest of the set is: the set may have been tampered with"
                 .to_owned(),
         }),
     }
@@ -322,15 +322,15 @@ pub fn newest_of(
         return Err(BackupError::Refused {
             message: format!("the backup set {name} can't be read: {error}"),
             hints: instead
-                .map(|older| format!("the newest that can be read has to be named: {older}"))
+                .map(|older| format!("to use the newest readable set, name it explicitly: {older}"))
                 .into_iter()
                 .collect(),
         });
     }
     found.ok_or_else(|| BackupError::NoSet {
         wanted: match set {
-            Some(set) => format!(" '{set}' with {node} in it"),
-            None => format!(" with {node} in it"),
+            Some(set) => format!(" '{set}' that contains {node}"),
+            None => format!(" that contains {node}"),
         },
         sets: names,
     })

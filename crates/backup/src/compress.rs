@@ -141,7 +141,7 @@ mod tests {
             if keys.is_some() {
                 let stranger = [x25519::Identity::generate()];
                 let error = unpack(&path, Some(&stranger), io::sink()).expect_err("locked");
-                assert_eq!(error.to_string(), "the key doesn't fit");
+                assert_eq!(error.to_string(), "wrong decryption key");
             }
         }
     }

@@ -50,7 +50,7 @@ pub fn recipients(text: &str) -> Result<Vec<x25519::Recipient>, String> {
     lines(text)
         .map(|(number, line)| {
             line.parse().map_err(|_| {
-                format!("line {number} is not a public key of age ('age1…'): keys of SSH and of plugins aren't taken")
+                format!("line {number} is not an age public key ('age1…'): SSH keys and plugin keys are not supported")
             })
         })
         .collect()
@@ -64,12 +64,12 @@ pub fn identities(text: &str) -> Result<Vec<x25519::Identity>, String> {
     let found: Vec<x25519::Identity> = lines(text)
         .map(|(number, line)| {
             line.parse().map_err(|_| {
-                format!("line {number} is not a secret key of age ('AGE-SECRET-KEY-1…')")
+                format!("line {number} is not an age secret key ('AGE-SECRET-KEY-1…')")
             })
         })
         .collect::<Result<_, String>>()?;
     match found.is_empty() {
-        true => Err("there is no secret key in it".to_owned()),
+        true => Err("it contains no secret key".to_owned()),
         false => Ok(found),
     }
 }
@@ -128,7 +128,7 @@ fn decrypt_error(error: age::DecryptError) -> io::Error {
     use age::DecryptError;
     let text = match error {
         DecryptError::NoMatchingKeys | DecryptError::DecryptionFailed => {
-            "the key doesn't fit".to_owned()
+            "wrong decryption key".to_owned()
         }
         DecryptError::Io(error) => return error,
         other => other.to_string(),
@@ -154,10 +154,7 @@ impl DecryptionKeys {
             .decrypt(std::iter::once(&key as &dyn Identity))
             .map_err(|error| match error {
                 age::DecryptError::NoMatchingKeys | age::DecryptError::DecryptionFailed => {
-                    io::Error::new(
-                        io::ErrorKind::PermissionDenied,
-                        "the passphrase doesn't fit",
-                    )
+                    io::Error::new(io::ErrorKind::PermissionDenied, "wrong passphrase")
                 }
                 other => decrypt_error(other),
             })?;

@@ -31,10 +31,10 @@ pub enum BackupError {
     },
     #[error(transparent)]
     RemoteHost(#[from] RemoteHostError),
-    #[error("no snapshot: {0}")]
+    #[error("the snapshot failed: {0}")]
     Snapshot(SnapshotError),
     /// What the member sent can't be used.
-    #[error("the snapshot of {member} is not sound, and was thrown away: {reason}")]
+    #[error("the snapshot from {member} is invalid and was discarded: {reason}")]
     Unsound { member: String, reason: String },
 }
 

@@ -55,7 +55,7 @@ impl ClusterFingerprint {
             && ours != theirs
         {
             return FingerprintMatch::Other(format!(
-                "its namespace kube-system has the id {ours}, that of this cluster {theirs}"
+                "its kube-system namespace has the UID {ours}, but this cluster has {theirs}"
             ));
         }
         for (path, ours) in &self.authorities {
@@ -63,7 +63,7 @@ impl ClusterFingerprint {
                 && ours != theirs
             {
                 return FingerprintMatch::Other(format!(
-                    "its certificate authority {path} has the key {}, that of this cluster {}",
+                    "its CA {path} has the key {}, but this cluster has {}",
                     abbreviate_key(ours),
                     abbreviate_key(theirs)
                 ));
@@ -75,7 +75,7 @@ impl ClusterFingerprint {
         match named || known {
             true => FingerprintMatch::Same,
             false => FingerprintMatch::Other(format!(
-                "its etcd has the cluster id {}, that of this cluster is {}",
+                "its etcd cluster id is {}, but this cluster has {}",
                 self.etcd_cluster_id, meant.etcd_cluster_id
             )),
         }
@@ -95,7 +95,7 @@ pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, St
                 .or_insert_with(|| (key.to_owned(), node.node.clone()));
             if first != key {
                 return Err(format!(
-                    "{path} is not the same authority on {of} and on {}",
+                    "the CA {path} differs between {of} and {}",
                     node.node
                 ));
             }

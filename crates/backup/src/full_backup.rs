@@ -68,7 +68,7 @@ pub async fn take(
     let authorities = authorities(&nodes).unwrap_or_else(|why| {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("{why}; the set can't be told from another cluster's by it"),
+            text: format!("{why}, so CAs can't be used to identify the cluster of this backup set"),
             host: None,
         });
         Default::default()
@@ -172,7 +172,7 @@ fn read_back(
         if back.sha256 != *sum {
             return Err(BackupError::Damaged {
                 path: set.dir.entry(&stored.file),
-                reason: "what was read back isn't what was written: the disk is not to be trusted"
+                reason: "the data read back differs from the data written: the disk may be faulty"
                     .to_owned(),
             });
         }

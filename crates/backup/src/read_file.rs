@@ -64,7 +64,7 @@ impl BackupSet {
         let locked = |reason: String| BackupError::Refused {
             message: format!("{} can't be opened: {reason}", path.display()),
             hints: vec![
-                "name the key: --identity FILE (age's identity file), or --passphrase-file FILE"
+                "specify the key: --identity FILE (an age identity file), or --passphrase-file FILE"
                     .to_owned(),
             ],
         };
@@ -91,7 +91,7 @@ impl BackupSet {
             Ok(meta) => Ok(meta.len()),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(BackupError::Damaged {
                 path: path.to_owned(),
-                reason: "it is missing, but the manifest names it".to_owned(),
+                reason: "it is missing, but the manifest lists it".to_owned(),
             }),
             Err(e) => Err(BackupError::io(path)(e)),
         }
@@ -141,9 +141,7 @@ impl BackupSet {
         }
         let files = archive::entries(path).map_err(BackupError::io(path))?;
         if files != archive.files {
-            return Err(damaged(
-                "its files are not those of the manifest".to_owned(),
-            ));
+            return Err(damaged("its files don't match the manifest".to_owned()));
         }
         Ok((opened, archive))
     }
@@ -155,17 +153,17 @@ impl SetManifest {
         let packed = self.stored.iter().map(|s| (&s.file, &s.sha256));
         let plain = self.nodes.iter().map(|n| (&n.archive, &n.sha256));
         if let Some((name, _)) = packed.chain(plain).find(|(_, sum)| *sum == found) {
-            return format!("it holds what belongs to {name}: files were swapped");
+            return format!("it has the content of {name}: files were swapped");
         }
         match size.cmp(&told) {
             std::cmp::Ordering::Less => {
-                format!("it is cut off: {size} of {told} bytes are there")
+                format!("it is truncated: {size} of {told} bytes")
             }
             std::cmp::Ordering::Greater => {
-                format!("something was added: it has {size} bytes, the manifest says {told}")
+                format!("it is too long: it has {size} bytes, the manifest says {told}")
             }
             std::cmp::Ordering::Equal => format!(
-                "SHA-256 is {found} where the manifest says {wanted}: the archive was changed or damaged"
+                "SHA-256 is {found}, but the manifest says {wanted}: the archive was changed or damaged"
             ),
         }
     }

@@ -40,14 +40,14 @@ pub fn same_authorities(
         {
             return Err(BackupError::Refused {
                 message: format!(
-                    "the backup of {} is of another certificate authority: {path} has the key {} there and {} in the cluster",
+                    "the backup of {} has a different CA: {path} has the key {} in the backup and {} in the cluster",
                     archive.node,
                     abbreviate_key(backed_up),
                     abbreviate_key(now)
                 ),
                 hints: vec![
-                    "certificates of another authority would cut the node off; take the right set (kopsrun backup list, then --set)".to_owned(),
-                    "if the authority is being put back on purpose: --force-ca".to_owned(),
+                    "these certificates would cut the node off from the cluster; find the right set for --set: kopsrun backup list".to_owned(),
+                    "to restore this CA on purpose: --force-ca".to_owned(),
                 ],
             });
         }
@@ -114,16 +114,16 @@ async fn write(
     if let Some(entry) = chosen.iter().find(|entry| !asked(&entry.path)) {
         return Err(BackupError::Refused {
             message: format!(
-                "{} is in the backup of {}, and nobody asked for it: nothing was written",
+                "{} is in the backup of {}, but outside the requested paths: nothing was written",
                 entry.path, remote.name
             ),
-            hints: vec!["name what you want: --only PATH; and look at that host: it sent more than it was asked for".to_owned()],
+            hints: vec!["check that host, because it sent files that were not requested; to restore only selected files: --only PATH".to_owned()],
         });
     }
     if let Some((entry, link)) = below_a_link(&chosen) {
         return Err(BackupError::Refused {
             message: format!("the backup of {} would write {entry} through the link {link}: nothing was written", remote.name),
-            hints: vec!["that host may have been tampered with; use an older backup set, or name what you want: --only PATH".to_owned()],
+            hints: vec!["that host may have been tampered with; use an older backup set, or restore only selected files: --only PATH".to_owned()],
         });
     }
     for parent in parents(&chosen) {

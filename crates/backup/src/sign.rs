@@ -48,7 +48,7 @@ impl SetSigner {
             Ok(text) => {
                 return PrivateKey::from_openssh(&text).map_err(|error| BackupError::Damaged {
                     path,
-                    reason: format!("it isn't a key that can sign: {error}"),
+                    reason: format!("it is not a valid signing key: {error}"),
                 });
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -161,20 +161,20 @@ impl SignatureDoubt {
     pub(super) fn error(self, set: &str, store: &str) -> BackupError {
         let (why, hint) = match self {
             Self::Unsigned => (
-                "nobody has signed it: it was taken before kopsrun signed, or somebody else has put it there".to_owned(),
-                format!("if you know this set, trust it by its name: kopsrun backup trust {set}"),
+                "it is not signed: it comes from an older kopsrun, or somebody else put it into the store".to_owned(),
+                format!("if you know this set, trust it by name: kopsrun backup trust {set}"),
             ),
             Self::Wrong => (
-                "its signature is not of this manifest: it was changed in the store".to_owned(),
-                "take another set, and find out who can write to the store".to_owned(),
+                "its signature doesn't match the manifest: it was changed in the store".to_owned(),
+                "use another set, and find out who can write to the store".to_owned(),
             ),
             Self::Stranger(key) => (
-                format!("another controller has signed it, with the key {key}"),
+                format!("it was signed by another controller, with the key {key}"),
                 format!("if that is the key of your old controller: kopsrun backup trust {key}"),
             ),
         };
         BackupError::Refused {
-            message: format!("{set} in {store} isn't used: {why}"),
+            message: format!("{set} in {store} is not trusted: {why}"),
             hints: vec![hint],
         }
     }

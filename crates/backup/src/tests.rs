@@ -162,7 +162,7 @@ fn an_archive_of_another_authority_is_refused() {
     let error = same_authorities(archive, &live(&other))
         .expect_err("refused")
         .to_string();
-    assert!(error.contains("another certificate authority"), "{error}");
+    assert!(error.contains("has a different CA"), "{error}");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn unfinished_sets_do_not_show() {
         newest(root.path(), "node3", None)
             .expect_err("none")
             .to_string(),
-        "there is no backup set with node3 in it"
+        "there is no backup set that contains node3"
     );
 }
 
@@ -272,5 +272,5 @@ fn a_path_that_climbs_out_is_refused() {
     let error = super::archive::entries(&path)
         .expect_err("refused")
         .to_string();
-    assert!(error.contains("leads out of the archive"), "{error}");
+    assert!(error.contains("points outside the archive"), "{error}");
 }

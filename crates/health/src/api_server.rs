@@ -8,7 +8,7 @@ pub fn why_not_ready(status: Option<u16>) -> Option<String> {
     match status {
         // Where nobody may ask without a name, a refusal is all there is.
         Some(200 | 401 | 403) => None,
-        Some(status) => Some(format!("isn't ready: {PATH} gives {status}")),
+        Some(status) => Some(format!("isn't ready: {PATH} returns {status}")),
         None => Some("doesn't answer".to_owned()),
     }
 }

@@ -18,10 +18,10 @@ pub async fn gate(url: &str, query: &str) -> Result<(), String> {
         Ok(series) => {
             let name = series.iter().find_map(|labels| labels.get("alertname"));
             let name = name.map_or_else(|| query.to_owned(), Clone::clone);
-            Err(format!("Prometheus says: {name}"))
+            Err(format!("Prometheus reports {name}"))
         }
         // As kured: who can't be asked hasn't agreed.
-        Err(why) => Err(format!("Prometheus can't be asked: {why}")),
+        Err(why) => Err(format!("the Prometheus query failed: {why}")),
     }
 }
 
@@ -51,18 +51,18 @@ pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels
     let status = answer.status();
     let text = answer.text().await.map_err(|e| innermost_reason(&e))?;
     if !status.is_success() {
-        return Err(format!("Prometheus answers {status}"));
+        return Err(format!("Prometheus returned {status}"));
     }
     let answer: QueryResponse = serde_json::from_str(&text)
-        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
+        .map_err(|error| format!("unexpected response from Prometheus: {error}"))?;
     if answer.data.kind != "vector" {
         return Err(format!(
-            "the query gives a {}, not a vector",
+            "the query returns a {}, not a vector",
             answer.data.kind
         ));
     }
     let series: Vec<QuerySeries> = serde_json::from_value(answer.data.result)
-        .map_err(|error| format!("Prometheus gives another answer than expected: {error}"))?;
+        .map_err(|error| format!("unexpected response from Prometheus: {error}"))?;
     Ok(series.into_iter().map(|series| series.metric).collect())
 }
 

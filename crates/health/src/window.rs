@@ -21,8 +21,10 @@ impl std::str::FromStr for WeeklyHours {
 
     /// `[DAYS] FROM-TO [ZONE]`
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            || "hours like '01:00-05:00' (UTC) or 'mon-fri 22:00-05:00 Europe/Berlin'".to_owned();
+        let wrong = || {
+            "expected hours like '01:00-05:00' (UTC) or 'mon-fri 22:00-05:00 Europe/Berlin'"
+                .to_owned()
+        };
         let mut words = text.split_whitespace().peekable();
         let days = words.next_if(|word| !word.contains(':'));
         let (from, to) = words

@@ -19,7 +19,7 @@ pub enum LoadError {
         line: usize,
         reason: String,
     },
-    #[error("{path}:{line}: {reason}; the record was changed or mixed up, so it can't be resumed")]
+    #[error("{path}:{line}: {reason}; the run record is corrupt, so it can't be resumed")]
     Illegal {
         path: PathBuf,
         line: usize,
@@ -31,8 +31,8 @@ pub enum LoadError {
 
 fn list_known_runs(known: &[String]) -> String {
     match known {
-        [] => "; no run is recorded here".to_owned(),
-        known => format!("; there is {}", known.join(", ")),
+        [] => "; no runs are recorded on this controller".to_owned(),
+        known => format!("; recent runs: {}", known.join(", ")),
     }
 }
 
@@ -99,11 +99,14 @@ struct StepTransitions {
 impl StepTransitions {
     fn accept(&mut self, record: &EventRecord) -> Result<(), String> {
         if record.seq != self.next {
-            return Err(format!("event {} where {} follows", record.seq, self.next));
+            return Err(format!(
+                "found event {}, expected event {}",
+                record.seq, self.next
+            ));
         }
         self.next += 1;
         if (record.seq == 0) != matches!(record.event, RunEvent::RunStarted { .. }) {
-            return Err("a record begins with run_started, once".to_owned());
+            return Err("run_started must be the first event and appear only once".to_owned());
         }
         if self.finished && !matches!(record.event, RunEvent::RunResumed { .. }) {
             return Err("an event after the end of the run".to_owned());
@@ -162,7 +165,7 @@ impl StepTransitions {
     fn close(&mut self, step: &str, undo: bool) -> Result<(), String> {
         match self.open.take() {
             Some((open, kind)) if open == step && kind == undo => Ok(()),
-            _ => Err(format!("step {step} ended but was not going on")),
+            _ => Err(format!("step {step} ended but was not running")),
         }
     }
 }

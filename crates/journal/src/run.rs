@@ -116,7 +116,7 @@ struct RecordWriter {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    #[error("run {id} is still going on")]
+    #[error("run {id} is still running")]
     Running { id: String },
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },

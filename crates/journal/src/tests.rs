@@ -81,7 +81,7 @@ fn a_killed_run_is_known_as_such_and_goes_on_after_a_torn_line() {
     let refused = RecordedRun::reopen(root.path(), &id, "me", None)
         .err()
         .expect("refused");
-    assert_eq!(refused.to_string(), format!("run {id} is still going on"));
+    assert_eq!(refused.to_string(), format!("run {id} is still running"));
     drop(run);
     let events = root.path().join(&id).join("events.jsonl");
     let mut file = fs::OpenOptions::new()
@@ -112,10 +112,10 @@ fn illegal_transitions_are_refused() {
         title: name.into(),
     };
     let cases: Vec<(Vec<RunEvent>, &str)> = vec![
-        (vec![done("a")], "step a ended but was not going on"),
+        (vec![done("a")], "step a ended but was not running"),
         (
             vec![step("a"), done("b")],
-            "step b ended but was not going on",
+            "step b ended but was not running",
         ),
         (vec![step("a"), step("b")], "step a has not ended yet"),
         (
@@ -130,7 +130,7 @@ fn illegal_transitions_are_refused() {
         (vec![step("a"), finished()], "step a has not ended yet"),
         (
             vec![step("a"), done("a"), undo("a"), done("a")],
-            "step a ended but was not going on",
+            "step a ended but was not running",
         ),
     ];
     for (events, reason) in cases {
@@ -162,7 +162,7 @@ fn a_missing_event_is_noticed() {
         .collect();
     fs::write(&path, cut.join("\n") + "\n").expect("written");
     let error = open(root.path(), "last").expect_err("refused").to_string();
-    assert!(error.contains("event 2 where 1 follows"), "{error}");
+    assert!(error.contains("found event 2, expected event 1"), "{error}");
 }
 
 #[test]

@@ -22,18 +22,22 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
     let services = kube.services().await?;
     let (namespace, name) = find(&services).ok_or_else(|| {
         StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(format!(
-            "a service of another name is reached by kopsrun tunnel HOST:PORT; these are looked for: {}",
+            "kopsrun looked for the services {}; for another service: kopsrun tunnel HOST:PORT",
             NAMES.join(", ")
         ))
     })?;
     let served = kube.endpoints(&namespace, &name).await?;
     let (address, port) = served.first().ok_or_else(|| {
-        StepFailure::new(format!("no pod serves {namespace}/{name}"))
-            .hint(format!("see why: kubectl -n {namespace} get pods"))
+        StepFailure::new(format!("the service {namespace}/{name} has no ready pods"))
+            .hint(format!("check its pods: kubectl -n {namespace} get pods"))
     })?;
     let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
     let tried = dialer.dial().await;
-    tried.map_err(|why| StepFailure::new(format!("nobody gets to {address}:{port}: {why}")))?;
+    tried.map_err(|why| {
+        StepFailure::new(format!(
+            "the dashboard at {address}:{port} is unreachable: {why}"
+        ))
+    })?;
     let temporary_account = kube.create_temporary_account(role).await?;
     Ok(DashboardTunnel {
         dialer,

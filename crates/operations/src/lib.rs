@@ -92,7 +92,7 @@ pub async fn resume(
         patch::COMMAND => again!(patch, PatchOptions.rolling),
         etcd_upgrade::COMMAND => again!(etcd_upgrade, EtcdUpgradeOptions),
         _ => Ok(Err(StepFailure::new(format!(
-            "a run of '{command}' can't be resumed: run the command again, it skips what is done"
+            "a '{command}' run can't be resumed: run the command again, it skips completed steps"
         )))),
     }
 }

@@ -51,7 +51,7 @@ impl fmt::Display for RecoveryAction {
             Self::FromSurvivor(Some(host)) => write!(f, "etcd recover --from {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
-            Self::RemoveCorrupt(_) => write!(f, "end the CORRUPT alarm"),
+            Self::RemoveCorrupt(_) => write!(f, "clear the CORRUPT alarm"),
             Self::RemoveMember(id) => write!(f, "etcd remove {id}"),
             Self::ReplaceNode(host) => write!(f, "replace-node {host}"),
         }
@@ -101,7 +101,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
             Err(why) => {
                 plan.problems.push(describe_unreached(name));
                 if !fenced.iter().any(|host| **host == **name) {
-                    closed = Some(why.hint(format!("its data may be the newest; if it is lost or off for certain: --fenced {name}")));
+                    closed = Some(why.hint(format!("it may have the newest data; to confirm that it is lost or powered off: --fenced {name}")));
                 }
             }
         }
@@ -126,7 +126,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         .await?
     {
         plan.notes
-            .push("a restore was interrupted, and is finished first".to_owned());
+            .push("a restore was interrupted and will be finished first".to_owned());
         plan.actions.push(action);
     } else if census.quorum.is_some() {
         facts.with_quorum(&mut plan).await?;
@@ -149,7 +149,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
 /// One text for members and nodes: a host that is both is listed once.
 fn describe_unreached(host: &str) -> String {
     format!(
-        "{host} can't be reached; when it has a machine again: kopsrun recover --accept-new-host-key {host}"
+        "{host} is unreachable; after replacing its machine: kopsrun recover --accept-new-host-key {host}"
     )
 }
 
@@ -234,7 +234,7 @@ impl DisasterFacts<'_> {
                     ));
                     sound.push((stored, host, *identity));
                 }
-                Err(why) => notes.push(format!("the data of {name} are damaged: {why}")),
+                Err(why) => notes.push(format!("the etcd data on {name} is damaged: {why}")),
             }
         }
         let all_sound = sound.len() == self.data.len();
@@ -250,9 +250,9 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
-            return Err(StepFailure::new("no voter has usable data, and no verified backup of this cluster is on this controller").hint("look for one, also in stores: kopsrun backup list; then: kopsrun restore etcd SET"));
+            return Err(StepFailure::new("no voter has usable data, and this controller has no verified backup of the cluster").hint("look for a backup, also in the stores: kopsrun backup list; then: kopsrun restore etcd SET"));
         };
-        let (revision, voters) = (stored.revision, known.voters());
+        let (mut revision, voters) = (stored.revision, known.voters());
         let there = known.count_voters(sound.iter().map(|(.., identity)| *identity));
         if there >= quorum(voters) && all_sound {
             notes.push(format!(
@@ -268,21 +268,22 @@ impl DisasterFacts<'_> {
                 .any(|two| two[0].1.cluster != two[1].1.cluster)
             {
                 return Err(
-                    StepFailure::new("the disks hold data of different etcd clusters")
-                        .hint("say whose count: kopsrun etcd recover --from NODE"),
+                    StepFailure::new("the hosts have data of different etcd clusters").hint(
+                        "choose the host whose data to keep: kopsrun etcd recover --from NODE",
+                    ),
                 );
             }
             // Acknowledged writes are in the log before they are in the database.
             let mut furthest = None;
-            for (_, other, _) in &sound {
+            for (stored, other, _) in &sound {
                 let position = Some(recover::select_survivor::position(other).await?);
                 if position > furthest {
-                    (furthest, host) = (position, other);
+                    (furthest, host, revision) = (position, other, stored.revision);
                 }
             }
         }
         notes.push(format!(
-            "the best that is left: the data of {}, up to revision {revision}",
+            "best recovery source: the data on {}, up to revision {revision}",
             host.remote.name
         ));
         Ok(RecoveryAction::FromSurvivor(
@@ -310,13 +311,13 @@ impl DisasterFacts<'_> {
         let name = &set.manifest.set;
         if set.mark().is_none() {
             return Err(StepFailure::new(format!(
-                "{name} has the newest data, and is not verified"
+                "backup set {name} has the newest data, but is not verified"
             ))
             .hint(format!(
-                "verify it, then run this again: kopsrun backup drill {name}"
+                "verify it, then run this command again: kopsrun backup drill {name}"
             ))
             .hint(
-                "if that fails, choose yourself: kopsrun restore etcd SET, or kopsrun etcd recover",
+                "if that fails, restore another backup set (`kopsrun restore etcd SET`) or use the data on disk: kopsrun etcd recover",
             ));
         }
         for remote in &self.remotes {
@@ -324,25 +325,25 @@ impl DisasterFacts<'_> {
                 .await?
                 .and_then(|host| host.data)
             {
-                Some(DataDirState::Unreadable) => "their log can't be read",
+                Some(DataDirState::Unreadable) => "its write-ahead log can't be read",
                 Some(DataDirState::Of(identity))
                     if format!("{:x}", identity.cluster) != snapshot.cluster_id =>
                 {
-                    "they have another cluster id"
+                    "it has a different cluster id"
                 }
                 _ => continue,
             };
             return Err(StepFailure::new(format!(
-                "the data of {} can't be compared with {name}: {why}",
+                "the data on {} can't be compared with backup set {name}: {why}",
                 remote.name
             ))
             .hint(format!(
-                "see what the backup would lose: kopsrun restore etcd {name} --plan"
+                "see what restoring the backup would lose: kopsrun restore etcd {name} --plan"
             ))
-            .hint("or keep what is on the disks: kopsrun etcd recover --plan"));
+            .hint("or keep the data on the disks: kopsrun etcd recover --plan"));
         }
         notes.push(format!(
-            "the best that is left: the backup of {}, at revision {}",
+            "best recovery source: the backup taken {}, at revision {}",
             set.manifest.taken.strftime("%F %T UTC"),
             snapshot.summary.revision
         ));
@@ -359,16 +360,16 @@ impl DisasterFacts<'_> {
             let failure = match stored_data::database(self.site, host).await? {
                 Ok(stored) if listed.is_some() || stored.revision <= revision => continue,
                 Ok(stored) => StepFailure::new(format!(
-                    "{name} has data up to revision {}, the etcd that serves only up to {revision}",
+                    "{name} has data up to revision {}, but the running etcd is only at revision {revision}",
                     stored.revision
                 ))
                 .hint(format!(
-                    "to keep them, stop that etcd, then: kopsrun etcd recover --from {name}"
+                    "to keep the newer data, stop the running etcd, then: kopsrun etcd recover --from {name}"
                 )),
-                Err(why) => StepFailure::new(format!("the data of {name} are damaged: {why}")),
+                Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
             };
             return Err(failure.hint(format!(
-                "to give them up: kopsrun replace-node {name} --discard-data"
+                "to discard the data on {name}: kopsrun replace-node {name} --discard-data"
             )));
         }
         Ok(())
@@ -384,7 +385,7 @@ impl DisasterFacts<'_> {
             .max()
             .unwrap_or_default();
         if let Some(seen) = self.known.as_ref().filter(|seen| seen.revision > revision) {
-            return Err(StepFailure::new(format!("the etcd that serves is at revision {revision}, and the cluster was at {}: it has begun anew", seen.revision)).hint("stop that etcd and move its data directory away, then run this again"));
+            return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}", seen.revision)).hint("stop that etcd and move its data directory aside, then run this command again"));
         }
         if let Some((host, _)) = self
             .data
@@ -393,13 +394,13 @@ impl DisasterFacts<'_> {
         {
             let host = &host.remote.name;
             return Err(StepFailure::new(format!(
-                "{host} has data of another etcd cluster than the one that serves"
+                "{host} has data of a different etcd cluster than the running one"
             ))
             .hint(format!(
-                "if those that serve are right: kopsrun replace-node {host} --discard-data"
+                "to keep the running cluster and discard the data on {host}: kopsrun replace-node {host} --discard-data"
             ))
             .hint(format!(
-                "else stop them, then: kopsrun etcd recover --from {host}"
+                "to keep the data on {host} instead, stop the running members, then: kopsrun etcd recover --from {host}"
             )));
         }
         if view.alarms.iter().any(|alarm| alarm.starts_with("CORRUPT")) {
@@ -419,7 +420,7 @@ impl DisasterFacts<'_> {
         self.check_idle_disks(&view, revision).await?;
         let voters = view.voters();
         plan.notes.push(format!(
-            "etcd serves: {} of {} voters are healthy",
+            "etcd is available: {} of {} voters are healthy",
             voters.healthy, voters.total
         ));
         let (mut stopped, mut missing, mut lost) = (false, Vec::new(), self.fenced.to_vec());
@@ -467,14 +468,14 @@ impl DisasterFacts<'_> {
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         plan.problems.extend(unhealthy.map(|seen| {
             format!(
-                "the member {} isn't healthy: kopsrun doctor",
+                "etcd member {} isn't healthy; see why: kopsrun doctor",
                 seen.member.label()
             )
         }));
         plan.problems.extend(
             view.alarms
                 .iter()
-                .map(|alarm| format!("etcd has the alarm {alarm}")),
+                .map(|alarm| format!("etcd has raised an alarm: {alarm}")),
         );
         if plan.actions.is_empty() {
             self.check_nodes(plan).await?;
@@ -538,9 +539,7 @@ impl DisasterFacts<'_> {
         let workers = node::workers(self.site);
         plan.problems
             .extend(strangers.filter(|host| workers.contains(host)).map(|host| {
-                format!(
-                    "{host} is no node of the cluster; if it should be one: kopsrun add-node {host}"
-                )
+                format!("{host} is not a Kubernetes node; to add it: kopsrun add-node {host}")
             }));
         let known = hosts
             .iter()
@@ -565,7 +564,8 @@ impl DisasterFacts<'_> {
                     .filter(is_ready)
                     .ok_or(String::new()))
             };
-            let late = |_| StepFailure::new(format!("{host} isn't ready: kopsrun doctor"));
+            let late =
+                |_| StepFailure::new(format!("{host} is not Ready; see why: kopsrun doctor"));
             poll_until(look, READY, &self.site.request.cancel, late)
                 .await
                 .map_err(|why| why.message)?;
@@ -581,7 +581,7 @@ impl DisasterFacts<'_> {
             }
         }
         plan.notes.push(format!(
-            "Kubernetes serves: {ready} of {} nodes are ready",
+            "Kubernetes is available: {ready} of {} nodes are Ready",
             nodes.len()
         ));
         Ok(())

@@ -35,7 +35,7 @@ impl std::str::FromStr for TunnelTarget {
                     let host = host.trim_start_matches('[').trim_end_matches(']');
                     Some(Self::Address(host.to_owned(), port.parse().ok()?))
                 })
-                .ok_or_else(|| "api, etcd or HOST:PORT".to_owned()),
+                .ok_or_else(|| "expected api, etcd or HOST:PORT".to_owned()),
         }
     }
 }
@@ -48,7 +48,7 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
             let remotes = status::remotes(site).await;
             if remotes.is_empty() {
                 return Err(StepFailure::new(format!(
-                    "no host of the group '{GROUP}' can be entered"
+                    "all hosts in the group '{GROUP}' are unreachable"
                 )));
             }
             let accesses = remotes
@@ -71,7 +71,7 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
         }
     };
     let tried = dialer.dial().await;
-    tried.map_err(|why| StepFailure::new(format!("nobody gets there: {why}")))?;
+    tried.map_err(|why| StepFailure::new(format!("the tunnel target is unreachable: {why}")))?;
     Ok(dialer)
 }
 
@@ -79,7 +79,7 @@ async fn planes(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFail
     let (accesses, closed) = node::accesses(site).await?;
     match accesses.is_empty() {
         true => Err(closed.iter().fold(
-            StepFailure::new("no host of the control plane can be entered"),
+            StepFailure::new("all control-plane hosts are unreachable"),
             |failure, (host, why)| failure.hint(format!("{host}: {why}")),
         )),
         false => Ok(accesses),

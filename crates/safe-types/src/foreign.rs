@@ -118,7 +118,7 @@ macro_rules! text {
             fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                 let text = String::deserialize(from)?;
                 Self::new(&text).ok_or_else(|| {
-                    serde::de::Error::custom(format!("{text:?} is no {}", $expected))
+                    serde::de::Error::custom(format!("{text:?} is not a valid {}", $expected))
                 })
             }
         }
@@ -169,7 +169,7 @@ macro_rules! text {
     };
 }
 
-text!(FileName, "name of a file");
+text!(FileName, "file name");
 text!(HostPath, "absolute path without `..`");
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ impl BoltFile {
         let size = u64::from(meta.page_size);
         if meta.pages.checked_mul(size) != Some(length) {
             return Err(BoltError::new(format!(
-                "the store has {} pages of {size} bytes, the file has {length} bytes: something is missing or was added",
+                "the database has {} pages of {size} bytes, but the file has {length} bytes: data is missing or was added",
                 meta.pages
             )));
         }
@@ -81,7 +81,7 @@ impl BoltFile {
         let mut last = None;
         self.tree(self.meta.root, 0, &mut last, &mut |store, leaf| {
             if !leaf.bucket {
-                return Err(BoltError::new("there is a pair outside of all buckets"));
+                return Err(BoltError::new("the database has a key outside any bucket"));
             }
             store.bucket(leaf.key, leaf.value, visit)
         })?;
@@ -100,7 +100,7 @@ impl BoltFile {
         let show = |leaf: &LeafElement<'_>, visit: &mut dyn BoltVisitor| {
             if leaf.bucket {
                 return Err(BoltError::new(format!(
-                    "there is a bucket inside of the bucket '{}', which etcd doesn't make",
+                    "the bucket '{}' has a nested bucket, which etcd never creates",
                     name.escape_ascii()
                 )));
             }
@@ -127,7 +127,7 @@ impl BoltFile {
         show: &mut LeafCallback<'_>,
     ) -> Result<(), BoltError> {
         if depth > DEEPEST {
-            return Err(BoltError::new(format!("the tree at page {id} has no end")));
+            return Err(BoltError::new(format!("the tree at page {id} is too deep")));
         }
         let bytes = self.read(id)?;
         let page = BoltPage::parse(&bytes, id)?;
@@ -159,14 +159,16 @@ impl BoltFile {
         let (named, overflow) = pages::span(&header);
         if named != id {
             return Err(BoltError::new(format!(
-                "page {id} says that it is page {named}"
+                "page {id} has the wrong id {named} in its header"
             )));
         }
         let count = u64::from(overflow) + 1;
         self.reach(id, count)?;
         let length = count * size;
         if length > LONGEST {
-            return Err(BoltError::new(format!("page {id} has {length} bytes")));
+            return Err(BoltError::new(format!(
+                "page {id} is too large: {length} bytes"
+            )));
         }
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
         self.get(&mut bytes, id * size)?;
@@ -183,7 +185,7 @@ impl BoltFile {
         match id.checked_add(count) {
             Some(end) if end <= self.meta.pages => Ok(()),
             _ => Err(BoltError::new(format!(
-                "page {id} is named, but there are only {} pages",
+                "page {id} is referenced, but there are only {} pages",
                 self.meta.pages
             ))),
         }

@@ -35,8 +35,8 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     let size = file.metadata().map_err(reading)?.len();
     if size % SECTOR != SEAL {
         return Err(BoltError::new(format!(
-            "its length of {size} bytes is not that of a snapshot, which ends in a checksum: it is cut off, \
-             or a copy of a member's own file"
+            "its size of {size} bytes is not valid for a snapshot with a checksum: it is truncated, \
+             or a copy of a member's database file"
         )));
     }
     let walk = File::open(path).map_err(reading)?;

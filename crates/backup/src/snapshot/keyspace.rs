@@ -150,7 +150,9 @@ impl KeyspaceReader {
     /// The figures, when everything was read.
     pub fn finish(mut self) -> Result<SnapshotSummary, BoltError> {
         if self.bucket.is_empty() {
-            return Err(BoltError::new("there is no bucket in it: it is not etcd's"));
+            return Err(BoltError::new(
+                "it has no buckets, so it is not an etcd database",
+            ));
         }
         self.summary.keys = self.alive.len() as u64;
         self.summary.hash = format!("{:x}", self.digest.finalize());
@@ -182,7 +184,7 @@ fn unreadable(revision: i64) -> BoltError {
 fn parse(revision: &[u8]) -> Result<(i64, bool), BoltError> {
     let wrong = || {
         BoltError::new(format!(
-            "'{}' is not a revision of etcd",
+            "'{}' is not an etcd revision",
             revision.escape_ascii()
         ))
     };

@@ -91,9 +91,7 @@ pub fn newest_meta(head: &[u8]) -> Result<MetaPage, BoltError> {
         .into_iter()
         .flatten()
         .max_by_key(|meta| meta.transaction)
-        .ok_or_else(|| {
-            BoltError::new("it doesn't begin like a database of etcd: neither meta page is sound")
-        })
+        .ok_or_else(|| BoltError::new("it is not an etcd database: neither meta page is valid"))
 }
 
 fn meta(page: &[u8]) -> Option<MetaPage> {
@@ -124,7 +122,7 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 /// The root page of a bucket, from its value; 0 with the page that follows when it is small.
 pub fn bucket(value: &[u8]) -> Result<(u64, &[u8]), BoltError> {
     let root = u64_at(value, 0).filter(|_| value.len() >= 16);
-    let root = root.ok_or_else(|| BoltError::new("a bucket's header is cut off"))?;
+    let root = root.ok_or_else(|| BoltError::new("a bucket's header is truncated"))?;
     Ok((root, &value[16..]))
 }
 
@@ -133,7 +131,7 @@ impl<'a> BoltPage<'a> {
     pub fn parse(bytes: &'a [u8], id: u64) -> Result<Self, BoltError> {
         let parts = || Some((u16_at(bytes, 8)?, u16_at(bytes, 10)?, bytes.get(HEADER..)?));
         let (flags, count, _) =
-            parts().ok_or_else(|| BoltError::new(format!("page {id} is cut off")))?;
+            parts().ok_or_else(|| BoltError::new(format!("page {id} is truncated")))?;
         Ok(Self {
             bytes,
             id,
@@ -157,7 +155,7 @@ impl<'a> BoltPage<'a> {
     }
 
     fn cut(&self) -> BoltError {
-        BoltError::new(format!("an element of page {} lies outside of it", self.id))
+        BoltError::new(format!("an element of page {} is out of bounds", self.id))
     }
 
     /// `length` bytes, `position` behind the element at `element`.

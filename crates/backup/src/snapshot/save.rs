@@ -140,7 +140,7 @@ pub(crate) async fn snapshot_into(
     // A keyspace without any key begins at revision 1, and nothing in the file says so.
     if checked.summary.revision.max(1) < source.revision {
         return Err(unsound(format!(
-            "its latest revision is {}, but the cluster had reached {} before",
+            "its latest revision is {}, but the cluster had already reached {}",
             checked.summary.revision, source.revision
         )));
     }

@@ -58,8 +58,11 @@ pub async fn copy(
             != text
         {
             return Err(BackupError::Refused {
-                message: format!("{}: another set has the name {name} there", store.name()),
-                hints: vec!["give each cluster a folder of its own in a store".to_owned()],
+                message: format!(
+                    "{}: a different set named {name} already exists",
+                    store.name()
+                ),
+                hints: vec!["use a separate folder in the store for each cluster".to_owned()],
             });
         }
         if remote_sets::check(store, set)
@@ -106,7 +109,7 @@ async fn send(
         .iter()
         .map(|file| fs::metadata(set.dir.entry(&file.name)));
     let all: u64 = sizes.map(|meta| meta.map_or(0, |meta| meta.len())).sum();
-    let meter = ProgressMeter::new(sink, &format!("{}, there and back: ", store.name()));
+    let meter = ProgressMeter::new(sink, &format!("{}, upload and read back: ", store.name()));
     let watch = CopyProgress {
         meter: &meter,
         total: all * 2,
@@ -161,7 +164,7 @@ pub(super) async fn put(
 
 fn read_back_error(file: &str) -> io::Error {
     io::Error::other(format!(
-        "what was read back of {file} isn't what was sent: the store, or the way to it, is not to be trusted"
+        "{file} differs when read back: the store or the connection to it corrupts data"
     ))
 }
 

@@ -133,7 +133,7 @@ impl BackupStore for DirectoryStore {
             if !self.root.is_dir() {
                 return Err(io::Error::new(
                     io::ErrorKind::NotFound,
-                    "there is no such directory: mount it, or make it once",
+                    "there is no such directory: mount it, or create it first",
                 ));
             }
             match rustix::fs::mkdir(self.root.entry(set), Mode::RWXU) {

@@ -33,21 +33,21 @@ impl StoreLocation {
     pub fn parse(text: &str, here: &Path) -> Result<Self, String> {
         if !text.contains("://") {
             return match text.trim() {
-                "" => Err("the name of a store is empty".to_owned()),
+                "" => Err("the store name is empty".to_owned()),
                 // Our own path, or the operator's.
                 path => Ok(Self::Directory(here.join(path))),
             };
         }
-        let url = Url::parse(text).map_err(|why| format!("the store isn't understood: {why}"))?;
+        let url = Url::parse(text).map_err(|why| format!("the store URL is invalid: {why}"))?;
         if url.password().is_some() || !url.username().is_empty() {
             return Err(
-                "names and passwords don't belong into the name of a store: lists and logs show it"
+                "a store URL must not contain a user name or password: it is shown in lists and logs"
                     .to_owned(),
             );
         }
         let host = url.host_str().unwrap_or_default().to_owned();
         if host.is_empty() {
-            return Err(format!("'{text}' names no host or bucket"));
+            return Err(format!("'{text}' has no host or bucket"));
         }
         let mut settings = BTreeMap::new();
         for (name, value) in url.query_pairs() {
@@ -61,7 +61,7 @@ impl StoreLocation {
             return Err(match known {
                 [] => format!("'{text}' takes no settings"),
                 known => format!(
-                    "'{name}' is no setting of a bucket: {} are",
+                    "'{name}' is not a bucket setting: use one of {}",
                     known.join(", ")
                 ),
             });
@@ -81,7 +81,7 @@ impl StoreLocation {
                 },
             }),
             other => Err(format!(
-                "'{other}' is no kind of store: a directory, sftp://HOST/PATH and s3://BUCKET/PREFIX are"
+                "'{other}' is not a supported store type: use a directory, sftp://HOST/PATH or s3://BUCKET/PREFIX"
             )),
         }
     }
@@ -131,10 +131,10 @@ mod tests {
         for (text, why) in [
             ("", "empty"),
             ("s3:///sets", "no host or bucket"),
-            ("s3://b?secret=x", "'secret' is no setting of a bucket"),
+            ("s3://b?secret=x", "'secret' is not a bucket setting"),
             ("sftp://h/x?a=b", "takes no settings"),
-            ("ftp://h/x", "'ftp' is no kind of store"),
-            ("s3://key:hunter2@b", "don't belong"),
+            ("ftp://h/x", "'ftp' is not a supported store type"),
+            ("s3://key:hunter2@b", "must not contain"),
         ] {
             let said = parse(text).expect_err(text);
             assert!(said.contains(why) && !said.contains("hunter2"), "{said}");

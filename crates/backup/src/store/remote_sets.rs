@@ -114,7 +114,7 @@ pub async fn manifest(store: &dyn BackupStore, set: &str) -> Result<Vec<u8>, Bac
     match is_plain(set) {
         true => read_small_file(store, set, MANIFEST).await.map_err(failed),
         false => Err(failed(io::Error::other(format!(
-            "'{set}' is no name of a set"
+            "'{set}' is not a valid backup set name"
         )))),
     }
 }
@@ -138,7 +138,7 @@ pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<S
                 |why: &str| Some(format!("{}/{name}/{}: {why}", store.name(), file.name));
             match store.read(name, &file.name).await {
                 Err(e) if e.kind() == io::ErrorKind::NotFound => {
-                    Ok(sentence("it is missing, but the manifest names it"))
+                    Ok(sentence("it is missing, but the manifest lists it"))
                 }
                 Err(error) => Err(error),
                 Ok(reader) => {
@@ -188,7 +188,7 @@ pub async fn download(
     let failed = BackupError::store(store);
     if !is_plain(name) {
         return Err(failed(io::Error::other(format!(
-            "'{name}' is no name of a set"
+            "'{name}' is not a valid backup set name"
         ))));
     }
     let made = IncompleteSet::with_name(root, name)?;
@@ -206,7 +206,7 @@ pub async fn download(
         return Err(BackupError::Damaged {
             path: PathBuf::from(store.name()).entry(name),
             reason: format!(
-                "its manifest is that of {}: sets were swapped",
+                "its manifest belongs to {}: sets were swapped",
                 set.manifest.set
             ),
         });

@@ -172,7 +172,7 @@ fn server_error(error: object_store::Error) -> io::Error {
     use object_store::Error;
     // Where a machine of AWS is told who it is, which is asked last.
     if error.to_string().contains("169.254.169.254") {
-        let none = "there are no credentials for it";
+        let none = "no S3 credentials were found";
         return io::Error::new(io::ErrorKind::PermissionDenied, none);
     }
     let text = error.to_string();

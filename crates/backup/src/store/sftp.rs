@@ -107,7 +107,7 @@ impl SftpStore {
                         Some(_) => to_io_error(&dir, error),
                         None => io::Error::new(
                             io::ErrorKind::NotFound,
-                            format!("there is no directory {root}: make it once"),
+                            format!("there is no directory {root}: create it first"),
                         ),
                     },
                 );

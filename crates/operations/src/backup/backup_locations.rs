@@ -74,7 +74,7 @@ pub async fn copy(
     if !places.stores.is_empty() && set.manifest.encryption().is_none() {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: "the set isn't encrypted: whoever can read a store has the keys of the cluster (--recipient encrypts)"
+            text: "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys (encrypt with --recipient)"
                 .to_owned(),
             host: None,
         });
@@ -86,7 +86,7 @@ pub async fn copy(
         sink.emit(RunEvent::Note {
             level: MessageLevel::Info,
             text: format!(
-                "sets in stores are signed with {key}: write it down, a new controller asks for it (kopsrun backup trust)"
+                "backup sets in stores are signed with the key {key}: write it down, a new controller needs it for `kopsrun backup trust`"
             ),
             host: None,
         });
@@ -109,7 +109,7 @@ pub async fn find_set(
         let failure = StepFailure::new(format!("the backup set {name} can't be used: {error}"));
         return Err(match places.stores.is_empty() {
             true => failure,
-            false => failure.hint("a copy of it may be whole: move this one away, and the same command looks into the stores"),
+            false => failure.hint("a store may have an intact copy: move the damaged set away, then run this command again"),
         });
     }
     if let Some(set) = sets.into_iter().find(|set| set.manifest.set == name) {
@@ -136,7 +136,7 @@ pub async fn find_set(
     }
     let why: Vec<&str> = failed.iter().map(|why| why.message.as_str()).collect();
     let message = format!(
-        "there is no backup set {name} that can be used: {}",
+        "no usable copy of the backup set {name} was found: {}",
         why.join("; ")
     );
     let hints = failed.iter().flat_map(|why| why.hints.clone());
@@ -199,7 +199,7 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
             text: format!(
-                "a store doesn't know yet whether the set is proven: {why}; when it is back: kopsrun backup copy {}",
+                "the verification status could not be written to a store: {why}; when the store works again: kopsrun backup copy {}",
                 set.manifest.set
             ),
             host: None,

@@ -50,22 +50,22 @@ pub async fn drill(
         .manifest
         .snapshot
         .as_ref()
-        .ok_or_else(|| StepFailure::new("there is no snapshot of etcd in it"))?;
+        .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
     verify_files(site, set).await?;
     match cluster_identity::expected_cluster(site).await? {
         Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
-            StepFailure::new(format!("it is of another cluster: {why}"))
-                .hint("drill it with the inventory of its own cluster")
+            StepFailure::new(format!("it belongs to another cluster: {why}"))
+                .hint("run the drill with the inventory of that cluster")
         })?,
         None => note(
             sink,
             MessageLevel::Warning,
-            "the cluster can't be reached and was never seen from here: whose set it is isn't checked".to_owned(),
+            "can't check that the set belongs to this cluster: the cluster is unreachable and unknown to this controller".to_owned(),
         ),
     }
     let of = EtcdVersion::parse(&told.etcd_version).ok_or_else(|| {
         StepFailure::new(format!(
-            "the version of etcd in the set can't be read: '{}'",
+            "the backup set has an invalid etcd version: '{}'",
             told.etcd_version
         ))
     })?;
@@ -74,7 +74,7 @@ pub async fn drill(
     note(
         sink,
         MessageLevel::Info,
-        format!("starting etcd {version} of {place}"),
+        format!("starting a temporary etcd {version} from {place}"),
     );
     match serve(site, set, told, place).await {
         Ok((seconds, hash_compared)) => {
@@ -126,7 +126,9 @@ async fn serve(
         .map_err(|error| StepFailure::new(error.to_string()))??;
     let scratch = UnpackDirectory::new(&site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
-        StepFailure::new(format!("etcd can't be restored from the set: {error}"))
+        StepFailure::new(format!(
+            "etcd can't be restored from the backup set: {error}"
+        ))
     };
     let mut etcd = place
         .start(opened.path(), scratch.path())
@@ -149,7 +151,7 @@ async fn compare(
     // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
     if (revision, keys) != (told.summary.revision.max(1), told.summary.keys) {
         return Err(StepFailure::new(format!(
-            "the restored etcd serves {keys} keys at revision {revision}, the set has {} at {}",
+            "the restored etcd has {keys} keys at revision {revision}, but the backup set has {} at revision {}",
             told.summary.keys, told.summary.revision
         )));
     }
@@ -170,7 +172,7 @@ async fn compare(
     match hash == then.hash {
         true => Ok(true),
         false => Err(StepFailure::new(format!(
-            "the keys differ: etcd's hash at revision {} is {hash} where the member {} had {}",
+            "the restored data differs: the hash at revision {} is {hash}, but etcd member {} had {}",
             then.revision, told.member, then.hash
         ))),
     }
@@ -209,15 +211,15 @@ pub(crate) async fn place(
         .collect();
     Err(StepFailure::new(match there.as_slice() {
         [] => format!(
-            "no etcd {}.{} with etcdutl (before 3.6: or etcdctl) beside it was found",
+            "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
             of.major, of.minor
         ),
         there => format!(
-            "the data are of etcd {of}; what was found doesn't start from it: {}",
+            "the data is from etcd {of}, and only incompatible etcd versions were found: {}",
             there.join(", ")
         ),
     })
-    .hint("name a directory that holds etcd and etcdutl (before 3.5: etcdctl): --programs DIR"))
+    .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR"))
 }
 
 /// The first node that has an etcd for such data.
@@ -245,7 +247,7 @@ async fn on_node(
             Err(error) => note(
                 sink,
                 MessageLevel::Info,
-                format!("no etcd on {}: {}", remote.name, error.message),
+                format!("no usable etcd on {}: {}", remote.name, error.message),
             ),
         }
     }

@@ -33,12 +33,12 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
             let failure = StepFailure::new(format!("{} has no key {key}", set.manifest.set));
             Err(match near.as_slice() {
                 [] => failure.hint(format!(
-                    "kopsrun backup show {} lists what there is",
+                    "list its resources: kopsrun backup show {}",
                     set.manifest.set
                 )),
                 near => near
                     .iter()
-                    .fold(failure, |f, key| f.hint(format!("there is {key}"))),
+                    .fold(failure, |f, key| f.hint(format!("similar key: {key}"))),
             })
         }
     }
@@ -46,8 +46,8 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
 
 fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
     let told = set.manifest.snapshot.as_ref().ok_or_else(|| {
-        StepFailure::new(format!("{} holds no snapshot of etcd", set.manifest.set))
-            .hint("kopsrun backup list shows which sets have keys")
+        StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set))
+            .hint("see which sets have a snapshot: kopsrun backup list")
     })?;
     Ok(snapshot::open(set, told, keys)?)
 }

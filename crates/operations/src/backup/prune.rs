@@ -44,12 +44,12 @@ pub async fn plan_prune(
         ..*policy
     }) == RetentionPolicy::default()
     {
-        return Err(StepFailure::new("nothing says which sets are kept")
+        return Err(StepFailure::new("no retention policy was given")
             .hint("for example: --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12"));
     }
     let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
-        StepFailure::new("the cluster of this inventory can't be reached and was never seen from here: nobody knows which sets are its own")
-            .hint("a set that is taken from it notes whose it is: kopsrun backup create")
+        StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
+            .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
     })?;
     let (listings, closed) = backup_locations::list_locations(&site.places()).await?;
     let decided = listings
@@ -115,7 +115,7 @@ pub async fn remove(
 ) -> Result<Vec<PruneResult>, StepFailure> {
     // Nothing may be restored from a set while it goes.
     let _lock = FileLock::take(&site.locks, &site.cluster, holder).map_err(|error| {
-        StepFailure::new(error.to_string()).hint("wait for it to end, or stop it")
+        StepFailure::new(error.to_string()).hint("wait for that run to finish, or stop it")
     })?;
     let mut result = Vec::new();
     for pruning in all {

@@ -18,15 +18,15 @@ impl From<BackupError> for StepFailure {
             BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
                 let hint = match sets.is_empty() {
-                    true => "take one while nodes are well: kopsrun backup certs".to_owned(),
-                    false => format!("there are {}", sets.join(", ")),
+                    true => "take one while the nodes are healthy: kopsrun backup certs".to_owned(),
+                    false => format!("available sets: {}", sets.join(", ")),
                 };
                 Self::new(error.to_string()).hint(hint)
             }
             BackupError::Damaged { .. } => Self::new(error.to_string())
-                .hint("take another set: kopsrun backup list shows them, --set NAME names one"),
+                .hint("choose another set with --set NAME; to list them: kopsrun backup list"),
             BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
-                "credentials of S3 come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
+                "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
             ),
             other => Self::new(other.to_string()),
         }
@@ -158,7 +158,7 @@ pub async fn restore(
     }
     if !what.yes {
         let question = format!(
-            "Write these {} files of {name} to {}?",
+            "Write these {} files from {name} to {}?",
             changed.len(),
             what.node
         );
@@ -175,7 +175,7 @@ pub async fn restore(
 fn lock_failure(error: &LockError) -> StepFailure {
     let failure = StepFailure::new(error.to_string());
     match error {
-        LockError::Held { .. } => failure.hint("wait for it to end, or stop it"),
+        LockError::Held { .. } => failure.hint("wait for that run to finish, or stop it"),
         LockError::Io { .. } => failure,
     }
 }
@@ -189,7 +189,7 @@ fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailur
         failure.message
     );
     RestoreFailure::Failed(failure.hint(
-        "no file is half-written: each is as it was or as in the backup; when the cause is gone, the same command goes on",
+        "each file is either unchanged or fully restored: fix the cause, then run this command again",
     ))
 }
 
@@ -227,13 +227,13 @@ async fn live_authorities(
     }
     if !wanted.is_empty() && live.is_empty() {
         return Err(StepFailure::new(format!(
-            "the certificate authority in the backup of {node} can't be compared: no other node could be read"
+            "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"
         ))
         .hint(format!(
-            "is {} of this cluster at all? kopsrun backup show {}",
+            "check that {} belongs to this cluster: kopsrun backup show {}",
             set.manifest.set, set.manifest.set
         ))
-        .hint("bring another node up first; or, if you know that the authority is the right one: --force-ca"));
+        .hint("start another node first; or, if you are sure that the CA is correct: --force-ca"));
     }
     Ok(live)
 }

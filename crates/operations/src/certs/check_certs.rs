@@ -102,7 +102,7 @@ pub async fn check(
     }
     if certificates.is_empty() {
         return Err(StepFailure::new(format!(
-            "there is nothing to check: {from} has no certificate of {node} where kubespray and kubeadm keep them"
+            "nothing to check: {from} has no certificate for {node} in the kubespray or kubeadm directories"
         )));
     }
     Ok(NodeCertificateCheck {
@@ -155,7 +155,7 @@ pub async fn diff(
 ) -> Result<BackupComparison, StepFailure> {
     let first = hosts
         .first()
-        .ok_or_else(|| StepFailure::new("no host is chosen"))?;
+        .ok_or_else(|| StepFailure::new("no host is selected"))?;
     let set = newest(site, first, set).await?;
     let mut compared = BackupComparison {
         set: set.manifest.set.clone(),
@@ -229,8 +229,8 @@ fn compare(
     for path in &paths {
         let mut what = Vec::new();
         match (then.get(path), now.get(*path)) {
-            (Some(_), None) => what.push("it is gone".to_owned()),
-            (None, Some(_)) => what.push("it is new".to_owned()),
+            (Some(_), None) => what.push("removed".to_owned()),
+            (None, Some(_)) => what.push("added".to_owned()),
             (Some(then), Some(now)) => {
                 let rights = format!("{} {} {}", then.mode, then.owner, then.group);
                 if rights != now.rights {
@@ -258,14 +258,14 @@ fn compare(
 
 fn certificates(then: Option<&CertificateInfo>, now: Option<&CertificateInfo>) -> Vec<String> {
     let (Some(then), Some(now)) = (then, now) else {
-        return vec!["another content".to_owned()];
+        return vec!["content changed".to_owned()];
     };
     let day = |at: Timestamp| at.strftime("%F").to_string();
     let fields = [
         ("subject", then.subject.clone(), now.subject.clone()),
         ("issuer", then.issuer.clone(), now.issuer.clone()),
         ("names", then.sans.join(" "), now.sans.join(" ")),
-        ("end", day(then.not_after), day(now.not_after)),
+        ("expires", day(then.not_after), day(now.not_after)),
     ];
     let mut what: Vec<String> = fields
         .into_iter()
@@ -273,10 +273,10 @@ fn certificates(then: Option<&CertificateInfo>, now: Option<&CertificateInfo>) -
         .map(|(field, then, now)| format!("{field}: {then}, now {now}"))
         .collect();
     if then.spki_sha256 != now.spki_sha256 {
-        what.push("it is for another key".to_owned());
+        what.push("public key changed".to_owned());
     }
     if what.is_empty() {
-        what.push("another certificate that says the same".to_owned());
+        what.push("reissued with the same subject, names and expiry date".to_owned());
     }
     what
 }

@@ -63,10 +63,10 @@ fn differences_are_told_in_words() {
     assert_eq!(
         told,
         [
-            "end: 2036-01-01, now 2046-01-01",
-            "it is gone",
-            "another content",
-            "it is new",
+            "expires: 2036-01-01, now 2046-01-01",
+            "removed",
+            "content changed",
+            "added",
             "mode and owner: 0640 etcd root, now 0644 etcd root",
         ]
     );

@@ -171,34 +171,32 @@ fn check_file(
         return FileVerdict {
             path: wanted.path.clone(),
             sans: Vec::new(),
-            wrong: vec!["it isn't there".to_owned()],
+            wrong: vec!["the file is missing".to_owned()],
             absent: true,
         };
     };
     let mut wrong: Vec<String> = faults(info, &wanted.names, now);
     match (&wanted.key, there.key) {
-        (Some(path), None) => wrong.push(format!("its key {path} isn't there")),
+        (Some(path), None) => wrong.push(format!("its key {path} is missing")),
         (Some(path), Some(KeyState::Mismatch | KeyState::None)) => {
-            wrong.push(format!("{path} isn't its key"));
+            wrong.push(format!("the key {path} doesn't match it"));
         }
         _ => {}
     }
     match (&wanted.authority, &there.authority) {
-        (Some(path), None) => wrong.push(format!("its authority {path} isn't there")),
+        (Some(path), None) => wrong.push(format!("its CA {path} is missing")),
         (Some(path), Some(authority)) => {
             if !there.signed {
                 wrong.push(format!(
-                    "it was signed by '{}', and not by the key of {path}, '{}'",
+                    "it was signed by '{}', not by the CA in {path} ('{}')",
                     info.issuer, authority.subject
                 ));
             }
             if let Some(fault) = expiry_warning(authority, now) {
-                wrong.push(format!("its authority {path}: {fault}"));
+                wrong.push(format!("its CA {path}: {fault}"));
             }
             if live.is_some_and(|live| live.spki_sha256 != authority.spki_sha256) {
-                wrong.push(format!(
-                    "{path} is of another authority than the cluster has now: it was changed since"
-                ));
+                wrong.push(format!("{path} is not the CA that the cluster uses now"));
             }
         }
         (None, _) => {}
@@ -221,7 +219,7 @@ pub(crate) fn faults(
     let lacking: Vec<&str> = lacking.map(String::as_str).collect();
     let names = (!lacking.is_empty()).then(|| {
         format!(
-            "it isn't made out to {}, but to {}",
+            "it is not issued for {}, only for {}",
             lacking.join(", "),
             info.sans.join(", ")
         )
@@ -232,8 +230,8 @@ pub(crate) fn faults(
 fn expiry_warning(info: &CertificateInfo, now: Timestamp) -> Option<String> {
     let day = info.not_after.strftime("%F");
     match info.not_after {
-        end if end < now => Some(format!("it ended on {day}")),
-        end if end < now + LEAST => Some(format!("it ends on {day}")),
+        end if end < now => Some(format!("it expired on {day}")),
+        end if end < now + LEAST => Some(format!("it expires on {day}")),
         _ => None,
     }
 }

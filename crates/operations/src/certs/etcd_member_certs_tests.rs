@@ -77,17 +77,21 @@ fn what_is_wrong_with_a_certificate_is_said() {
     assert_eq!(wrong(&good(), now), "");
     assert_eq!(
         wrong(&there(info(&["IP:10.0.0.3"])), now),
-        "it isn't made out to 10.0.0.4, but to IP:10.0.0.3"
+        "it is not issued for 10.0.0.4, only for IP:10.0.0.3"
     );
     let late = wrong(&good(), "2035-12-31T12:00:00Z".parse().expect("a time"));
     assert_eq!(
         late,
-        "it ends on 2036-01-01; its authority /ca.pem: it ends on 2036-01-01"
+        "it expires on 2036-01-01; its CA /ca.pem: it expires on 2036-01-01"
     );
     assert!(
-        wrong(&good(), "2036-01-02T00:00:00Z".parse().expect("a time")).starts_with("it ended on")
+        wrong(&good(), "2036-01-02T00:00:00Z".parse().expect("a time"))
+            .starts_with("it expired on")
     );
-    assert_eq!(wrong(&CertificateFiles::default(), now), "it isn't there");
+    assert_eq!(
+        wrong(&CertificateFiles::default(), now),
+        "the file is missing"
+    );
     let mut other = good();
     other.signed = false;
     other.key = Some(KeyState::Mismatch);
@@ -97,9 +101,9 @@ fn what_is_wrong_with_a_certificate_is_said() {
     });
     let all = wrong(&other, now);
     for word in [
-        "/x-key.pem isn't its key",
-        "not by the key of /ca.pem",
-        "it was changed since",
+        "the key /x-key.pem doesn't match it",
+        "not by the CA in /ca.pem",
+        "is not the CA that the cluster uses now",
     ] {
         assert!(all.contains(word), "{all}");
     }

@@ -135,7 +135,10 @@ pub(crate) async fn files(
     paths: &[&str],
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
     requested_files(fetch(remote, paths).await?.expose(), paths).map_err(|error| {
-        StepFailure::new(format!("what {} sent can't be read: {error}", remote.name))
+        StepFailure::new(format!(
+            "the archive from {} can't be read: {error}",
+            remote.name
+        ))
     })
 }
 
@@ -163,8 +166,9 @@ async fn list_host_certificates(
         .chain(more.iter().map(String::as_str))
         .collect();
     let tar = fetch(&remote, &paths).await?;
-    let mut found = certificates(tar.expose())
-        .map_err(|error| StepFailure::new(format!("what {host} sent can't be read: {error}")))?;
+    let mut found = certificates(tar.expose()).map_err(|error| {
+        StepFailure::new(format!("the archive from {host} can't be read: {error}"))
+    })?;
     // Kubelets keep every certificate that they ever had: the last one counts.
     let rotated = |one: &FoundCertificate| {
         one.place
@@ -241,17 +245,17 @@ fn line(
     };
     let mut problems = Vec::new();
     if found.key == KeyState::Mismatch {
-        problems.push("the key beside it is another certificate's".to_owned());
+        problems.push("its key file doesn't match the certificate".to_owned());
     }
     let open = |mode: &String| u32::from_str_radix(mode, 8).is_ok_and(|m| m & 0o007 != 0);
     if let Some(mode) = found.key_mode.as_ref().filter(|mode| open(mode)) {
-        problems.push(format!("everybody can read its key (mode {mode})"));
+        problems.push(format!("its key is world-readable (mode {mode})"));
     }
     // Parts of the control plane that are given none make one in memory, anew at each start.
     let is_their_own = found.certificate.subject.starts_with("CN=localhost@");
     if found.place.starts_with("tls://") && found.key == KeyState::None && !is_their_own {
         problems.push(
-            "it isn't on the disk any more: the process has to be restarted to take the new one"
+            "the served certificate is no longer on disk: restart the process to load the new one"
                 .to_owned(),
         );
     }
@@ -276,7 +280,7 @@ impl AsyncWrite for LimitedCertificate<'_> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if self.0.len() + bytes.len() > MOST {
-            let message = format!("it sends more than {} MiB of certificates", MOST >> 20);
+            let message = format!("the host sent more than {} MiB of certificates", MOST >> 20);
             return Poll::Ready(Err(io::Error::other(message)));
         }
         self.0.extend_from_slice(bytes);

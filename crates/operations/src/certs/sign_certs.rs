@@ -24,15 +24,15 @@ pub(crate) async fn sign(
     let answer = remote.script(&script).await?;
     if answer.trim() == "no openssl" {
         return Err(StepFailure::new(format!(
-            "{host} holds the key of '{}', but has no openssl to sign with it",
+            "{host} has the private key of the CA '{}', but no openssl to sign with",
             authority.subject
         ))
-        .hint("install openssl there"));
+        .hint("install openssl on that host"));
     }
     let signature = STANDARD.decode(answer.trim()).unwrap_or_default();
     renewal.finish(&signature, authority).ok_or_else(|| {
         StepFailure::new(format!(
-            "{key} on {host} doesn't sign as '{}' does: it is encrypted, or another authority's",
+            "{key} on {host} can't sign for the CA '{}': the key is encrypted or belongs to another CA",
             authority.subject
         ))
     })

@@ -69,7 +69,9 @@ pub(crate) async fn note_seen(
     if let Err(error) = written {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("what was seen of the cluster can't be kept: {error}"),
+            text: format!(
+                "the cluster's identity and revision can't be saved on the controller: {error}"
+            ),
             host: None,
         });
     }
@@ -240,7 +242,7 @@ pub(crate) fn check_same_cluster(set: &BackupSet, meant: &KnownCluster) -> Resul
             etcd_cluster_id: snapshot.cluster_id.clone(),
             ..ClusterFingerprint::default()
         },
-        (None, None) => return Err("it doesn't say of which cluster it is".to_owned()),
+        (None, None) => return Err("the set has no cluster identity".to_owned()),
     };
     match print.compare(&meant.fingerprint, &meant.earlier) {
         FingerprintMatch::Same => Ok(()),

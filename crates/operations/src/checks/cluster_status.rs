@@ -109,7 +109,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     let kubernetes = kubernetes.map_err(|why| seen("Kubernetes", why)).ok();
     let etcd = etcd.map_err(|why| seen("etcd", why)).ok();
     let unread = listing.unread.iter();
-    problems.extend(unread.map(|(host, why)| format!("{host} can't be entered: {why}")));
+    problems.extend(unread.map(|(host, why)| format!("{host} can't be read: {why}")));
     problems.extend(
         kubernetes
             .iter()
@@ -208,8 +208,11 @@ fn roles(node: &Node) -> Vec<String> {
 fn node_problem(node: &NodeLine) -> Option<String> {
     match node.ready.as_str() {
         "True" => None,
-        "False" => Some(format!("{} is not ready", node.name)),
-        _ => Some(format!("the kubelet of {} is silent", node.name)),
+        "False" => Some(format!("{} is NotReady", node.name)),
+        _ => Some(format!(
+            "the kubelet on {} has stopped reporting",
+            node.name
+        )),
     }
 }
 
@@ -219,7 +222,7 @@ fn ailing(status: &EtcdStatus) -> Vec<String> {
         .members
         .iter()
         .filter(|seen| !ObservedMember::healthy(seen));
-    let sick = sick.map(|seen| format!("the etcd member {} is unwell", seen.member.label()));
+    let sick = sick.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
     let alarms = status
         .view
         .alarms

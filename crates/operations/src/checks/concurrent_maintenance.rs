@@ -38,8 +38,8 @@ pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
         return Ok(());
     }
     let all = at_work.join("; ");
-    let failure = StepFailure::new(format!("somebody else may be at work on the nodes: {all}"));
-    Err(failure.hint("wait until they are done; --despite-others goes on beside them"))
+    let failure = StepFailure::new(format!("other maintenance may be in progress: {all}"));
+    Err(failure.hint("wait until it has finished; or, to continue anyway: --despite-others"))
 }
 
 fn foreign_cordons(nodes: &[Node]) -> Vec<String> {
@@ -65,7 +65,7 @@ fn restarts(set: &Value, now: Timestamp) -> Vec<String> {
     };
     let held = locks.iter().filter(|lock| !is_over(lock, now));
     held.map(|lock| match lock["nodeID"].as_str() {
-        Some(node) => format!("kured restarts {node}"),
+        Some(node) => format!("kured is rebooting {node}"),
         None => format!("kured holds its lock: {text}"),
     })
     .collect()
@@ -88,7 +88,7 @@ fn upgrades(plan: &Value) -> Option<String> {
     let name = plan["metadata"]["name"].as_str().unwrap_or_default();
     (!on.is_empty()).then(|| {
         format!(
-            "system-upgrade-controller applies its plan {name} to {}",
+            "system-upgrade-controller is applying its plan {name} to {}",
             on.join(", ")
         )
     })
@@ -97,7 +97,7 @@ fn upgrades(plan: &Value) -> Option<String> {
 fn machine_deletion(machine: &Value) -> Option<String> {
     machine["metadata"]["deletionTimestamp"].as_str()?;
     let name = machine["metadata"]["name"].as_str().unwrap_or_default();
-    Some(format!("Cluster API removes the machine {name}"))
+    Some(format!("Cluster API is deleting the machine {name}"))
 }
 
 /// Nodes that Cluster API replaces by itself, whatever is done to them: one sentence for all.
@@ -109,8 +109,10 @@ fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
     let names: Vec<&str> = nodes.iter().filter(of_it).map(node::name).collect();
     let (first, more) = names.split_first()?;
     Some(match more.len() {
-        0 => format!("Cluster API keeps {first}, and replaces it by itself"),
-        more => format!("Cluster API keeps {first} and {more} others, and replaces them by itself"),
+        0 => format!("Cluster API manages {first} and replaces it automatically"),
+        more => format!(
+            "Cluster API manages {first} and {more} others, and replaces them automatically"
+        ),
     })
 }
 
@@ -134,12 +136,12 @@ mod tests {
         let lock = |node: &str, ttl: i64| json!({ "nodeID": node, "created": "2026-12-01T09:00:00Z", "TTL": ttl });
         let hour = 3_600_000_000_000;
         for (lock, expected) in [
-            (lock("node3", 0), vec!["kured restarts node3"]),
-            (lock("node3", 2 * hour), vec!["kured restarts node3"]),
+            (lock("node3", 0), vec!["kured is rebooting node3"]),
+            (lock("node3", 2 * hour), vec!["kured is rebooting node3"]),
             (lock("node3", hour / 2), vec![]),
             (
                 json!({ "maxOwners": 2, "locks": [lock("a", 0), lock("b", hour / 2)] }),
-                vec!["kured restarts a"],
+                vec!["kured is rebooting a"],
             ),
             (json!({ "maxOwners": 2, "locks": null }), vec![]),
         ] {

@@ -23,7 +23,7 @@ pub async fn discover(site: &ClusterSite) -> Result<ImportedInventory, StepFailu
             .collect(),
         Err(why) => {
             draft.notes.push(format!(
-                "No way was found into etcd ({}): put its hosts into the group etcd.",
+                "etcd is unreachable ({}): add its hosts to the group etcd.",
                 why.message.replace('\n', " ")
             ));
             Vec::new()

@@ -55,19 +55,19 @@ fn check_age(
     now: Timestamp,
 ) -> Result<String, StepFailure> {
     let why = match proven {
-        None => "there is no backup of this cluster here that was proven".to_owned(),
+        None => "there is no verified backup of this cluster on the controller".to_owned(),
         Some((set, taken)) => {
             let age = now.duration_since(taken);
             if age <= SignedDuration::try_from(limit).unwrap_or(SignedDuration::MAX) {
                 return Ok(set);
             }
             let hours = age.as_hours();
-            format!("the newest backup that was proven, {set}, is {hours} hours old")
+            format!("the newest verified backup, {set}, is {hours} hours old")
         }
     };
     Err(StepFailure::new(why)
-        .hint("take one and prove it: kopsrun backup create, then kopsrun backup drill")
-        .hint("--backup-age 48h lets an older one do, --without-backup goes on without any"))
+        .hint("take a backup: kopsrun backup create; then verify it: kopsrun backup drill")
+        .hint("or accept an older backup with --backup-age 48h, or continue without one with --without-backup"))
 }
 
 #[cfg(test)]

@@ -107,15 +107,15 @@ pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), 
     let before = RunIdentity::from_record(run.dir());
     if now.is_other_cluster(&before) {
         return Err(StepFailure::new(format!(
-            "run {} was begun on another cluster: the hosts have other CAs now",
+            "run {} was started on another cluster: the hosts now have different CAs",
             run.id()
         ))
-        .hint("if this cluster needs the same, type the command again"));
+        .hint("to do the same on this cluster, run the original command again"));
     }
     now.authorities.extend(before.authorities);
     now.machines.extend(before.machines);
     run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
-        .map_err(|error| StepFailure::new(format!("the record can't be written: {error}")))
+        .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))
 }
 
 /// `other` is a run of one of these commands on the cluster of `this`: a run goes on with what its own cluster needs, and no other's.

@@ -89,12 +89,12 @@ pub(crate) async fn show_and_confirm(
         steps: part.planned.clone(),
     })?;
     if manner.plan_only {
-        let text = "this is the plan; nothing was changed";
+        let text = "plan only; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
     // What would be lost stands right above the question, however long the plan is.
     if !manner.yes && !site.confirm(question, part.notes.clone()).await {
-        let text = "not confirmed; nothing was changed (--yes goes ahead without asking)";
+        let text = "not confirmed; nothing was changed (--yes skips the confirmation)";
         return Err(OperationStop::Nothing(text, RunEnd::Refused, 5));
     }
     Ok(())
@@ -143,7 +143,7 @@ async fn lock(
         Err(why) => {
             run.emit(RunEvent::Note {
                 level: MessageLevel::Warning,
-                text: format!("other controllers aren't kept out: {}", why.message),
+                text: format!("the cluster lock can't be taken, so don't run kopsrun from another controller until this run ends: {}", why.message),
                 host: None,
             });
             Ok(None)
@@ -169,16 +169,16 @@ pub(crate) fn report(
             from_end(RunEnd::Done, 0, Some(done), next)
         }
         RunEnd::Interrupted => {
-            next.push(format!("to go on: {resume}"));
+            next.push(format!("to resume: {resume}"));
             from_end(RunEnd::Interrupted, 99, why, next)
         }
         RunEnd::Unwound => {
-            next.push(format!("{undone}; once that is mended: {resume}"));
+            next.push(format!("{undone}; fix the cause, then: {resume}"));
             from_end(RunEnd::Unwound, 2, why, next)
         }
         end => {
-            next.push(format!("once that is mended: {resume}"));
-            next.push("to look at the cluster: kopsrun status".to_owned());
+            next.push(format!("fix the cause, then: {resume}"));
+            next.push("check the cluster: kopsrun status".to_owned());
             from_end(end, 3, why, next)
         }
     }

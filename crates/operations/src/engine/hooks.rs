@@ -93,7 +93,9 @@ impl HookFiles {
             return Ok(None);
         };
         let playbook = play_of(file, moment, self.machine_is_off, run).map_err(|error| {
-            StepFailure::new(format!("the play of a hook can't be written: {error}"))
+            StepFailure::new(format!(
+                "the playbook for the hook can't be written: {error}"
+            ))
         })?;
         let told = tagged_playbook::vars([
             ("kopsrun_operation", json!(of.operation)),
@@ -138,8 +140,8 @@ pub fn step(
     hook.hooks.check(site, run, hook.hook_variables())?;
     let word = moment.word();
     let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
-        .title(format!("Your tasks {word} {host}"))
-        .sentence(format!("on {host}: the tasks of --{word}-node"));
+        .title(format!("Run the --{word}-node tasks on {host}"))
+        .sentence(format!("run the task file of --{word}-node on {host}"));
     Ok(Some(step.bind_context(&Arc::new(hook))))
 }
 
@@ -160,7 +162,7 @@ impl HookStep {
         self.hooks
             .run(self.moment, &self.site, &self.run, of)
             .await?;
-        Ok("they ran".to_owned())
+        Ok("tasks completed".to_owned())
     }
 }
 

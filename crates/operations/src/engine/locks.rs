@@ -27,16 +27,16 @@ pub(crate) fn lock_controller(
     let locks: Vec<FileLock> = locks.collect::<Result<_, _>>().map_err(|error| {
         let failure = StepFailure::new(error.to_string());
         OperationStop::Locked(match error {
-            LockError::Held { .. } => {
-                failure.hint("wait for it to end, or stop it (Ctrl-C there undoes what it can)")
-            }
+            LockError::Held { .. } => failure.hint(
+                "wait for that run to finish, or stop it with Ctrl-C (it rolls back what it can)",
+            ),
             LockError::Io { .. } => failure,
         })
     })?;
     if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("took over the lock of {dead}, which ended without letting go"),
+            text: format!("took over a stale lock: {dead} ended without releasing it"),
             host: None,
         });
     }
@@ -64,7 +64,7 @@ pub(crate) async fn lock_cluster(
         Ok(lease) => Ok(lease),
         Err(LeaseError::Held(held)) => Err(OperationStop::Locked(
             StepFailure::new(LockHolder::describe_holder(&held))
-                .hint("a run that died elsewhere lets go after half a minute"),
+                .hint("if that run has died, its lock expires after 30 s"),
         )),
         Err(LeaseError::Etcd(error)) => Err(StepFailure::from(error).into()),
     }

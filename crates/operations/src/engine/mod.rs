@@ -56,12 +56,11 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
     fn from(error: kopsrun_cluster::EtcdError) -> Self {
         let failure = Self::new(error.to_string());
         match error {
-            kopsrun_cluster::EtcdError::Unreachable(_) => {
-                failure.hint("if etcd is down, the way back that loses least: kopsrun recover")
-            }
+            kopsrun_cluster::EtcdError::Unreachable(_) => failure
+                .hint("if etcd is down, recover it with the least data loss: kopsrun recover"),
             // Under this alarm not even the lock can be taken.
             _ if failure.message.contains("database space exceeded") => {
-                failure.hint("end the alarm NOSPACE first: kopsrun recover")
+                failure.hint("clear the NOSPACE alarm first: kopsrun recover")
             }
             _ => failure,
         }
@@ -223,7 +222,7 @@ async fn run_step(step: &dyn OperationStep) -> Result<(StepOutcome, String), Ste
             Err(failure)
         }
         (Ok(StepCheck::Needed), Ok(())) => Err(StepFailure::new(format!(
-            "'{}' ran without an error, but what it is for is not true",
+            "'{}' ran without an error, but the check afterwards shows that it is not done",
             step.title()
         ))),
     }

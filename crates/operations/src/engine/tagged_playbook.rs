@@ -32,7 +32,7 @@ impl StepFileRun<'_> {
         vars: IndexMap<String, Value>,
     ) -> Result<(), StepFailure> {
         let request = self.request(host, part, vars)?;
-        let what = format!("the part '{part}' of the step file");
+        let what = format!("the tag '{part}' of the step file");
         let unreached = UnreachedDelegate::AsThePlaySays;
         play(self.site, self.run, &request, host, &what, unreached).await
     }
@@ -56,7 +56,7 @@ impl StepFileRun<'_> {
                 "{} has no task with the tag '{part}'",
                 self.file
             ))
-            .hint("a part with nothing to do is a task `meta: noop` with that tag")),
+            .hint("if there is nothing to do, add a `meta: noop` task with that tag")),
         }
     }
 
@@ -67,7 +67,9 @@ impl StepFileRun<'_> {
         vars: IndexMap<String, Value>,
     ) -> Result<kopsrun_runner::PlaybookRequest, StepFailure> {
         let file = playbook_path::locate(self.site.steps.as_deref(), self.run.dir(), self.file)
-            .map_err(|e| StepFailure::new(format!("the step file can't be laid out: {e}")))?;
+            .map_err(|e| {
+                StepFailure::new(format!("the built-in step files can't be written: {e}"))
+            })?;
         let mut request = request(self.site, file.playbook, host, vars);
         request.roles_path.splice(0..0, file.roles);
         request.tags = vec![part.to_owned()];

@@ -28,11 +28,11 @@ pub(crate) async fn outliers(
             false if named.contains(&member.id) => outliers.push(member.id),
             false => {
                 return Err(StepFailure::new(format!(
-                    "the data of {} can't be compared: it doesn't answer",
+                    "etcd member {} doesn't answer, so its data can't be compared",
                     member.label()
                 ))
                 .hint(format!(
-                    "start it; or, if it is lost: kopsrun etcd remove {:x}",
+                    "start the member, or remove it if it is lost: kopsrun etcd remove {:x}",
                     member.id
                 )));
             }
@@ -43,9 +43,9 @@ pub(crate) async fn outliers(
         .partition(|ids| ids.len() >= view.voters().quorum());
     if majority.is_empty() {
         return Err(
-            StepFailure::new("etcd has a CORRUPT alarm, and no majority of its members has the same data")
+            StepFailure::new("etcd has a CORRUPT alarm, and no quorum of members has the same data")
                 .hint("stop etcd on all members, then restore a backup from before the alarm: kopsrun restore etcd SET")
-                .hint("or, with all stopped, keep the data of one: kopsrun etcd recover --from NODE"),
+                .hint("or stop all members and keep the data of one: kopsrun etcd recover --from NODE"),
         );
     }
     outliers.extend(others.concat());
@@ -61,7 +61,7 @@ pub(super) async fn end_alarm(
     if etcd.alarmed_members(true).await?.is_empty() || outliers(etcd, view).await? != agreed {
         return Err(
             StepFailure::new("the cluster has changed since the plan was made")
-                .hint("look again: kopsrun recover"),
+                .hint("make a new plan: kopsrun recover"),
         );
     }
     for id in agreed {
@@ -70,5 +70,5 @@ pub(super) async fn end_alarm(
     for id in etcd.alarmed_members(true).await? {
         etcd.disarm(id, true).await?;
     }
-    Ok("the members that are left have the same data; the alarm is disarmed".to_owned())
+    Ok("the remaining members have the same data, and the alarm is disarmed".to_owned())
 }

@@ -137,9 +137,9 @@ impl EtcdService {
     pub(crate) fn advice(&self) -> &'static str {
         match self.pod {
             true => {
-                "the kubelet starts and ends it: journalctl -u kubelet; crictl ps -a --name etcd; crictl logs ID"
+                "etcd is a static pod, so check the kubelet and the container: journalctl -u kubelet; crictl ps -a --name etcd; crictl logs ID"
             }
-            false => "see what etcd says: journalctl -u etcd on the hosts",
+            false => "read the etcd log on the hosts: journalctl -u etcd",
         }
     }
 }
@@ -147,9 +147,9 @@ impl EtcdService {
 /// Without one, nobody runs a static pod.
 pub(crate) fn no_kubelet(host: &str) -> StepFailure {
     StepFailure::new(format!(
-        "etcd is a static pod, and {host} has no kubelet that would run it"
+        "{host} has no kubelet to run etcd as a static pod"
     ))
-    .hint("install the container runtime and the kubelet there as on the other control-plane nodes, then run this again")
+    .hint("install the container runtime and the kubelet as on the other control-plane nodes, then run this command again")
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ pub async fn prepare(
     for (host, why) in closed {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("not reached: {why}"),
+            text: format!("no access to etcd through this host: {why}"),
             host: Some(host),
         });
     }
@@ -91,12 +91,12 @@ fn check_rules(
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
         return Err(StepFailure::new(format!(
-            "quorum is lost: {} of {} voters serve, {} are needed, so nothing can be changed",
+            "quorum is lost: {} of {} voters are healthy, {} are needed, so nothing can be changed",
             voters.healthy,
             voters.total,
             voters.quorum()
         ))
-        .hint("the way back that loses least: kopsrun recover"));
+        .hint("recover with the least data loss: kopsrun recover"));
     }
     match member_change {
         MemberChange::Add(url) => add(view, voters, url),
@@ -109,7 +109,7 @@ fn check_rules(
                 .iter()
                 .map(|seen| {
                     format!(
-                        "rewrite the database of {}: {}",
+                        "defragment the database of {}: {}",
                         seen.member.label(),
                         sizes(seen)
                     )
@@ -118,7 +118,7 @@ fn check_rules(
         }
         MemberChange::Compact { keep } => {
             let to = compact_to(view, *keep);
-            Ok(vec![format!("forget the history before revision {to}")])
+            Ok(vec![format!("compact the history before revision {to}")])
         }
         MemberChange::Reclaim => {
             let parts = [
@@ -137,7 +137,7 @@ fn check_rules(
             let members = ids.iter().filter_map(|id| view.by_id(*id));
             let lines = members.map(|seen| {
                 format!(
-                    "remove {}, whose data differ from the majority's; they stay on its disk",
+                    "remove {}, whose data differs from the quorum's (the data stays on its disk)",
                     describe_member(&seen.member)
                 )
             });
@@ -154,7 +154,7 @@ fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<Stri
         .step(change)
         .map_err(|why| StepFailure::new(why.to_string()))?;
     Ok(format!(
-        "then {} voters, {} healthy, {} needed: {} more may fail",
+        "afterwards: {} voters, {} healthy, {} needed, {} more may fail",
         then.total,
         then.healthy,
         then.quorum(),
@@ -168,7 +168,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
         .or_else(|| url.strip_prefix("http://"));
     if !rest.is_some_and(|rest| rest.contains(':') && !rest.contains('/')) {
         return Err(StepFailure::new(format!(
-            "'{url}' is not a peer URL: https://ADDRESS:2380 is"
+            "'{url}' is not a peer URL (expected https://ADDRESS:2380)"
         )));
     }
     if let Some(taken) = view
@@ -177,24 +177,24 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
         .find(|s| s.member.peer_urls.iter().any(|u| u == url))
     {
         return Err(StepFailure::new(format!(
-            "{url} belongs to {} already",
+            "{url} already belongs to {}",
             taken.member.label()
         )));
     }
     if voters.learners > 0 {
         return Err(StepFailure::new(
-            "there is a learner already: promote or remove it first",
+            "the cluster already has a learner: promote or remove it first",
         ));
     }
     if let Some(dead) = view.members.iter().find(|s| !s.healthy()) {
         return Err(StepFailure::new(format!(
-            "{} is unwell: etcd adds nobody while a voter is down",
+            "{} is unhealthy: etcd adds no member while a voter is down",
             dead.member.label()
         ))
         .hint("replace it: kopsrun replace-node NODE"));
     }
     Ok(vec![
-        format!("add {url} as a learner, which doesn't count for the quorum"),
+        format!("add {url} as a learner, which doesn't count towards quorum"),
         describe_outcome(voters, MembershipChange::AddLearner)?,
     ])
 }
@@ -209,11 +209,11 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
     }
     if seen.healthy() && voters.total <= 3 {
         return Err(StepFailure::new(format!(
-            "{} is healthy, and {} voters would be left, which bear no failure",
+            "{} is healthy, and {} voters would be left, with a failure tolerance of 0",
             seen.member.label(),
             voters.total - 1
         ))
-        .hint("kopsrun replace-node NODE --with OTHER moves a member without a gap"));
+        .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
     }
     may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
     let change = match seen.healthy() {
@@ -222,10 +222,10 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
     };
     let mut plan = Vec::new();
     if view.leader == Some(seen.member.id) {
-        plan.push("move the leadership away first".to_owned());
+        plan.push("transfer leadership to another member first".to_owned());
     }
     plan.push(format!(
-        "remove {}; its data stay on its disk",
+        "remove {} (its data stays on its disk)",
         describe_member(&seen.member)
     ));
     plan.push(describe_outcome(voters, change)?);
@@ -291,7 +291,7 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
     let seen = find_member(view, name)?;
     if !seen.member.learner {
         return Err(StepFailure::new(format!(
-            "{} is a voter",
+            "{} is already a voter",
             seen.member.label()
         )));
     }
@@ -299,7 +299,7 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
     let leader = view.leader.and_then(|id| view.by_id(id)).and_then(index);
     match (index(seen), leader) {
         (None, _) => Err(StepFailure::new(format!(
-            "{} doesn't answer: as a voter it would count as dead",
+            "{} doesn't answer: promoting it would add an unhealthy voter",
             seen.member.label()
         ))),
         (Some(here), Some(there)) if here + LEVEL < there => Err(StepFailure::new(format!(
@@ -319,15 +319,15 @@ fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, StepFailur
     let seen = find_member(view, name)?;
     match seen {
         seen if seen.member.learner => Err(StepFailure::new(format!(
-            "{} is a learner, which can't lead",
+            "{} is a learner and can't become the leader",
             seen.member.label()
         ))),
         seen if !seen.healthy() => Err(StepFailure::new(format!(
-            "{} is unwell",
+            "{} is unhealthy",
             seen.member.label()
         ))),
         seen => Ok(vec![format!(
-            "hand the leadership to {}",
+            "transfer leadership to {}",
             describe_member(&seen.member)
         )]),
     }
@@ -341,14 +341,16 @@ fn defragment<'a>(
 ) -> Result<Vec<&'a ObservedMember>, StepFailure> {
     if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
         return Err(StepFailure::new(format!(
-            "{} is unwell: a member that rewrites its database serves nothing meanwhile, so all others have to be well",
+            "{} is unhealthy: defragmentation blocks one member at a time, so all members must be healthy",
             sick.member.label()
         ))
-        .hint("start or replace it, and end a NOSPACE alarm: kopsrun recover")
-        .hint(format!("if it is lost, and kopsrun can't tell: kopsrun etcd remove {:x}", sick.member.id)));
+        .hint("start or replace the member, and clear any NOSPACE alarm: kopsrun recover")
+        .hint(format!("if the member is lost and kopsrun doesn't detect that: kopsrun etcd remove {:x}", sick.member.id)));
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
-        return Err(StepFailure::new(format!("an alarm is raised: {alarm}")));
+        return Err(StepFailure::new(format!(
+            "etcd has raised an alarm: {alarm}"
+        )));
     }
     let mut chosen: Vec<&ObservedMember> = match member {
         Some(name) => vec![find_member(view, name)?],
@@ -369,7 +371,11 @@ fn free_percent(seen: &ObservedMember) -> f64 {
 fn sizes(seen: &ObservedMember) -> String {
     seen.status.as_ref().map_or_else(String::new, |s| {
         let mib = |bytes: i64| bytes as f64 / 1_048_576.0;
-        format!("{:.1} MiB, {:.1} in use", mib(s.db_size), mib(s.db_in_use))
+        format!(
+            "{:.1} MiB, {:.1} MiB in use",
+            mib(s.db_size),
+            mib(s.db_in_use)
+        )
     })
 }
 
@@ -388,16 +394,12 @@ fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure>
         && !corrupt
     {
         return Err(StepFailure::new(format!(
-            "an alarm says that data differ: {alarm}. Taking it back doesn't mend them"
+            "etcd reports corrupt data ({alarm}), and disarming the alarm doesn't repair it"
         ))
-        .hint("replace the member that differs: kopsrun recover")
-        .hint("when they are equal again: --corrupt"));
+        .hint("replace the corrupt member: kopsrun recover")
+        .hint("once all members have the same data, add --corrupt"));
     }
-    Ok(view
-        .alarms
-        .iter()
-        .map(|a| format!("take back {a}"))
-        .collect())
+    Ok(view.alarms.iter().map(|a| format!("disarm {a}")).collect())
 }
 
 /// A member by its name or id.
@@ -410,7 +412,7 @@ fn find_member<'a>(view: &'a ClusterView, name: &str) -> Result<&'a ObservedMemb
     match (found.next(), found.next()) {
         (Some(one), None) => Ok(one),
         (Some(_), Some(_)) => Err(StepFailure::new(format!(
-            "several members are called {name}: name it by its id"
+            "several members are called {name}: use the member id instead"
         ))),
         (None, _) => {
             let all: Vec<String> = view
@@ -419,7 +421,7 @@ fn find_member<'a>(view: &'a ClusterView, name: &str) -> Result<&'a ObservedMemb
                 .map(|s| describe_member(&s.member))
                 .collect();
             Err(StepFailure::new(format!("there is no member {name}"))
-                .hint(format!("there are {}", all.join(", "))))
+                .hint(format!("the members are {}", all.join(", "))))
         }
     }
 }
@@ -486,7 +488,7 @@ impl CheckedChange {
             MemberChange::Add(url) => {
                 let id = etcd.add_learner(std::slice::from_ref(url)).await?;
                 Ok(format!(
-                    "{url} is the learner {id:x}; start it with ETCD_INITIAL_CLUSTER_STATE=existing, then: kopsrun etcd promote {id:x}"
+                    "added {url} as learner {id:x}; start it with ETCD_INITIAL_CLUSTER_STATE=existing, then: kopsrun etcd promote {id:x}"
                 ))
             }
             MemberChange::Remove(name) => {
@@ -502,7 +504,7 @@ impl CheckedChange {
             MemberChange::MoveLeader(name) => {
                 let member = &find_member(view, name)?.member;
                 etcd.move_leader(member.id).await?;
-                Ok(format!("{} leads", describe_member(member)))
+                Ok(format!("{} is now the leader", describe_member(member)))
             }
             MemberChange::Defragment { member, free } => {
                 self.rewrite(member.as_deref(), *free, sink).await
@@ -510,7 +512,7 @@ impl CheckedChange {
             MemberChange::Compact { keep } => {
                 let to = compact_to(view, *keep);
                 etcd.compact(to).await?;
-                Ok(format!("the history begins at revision {to}"))
+                Ok(format!("compacted the history before revision {to}"))
             }
             MemberChange::Reclaim => {
                 etcd.compact(compact_to(view, 0)).await?;
@@ -542,8 +544,8 @@ impl CheckedChange {
         }
         self.wait_until_healthy().await?;
         Ok(match chosen.len() {
-            0 => "no database has so much free space".to_owned(),
-            count => format!("{count} databases are rewritten"),
+            0 => "no database has that much free space".to_owned(),
+            count => format!("{count} databases defragmented"),
         })
     }
 
@@ -556,7 +558,7 @@ impl CheckedChange {
             };
             if begin.elapsed() > SETTLE {
                 return Err(StepFailure::new(format!(
-                    "{} isn't well after {} s; the others are left alone",
+                    "{} is still unhealthy after {} s, so no more members are defragmented",
                     sick.member.label(),
                     SETTLE.as_secs()
                 )));
@@ -580,7 +582,7 @@ impl CheckedChange {
         match left.as_slice() {
             [] => Ok("no alarm is left".to_owned()),
             left => Err(StepFailure::new(format!(
-                "still raised: {}",
+                "alarms still active: {}",
                 left.join(", ")
             ))),
         }
@@ -593,15 +595,15 @@ impl CheckedChange {
             let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
             if size > quota * ROOM {
                 return Err(StepFailure::new(format!(
-                    "{} fills {:.0} % of its quota: the alarm would come back",
+                    "{} uses {:.0} % of its quota, so the alarm would come back",
                     seen.member.label(),
                     100.0 * size / quota
                 ))
                 .hint(match self.member_change {
                     MemberChange::Reclaim => {
-                        "the data themselves are too large: raise quota-backend-bytes on every member, then run this again"
+                        "the current data is too large: raise quota-backend-bytes on every member, then run this command again"
                     }
-                    _ => "make room and take it back: kopsrun etcd reclaim",
+                    _ => "free space and disarm the alarm: kopsrun etcd reclaim",
                 }));
             }
         }
@@ -616,7 +618,7 @@ fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepF
         .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)
         .max_by_key(|s| s.status.as_ref().map(|s| s.applied_index))
         .map(|s| &s.member)
-        .ok_or_else(|| StepFailure::new("no other healthy voter can lead"))
+        .ok_or_else(|| StepFailure::new("no other healthy voter can become the leader"))
 }
 
 /// Whether all members have the same keys and history, by etcd's own hash at one revision.
@@ -625,7 +627,7 @@ pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String
     let view = etcd.cluster_view().await?;
     if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
         return Err(StepFailure::new(format!(
-            "{} is unwell, so not all can be compared",
+            "{} is unhealthy, so its hash can't be compared",
             sick.member.label()
         )));
     }

@@ -77,7 +77,7 @@ fn no_removal_costs_the_quorum_or_its_last_reserve() {
                 let left = if id <= healthy { healthy - 1 } else { healthy };
                 assert!(left > (total - 1) / 2, "{healthy} of {total}, without {id}");
                 assert!(id > healthy || total > 3, "a healthy one of {total}");
-                let leads = plan[0].contains("leadership away");
+                let leads = plan[0].contains("transfer leadership");
                 assert_eq!(leads, id == 1, "{plan:?}");
             }
         }
@@ -87,7 +87,11 @@ fn no_removal_costs_the_quorum_or_its_last_reserve() {
         &remove_member(2),
         "replace-node NODE --with",
     );
-    refused(&cluster(5, 4), &remove_member(2), "another member is dead");
+    refused(
+        &cluster(5, 4),
+        &remove_member(2),
+        "another member is unhealthy",
+    );
     assert!(
         check_rules(&cluster(3, 2), &remove_member(3)).is_ok(),
         "a dead one"
@@ -106,7 +110,7 @@ fn names_are_whole_names() {
     refused(
         &view,
         &MemberChange::Remove("0".into()),
-        "there are etcd1 (1)",
+        "the members are etcd1 (1)",
     );
     view.members[4].member.name = "etcd1".to_owned();
     refused(&view, &remove_member(1), "several members are called etcd1");
@@ -120,7 +124,7 @@ fn names_are_whole_names() {
 fn learners_come_one_at_a_time_and_level() {
     let url = MemberChange::Add("https://10.0.0.9:2380".into());
     assert!(check_rules(&cluster(3, 3), &url).is_ok());
-    refused(&cluster(3, 2), &url, "etcd3 is unwell");
+    refused(&cluster(3, 2), &url, "etcd3 is unhealthy");
     refused(
         &cluster(3, 3),
         &MemberChange::Add("10.0.0.9".into()),
@@ -129,11 +133,11 @@ fn learners_come_one_at_a_time_and_level() {
     refused(
         &cluster(3, 3),
         &MemberChange::Add("https://10.0.0.2:2380".into()),
-        "belongs to etcd2",
+        "already belongs to etcd2",
     );
     let mut view = cluster(3, 3);
     view.members.push(seen(4, true, true));
-    refused(&view, &url, "there is a learner already");
+    refused(&view, &url, "already has a learner");
     let promotion = MemberChange::Promote("etcd4".into());
     assert!(
         check_rules(&view, &promotion).expect("level")[1].contains("4 voters, 4 healthy, 3 needed")
@@ -145,12 +149,16 @@ fn learners_come_one_at_a_time_and_level() {
         .applied_index = 8_999;
     refused(&view, &promotion, "1001 entries behind");
     view.members[3].status = None;
-    refused(&view, &promotion, "would count as dead");
-    refused(&view, &MemberChange::Promote("etcd1".into()), "is a voter");
+    refused(&view, &promotion, "would add an unhealthy voter");
+    refused(
+        &view,
+        &MemberChange::Promote("etcd1".into()),
+        "is already a voter",
+    );
     refused(
         &view,
         &MemberChange::MoveLeader("etcd4".into()),
-        "can't lead",
+        "can't become the leader",
     );
 }
 
@@ -163,7 +171,7 @@ fn databases_are_rewritten_when_it_pays_the_leader_last() {
     let plan = check_rules(&cluster(3, 3), &all).expect("well");
     assert_eq!(plan.len(), 3);
     assert!(plan[2].contains("etcd1"), "{plan:?}");
-    refused(&cluster(3, 2), &all, "etcd3 is unwell");
+    refused(&cluster(3, 2), &all, "etcd3 is unhealthy");
     let strict = MemberChange::Defragment {
         member: None,
         free: 70,
@@ -182,7 +190,7 @@ fn alarms_of_corruption_stay() {
     refused(
         &view,
         &MemberChange::Disarm { corrupt: false },
-        "doesn't mend them",
+        "doesn't repair it",
     );
     assert!(check_rules(&view, &MemberChange::Disarm { corrupt: true }).is_ok());
 }
@@ -203,7 +211,7 @@ mod defects_of_peers {
             plan[0].contains("as a learner, which doesn't count"),
             "{plan:?}"
         );
-        assert!(plan[1].contains("then 3 voters"), "{plan:?}");
+        assert!(plan[1].contains("afterwards: 3 voters"), "{plan:?}");
     }
 
     /// `grep $hostname` in the member list.
@@ -228,7 +236,7 @@ mod defects_of_peers {
         refused(
             &cluster(4, 2),
             &remove_member(4),
-            "quorum is lost: 2 of 4 voters serve, 3 are needed",
+            "quorum is lost: 2 of 4 voters are healthy, 3 are needed",
         );
     }
 
@@ -245,7 +253,7 @@ mod defects_of_peers {
             member: None,
             free: 0,
         };
-        refused(&cluster(4, 3), &one, "etcd4 is unwell");
+        refused(&cluster(4, 3), &one, "etcd4 is unhealthy");
     }
 
     /// One failed look schedules a removal, and nobody asks for the quorum before the next.
@@ -259,7 +267,7 @@ mod defects_of_peers {
         let mut then = cluster(4, 2);
         then.members[0].member.name = "etcd1".to_owned();
         refused(&then, &remove_member(4), "quorum is lost");
-        refused(&view, &remove_member(1), "2 other members are dead");
+        refused(&view, &remove_member(1), "2 other members are unhealthy");
     }
 
     /// On a long log that may be a million entries behind.

@@ -48,7 +48,7 @@ pub(crate) async fn choose(
     for (host, why) in closed {
         sink.emit(note(
             MessageLevel::Warning,
-            format!("not reached: {why}"),
+            format!("no access to etcd through this host: {why}"),
             Some(host),
         ));
     }
@@ -64,15 +64,14 @@ pub(crate) async fn choose(
     if source.without_majority {
         sink.emit(note(
             MessageLevel::Warning,
-            "quorum is lost: writes that were accepted last may be missing from this snapshot"
-                .to_owned(),
+            "quorum is lost: the latest writes may be missing from this snapshot".to_owned(),
             None,
         ));
     }
     sink.emit(note(
         MessageLevel::Info,
         format!(
-            "from {}, revision {}",
+            "taking the snapshot from {}, revision {}",
             source.member.label(),
             source.revision
         ),
@@ -87,11 +86,11 @@ fn note(level: MessageLevel, text: String, host: Option<String>) -> RunEvent {
 
 fn source(view: &ClusterView) -> Result<SnapshotMember, StepFailure> {
     SnapshotMember::choose_member(view).ok_or_else(|| {
-        let failure = StepFailure::new("no member answers, so there is nothing to take a snapshot from");
+        let failure = StepFailure::new("no etcd member answers, so no snapshot can be taken");
         view.members
             .iter()
             .fold(failure, |f, s| f.hint(describe_unhealthy(s)))
-            .hint("a data directory that is left on a disk can be copied; see member/snap/db below it")
+            .hint("if a disk still has an etcd data directory, you can copy the database from it: member/snap/db")
     })
 }
 
@@ -172,7 +171,7 @@ pub(crate) fn open(
     let found = check(opened.path()).map_err(|why| damaged(why.to_string()))?;
     if !found.members.is_empty() && !found.members.contains(&told.member_id) {
         return Err(damaged(format!(
-            "it is of another cluster: the member {} that it was taken from is not one of its members ({})",
+            "the snapshot is from another cluster: its source member {} is not in its member list ({})",
             told.member_id,
             found.members.join(", ")
         )));
@@ -182,7 +181,7 @@ pub(crate) fn open(
     match same {
         true => Ok(opened),
         false => Err(damaged(format!(
-            "it is a sound snapshot, but not the one of the manifest: SHA-256 {} where {} was expected",
+            "the snapshot is valid but doesn't match the manifest: SHA-256 is {}, expected {}",
             found.sha256, told.sha256
         ))),
     }

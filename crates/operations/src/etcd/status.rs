@@ -135,7 +135,10 @@ pub async fn open_within(
         match result {
             Some(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
             Some(Err(why)) => closed.push((name.to_string(), StepFailure::from(why).message)),
-            None => closed.push((name.to_string(), "it doesn't answer in time".to_owned())),
+            None => closed.push((
+                name.to_string(),
+                "the host didn't answer in time".to_owned(),
+            )),
         }
     }
     let etcd = EtcdCluster::open(accesses).await.map_err(|error| {

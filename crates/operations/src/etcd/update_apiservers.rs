@@ -69,8 +69,8 @@ fn is_behind(running: &str, members: &BTreeSet<String>) -> bool {
 impl UpdateApiServers {
     pub(crate) fn step(self) -> Box<dyn OperationStep> {
         StepDefinition::new("etcd-servers", Self::check_servers, Self::point)
-            .title("Tell the API servers who the members of etcd are")
-            .sentence("their --etcd-servers, one API server at a time, each ready before the next")
+            .title("Update --etcd-servers on the API servers")
+            .sentence("set --etcd-servers to the current members and restart one API server at a time, waiting until each is ready")
             .bind_context(&Arc::new(self))
     }
 
@@ -122,7 +122,7 @@ impl UpdateApiServers {
             }
         }
         Ok(StepCheck::Done(format!(
-            "they know the {} members",
+            "up to date ({} members)",
             members.len()
         )))
     }
@@ -164,11 +164,11 @@ impl UpdateApiServers {
         };
         let late = |_| {
             StepFailure::new(format!(
-                "the API server of {} hasn't started with its new --etcd-servers after {} s",
+                "the API server on {} didn't start with the new --etcd-servers within {} s",
                 remote.name,
                 SERVES.as_secs()
             ))
-            .hint("see what its kubelet or systemd says: journalctl -u kubelet -u kube-apiserver")
+            .hint("read the logs on that host: journalctl -u kubelet -u kube-apiserver")
         };
         poll_until(look, (PAUSE, SERVES), &self.stop, late).await
     }

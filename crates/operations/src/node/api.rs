@@ -40,7 +40,7 @@ fn unready(told: &str) -> String {
     let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
     match waits.is_empty() {
         true => told.to_owned(),
-        false => format!("it waits for {}", waits.join(", ")),
+        false => format!("failing checks: {}", waits.join(", ")),
     }
 }
 
@@ -54,10 +54,10 @@ pub async fn wait_for_apiserver(
     let look = async || Ok(readiness(site, host).await);
     let late = |why| {
         StepFailure::new(format!(
-            "the API server of {host} isn't ready after {} s: {why}",
+            "the API server on {host} isn't ready after {} s: {why}",
             limit.as_secs()
         ))
-        .hint("see what it says: journalctl -u kube-apiserver there; a static pod: crictl logs")
+        .hint("check its log on the node: journalctl -u kube-apiserver (for a static pod: crictl logs)")
     };
     poll_until(look, (PAUSE, limit), stop, late).await
 }
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn what_an_api_server_waits_for_is_named() {
-        let told = "failed to ask for /readyz: [+]ping ok\n[-]informer-sync failed: reason withheld\n[+]log ok\n[-]etcd failed: x\nreadyz check failed";
-        assert_eq!(unready(told), "it waits for informer-sync, etcd");
+        let told = "failed to get /readyz: [+]ping ok\n[-]informer-sync failed: reason withheld\n[+]log ok\n[-]etcd failed: x\nreadyz check failed";
+        assert_eq!(unready(told), "failing checks: informer-sync, etcd");
         assert_eq!(unready("no connection"), "no connection");
     }
 }

@@ -82,11 +82,11 @@ impl ControlPlane {
     /// Why it isn't at work; none: it is, or there is none.
     pub(crate) async fn why_not_serving(&self, remote: &RemoteHost) -> Option<String> {
         if let Some((name, _)) = self.ended.first() {
-            return Some(format!("{name} doesn't run"));
+            return Some(format!("{name} is not running"));
         }
         let (address, port) = self.api.as_ref()?;
         let status = port_certificate::status(remote, address, *port, api_server::PATH).await;
-        api_server::why_not_ready(status).map(|why| format!("the API server at port {port} {why}"))
+        api_server::why_not_ready(status).map(|why| format!("the API server on port {port} {why}"))
     }
 
     /// The certificate that its API server shows.
@@ -119,11 +119,11 @@ pub(crate) async fn start_and_wait(
     let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
     let late = |why| {
         StepFailure::new(format!(
-            "{}: {why}, after {} s",
+            "{}: {why} (waited {} s)",
             remote.name,
             AGAIN.as_secs()
         ))
-        .hint("see why, on the node: journalctl -u kubelet, or -u and the name of the part's own unit")
+        .hint("check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet")
     };
     poll_until(look, (PAUSE, AGAIN), stop, late).await
 }

@@ -112,7 +112,7 @@ pub(crate) async fn check_same_architecture(
     match has == needs {
         true => Ok(()),
         false => Err(StepFailure::new(format!(
-            "{} is {}, so the programs of {} ({}) don't run there",
+            "{} is {}, so it can't run the binaries from {} ({})",
             to.name,
             needs.trim(),
             from.name,

@@ -25,7 +25,7 @@ impl FromStr for BudgetShare {
         match (digits.parse(), percent) {
             (Ok(share @ 1..=100), true) => Ok(Self::Percent(share)),
             (Ok(count @ 1..), false) => Ok(Self::Nodes(count)),
-            _ => Err("a number of nodes (3), or their share (10%), at least 1".to_owned()),
+            _ => Err("expected a number of nodes (3) or a percentage (10%), at least 1".to_owned()),
         }
     }
 }
@@ -98,10 +98,12 @@ impl DisruptionLimit {
                 let out = nodes.iter().filter(|node| !node.serves);
                 let out: Vec<&str> = out.map(|node| node.name.as_str()).collect();
                 return Err(StepFailure::new(format!(
-                    "no more nodes may be out of service: {} are already",
+                    "the limit of unavailable nodes is reached; already unavailable: {}",
                     out.join(", ")
                 ))
-                .hint("mend them first, or allow more: --max-unavailable, --max-per-zone"));
+                .hint(
+                    "repair or uncordon them first, or raise --max-unavailable or --max-per-zone",
+                ));
             }
             for node in nodes.iter_mut().filter(|node| wave.contains(&node.name)) {
                 (node.serves, node.waits) = (true, false);

@@ -108,10 +108,10 @@ async fn confirm(
         HostKeyVerdict::Known => return Ok(None),
         HostKeyVerdict::Revoked => {
             return Err(StepFailure::new(format!(
-                "{host} shows a host key that is revoked: {}",
+                "{host} presents a revoked host key: {}",
                 scanned.fingerprint
             ))
-            .hint("don't connect: make new host keys on the machine's console"));
+            .hint("don't connect: generate new host keys on the machine's console"));
         }
         HostKeyVerdict::Unknown => Vec::new(),
         HostKeyVerdict::Changed(known) => (known.iter())
@@ -139,7 +139,7 @@ async fn confirm(
         "the operator"
     };
     kopsrun_connection::replace_known_host(&target, &scanned)?;
-    let replaced = key.known.iter().map(|old| format!("; known was {old}"));
+    let replaced = key.known.iter().map(|old| format!("; previous key: {old}"));
     run.emit(RunEvent::Note {
         level: MessageLevel::Info,
         text: format!(

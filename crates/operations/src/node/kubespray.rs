@@ -25,10 +25,10 @@ impl KubesprayCheckout {
         match dir.is_absolute() && playbook(&dir, WORKERS).is_some() {
             true => Ok(Self(dir)),
             false => Err(StepFailure::new(format!(
-                "{host}: there is no kubespray in '{}', which kubespray_dir names",
+                "{host}: kubespray_dir '{}' is not a kubespray checkout",
                 dir.display()
             ))
-            .hint("it is the absolute path of a checkout on this machine")),
+            .hint("set it to the absolute path of a checkout on the controller")),
         }
     }
 

@@ -48,7 +48,7 @@ async fn label(kube: &KubeClient, node: &str, value: Option<&str>) -> Result<(),
 }
 
 pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result<(), StepFailure> {
-    let gone = || StepFailure::new(format!("the node {name} has gone"));
+    let gone = || StepFailure::new(format!("the node {name} no longer exists"));
     let node = kube.node(name).await?.ok_or_else(gone)?;
     if balancer_label(&node).is_none() {
         label(kube, name, Some(OURS)).await?;
@@ -78,7 +78,7 @@ pub async fn keep_cordon(
 /// Says what is true then.
 pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailure> {
     let Some(node) = kube.node(name).await? else {
-        return Ok(format!("there is no node {name} any more"));
+        return Ok(format!("the node {name} no longer exists"));
     };
     if balancer_label(&node) == Some(OURS) {
         label(kube, name, None).await?;
@@ -87,9 +87,9 @@ pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailur
         Some(cordon) if !by_a_run(&cordon) => Ok(format!("{name} stays cordoned by {}", cordon.by)),
         Some(_) => {
             kube.uncordon(name).await?;
-            Ok(format!("{name} takes pods again"))
+            Ok(format!("{name} is uncordoned"))
         }
-        None => Ok(format!("{name} takes pods")),
+        None => Ok(format!("{name} is not cordoned")),
     }
 }
 

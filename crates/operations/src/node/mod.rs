@@ -82,10 +82,10 @@ pub async fn accesses(
     let planes = planes(site);
     if planes.is_empty() {
         return Err(StepFailure::new(format!(
-            "the inventory has no group '{}' with hosts in it",
+            "the inventory group '{}' is missing or empty",
             PLANES[0]
         ))
-        .hint("or name a kubeconfig of this machine: --kubeconfig FILE"));
+        .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
     }
     let connected = join_all(planes.iter().map(|name| site.host(name))).await;
     let (mut accesses, mut closed) = (Vec::new(), Vec::new());
@@ -146,10 +146,10 @@ pub fn check_inventory_groups(
     match is_plane(node) && !planes(site).iter().any(|plane| plane == host) {
         false => Ok(()),
         true => Err(StepFailure::new(format!(
-            "{host} is of the control plane, by its labels, and isn't in the inventory's group '{}'",
+            "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
             PLANES[0]
         ))
-        .hint("put it there, and into the group 'etcd' if it has a member: kopsrun init --from kubeadm writes both")),
+        .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm")),
     }
 }
 
@@ -206,7 +206,7 @@ pub fn require_node<'a>(
     find(site, nodes, host).ok_or_else(|| {
         let all: Vec<&str> = nodes.iter().map(name).collect();
         StepFailure::new(format!("there is no node {host}"))
-            .hint(format!("there are {}", all.join(", ")))
+            .hint(format!("the cluster's nodes: {}", all.join(", ")))
     })
 }
 
@@ -239,7 +239,7 @@ pub(crate) fn forget_facts(site: &ClusterSite, host: &str, run: &RecordedRun) {
     if let Err(error) = cache.clear(host) {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("the cached facts of the old machine stay: {error}"),
+            text: format!("the old machine's cached facts can't be cleared: {error}"),
             host: Some(host.to_owned()),
         });
     }

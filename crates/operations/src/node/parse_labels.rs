@@ -14,8 +14,8 @@ pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, Step
             (Some((key, value)), _) => (key, Some(value.to_owned())),
             (None, Some(key)) => (key, None),
             (None, None) => {
-                return Err(StepFailure::new(format!("'{word}' is no label"))
-                    .hint("key=value sets one, key- takes one away"));
+                return Err(StepFailure::new(format!("'{word}' is not a valid label"))
+                    .hint("key=value sets a label, key- removes it"));
             }
         };
         if key.is_empty() {
@@ -38,9 +38,9 @@ pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, Ste
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let known = EFFECTS.contains(&effect) || goes && effect.is_empty();
         if key.is_empty() || !known {
-            return Err(StepFailure::new(format!("'{word}' is no taint"))
-                .hint("key=value:NoSchedule sets one, key- or key:NoSchedule- takes it away")
-                .hint(format!("effects are {}", EFFECTS.join(", "))));
+            return Err(StepFailure::new(format!("'{word}' is not a valid taint"))
+                .hint("key=value:NoSchedule sets a taint, key- or key:NoSchedule- removes it")
+                .hint(format!("valid effects: {}", EFFECTS.join(", "))));
         }
         taints.retain(|t| t.key != key || !effect.is_empty() && t.effect != effect);
         if !goes {

@@ -68,7 +68,7 @@ impl PodProbe<'_> {
             {
                 self.run.emit(RunEvent::Progress {
                     step: None,
-                    text: format!("{why}; trying again for {} s", limit.as_secs()),
+                    text: format!("{why}; retrying for up to {} s", limit.as_secs()),
                     done: None,
                     total: None,
                 });
@@ -77,7 +77,9 @@ impl PodProbe<'_> {
             Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
             Err(why) => (
                 MessageLevel::Warning,
-                format!("not proven, because the test works on no other node either: {why}"),
+                format!(
+                    "the node can't be verified, because the test pod fails on other nodes too: {why}"
+                ),
             ),
         };
         self.run.emit(RunEvent::Note {
@@ -159,7 +161,7 @@ impl PodProbe<'_> {
             .any(|pod| node_of(pod).is_some_and(|at| at != node));
         dns.retain(pod_is_ready);
         if is_elsewhere && dns.is_empty() {
-            return Err(StepFailure::new("no DNS pod of the cluster is ready"));
+            return Err(StepFailure::new("no cluster DNS pod is Ready"));
         }
         let other = dns
             .iter()
@@ -175,7 +177,7 @@ impl PodProbe<'_> {
             return Err(StepFailure::new(format!("a test pod {failed}")));
         }
         let shown = match (dns.is_empty(), other) {
-            (true, _) => "; its network wasn't tried, because no DNS pod is ready",
+            (true, _) => "; the network was not tested, because no DNS pod is Ready",
             (false, None) => " and resolved a name",
             (false, Some(_)) => ", resolved a name and reached another node",
         };

@@ -31,7 +31,7 @@ impl NodeProvisioner {
             "kubespray" => Self::Kubespray(KubesprayCheckout::for_host(site, host)?),
             path if path.starts_with('/') => Self::Own(path.to_owned()),
             other => {
-                let why = format!("{host}: there is no provisioner '{other}'");
+                let why = format!("{host}: unknown provisioner '{other}'");
                 return Err(StepFailure::new(why).hint(choices));
             }
         }))

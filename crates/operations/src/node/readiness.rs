@@ -48,10 +48,12 @@ pub async fn unmet_condition(
         return Ok(Some(format!("there is no node {name}")));
     };
     if wanted.heartbeat.is_some() && kube.heartbeat(name).await? == wanted.heartbeat {
-        return Ok(Some(format!("the kubelet of {name} hasn't spoken yet")));
+        return Ok(Some(format!(
+            "the kubelet on {name} has not sent a heartbeat yet"
+        )));
     }
     if !is_ready(&node) {
-        return Ok(Some(format!("{name} isn't ready")));
+        return Ok(Some(format!("{name} is NotReady")));
     }
     let version = kubelet_version(&node);
     if !wanted.version.is_empty() && version != wanted.version {
@@ -63,12 +65,14 @@ pub async fn unmet_condition(
     if !wanted.drivers.is_empty() {
         let there = kube.drivers(name).await?;
         if let Some(driver) = wanted.drivers.iter().find(|d| !there.contains(d)) {
-            return Ok(Some(format!("the storage driver {driver} isn't back")));
+            return Ok(Some(format!(
+                "the storage driver {driver} is not registered again yet"
+            )));
         }
     }
     let pods = kube.pods_on(name, "").await?;
     let waits = pods.iter().find(|pod| critical(pod) && !pod_is_ready(pod));
-    Ok(waits.map(|pod| format!("the pod {} isn't ready", label(pod))))
+    Ok(waits.map(|pod| format!("the pod {} is not Ready", label(pod))))
 }
 
 fn critical(pod: &Pod) -> bool {
@@ -102,11 +106,11 @@ pub async fn wait(
             None => in_a_row += 1,
             Some(why) if begin.elapsed() > limit => {
                 return Err(StepFailure::new(format!(
-                    "{name} isn't fit for work after {} s: {why}",
+                    "{name} isn't healthy after {} s: {why}",
                     limit.as_secs()
                 ))
                 .hint(format!(
-                    "see what it says: kubectl describe node {name}; journalctl -u kubelet on it"
+                    "check journalctl -u kubelet on the node, and: kubectl describe node {name}"
                 )));
             }
             Some(why) => {

@@ -19,11 +19,9 @@ pub async fn retaint(
     name: &str,
     change: impl Fn(&[NodeTaint]) -> Result<Vec<NodeTaint>, StepFailure>,
 ) -> Result<Vec<NodeTaint>, StepFailure> {
-    let mut last = StepFailure::new(format!(
-        "the taints of {name} don't stay as they are written"
-    ));
+    let mut last = StepFailure::new(format!("the taints of {name} keep being overwritten"));
     for _ in 0..TRIES {
-        let gone = || StepFailure::new(format!("the node {name} has gone"));
+        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let before = taints(&node);
         let after = change(&before)?;

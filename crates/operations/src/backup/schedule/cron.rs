@@ -26,12 +26,12 @@ pub(super) fn calendar(text: &str) -> Result<(String, String), String> {
     let fields: Vec<String> = text.split_whitespace().map(str::to_lowercase).collect();
     let [minute, hour, day, month, weekday] = fields.as_slice() else {
         return Err(format!(
-            "'{text}' isn't a time of cron: minute, hour, day, month and weekday are, as in '30 3 * * 1-5'"
+            "'{text}' is not a cron expression: expected minute, hour, day, month and weekday, as in '30 3 * * 1-5'"
         ));
     };
     if day != "*" && weekday != "*" {
         return Err(format!(
-            "'{text}' names days of the month and of the week; cron runs on either: make two jobs"
+            "'{text}' sets both a day of the month and a weekday, which is not supported: create two jobs"
         ));
     }
     let weekdays = match weekday.as_str() {
@@ -76,7 +76,8 @@ fn range(
     most: u32,
     names: &[&str],
 ) -> Result<(u32, u32, Option<u32>), String> {
-    let wrong = || format!("'{item}' isn't a part of a time of cron from {least} to {most}");
+    let wrong =
+        || format!("'{item}' is not a valid cron field: expected values from {least} to {most}");
     let value = |text: &str| {
         let named = names.iter().position(|name| *name == text);
         let named = named.and_then(|at| u32::try_from(at).ok());

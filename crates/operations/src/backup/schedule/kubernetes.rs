@@ -30,7 +30,8 @@ pub struct PodOptions<'a> {
 /// cron has no such calendar, or the job reads a directory, which a Secret can't hold.
 pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, String> {
     let schedule = job.timing.cron.as_ref();
-    let schedule = schedule.ok_or("Kubernetes has no such calendar: use --every or --cron")?;
+    let schedule = schedule
+        .ok_or("a CronJob can't use a systemd calendar expression: use --every or --cron")?;
     let name = format!("kopsrun-{}", job.name).to_lowercase();
     let words = job.create.iter().chain(job.drill.iter().flatten());
     let named = words.filter_map(|word| {
@@ -68,8 +69,8 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
         ));
     }
     Ok(format!(
-        "# Keys and settings come from a Secret. Make it first, and again when one of them changes:\n{secret}\n#\n\
-         # A CronJob needs the API server that the backup is for: a timer of systemd elsewhere doesn't.\n\
+        "# Keys and settings come from a Secret. Create it first, and again when one of these files changes:\n{secret}\n#\n\
+         # A CronJob runs only while the cluster's API server works. A systemd timer outside the cluster does not need it.\n\
          apiVersion: v1\n\
          kind: PersistentVolumeClaim\n\
          metadata: {{name: {name}, namespace: kube-system}}\n\
@@ -79,10 +80,10 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
          kind: CronJob\n\
          metadata: {{name: {name}, namespace: kube-system}}\n\
          spec:\n  schedule: {schedule}\n  timeZone: Etc/UTC\n  concurrencyPolicy: Forbid\n\
-         \x20 # A run that was missed is caught up within the hour.\n  startingDeadlineSeconds: 3600\n\
+         \x20 # A missed run may start up to one hour late.\n  startingDeadlineSeconds: 3600\n\
          \x20 jobTemplate:\n    spec:\n      backoffLimit: 0\n      activeDeadlineSeconds: 21600\n      template:\n        spec:\n\
          \x20         restartPolicy: Never\n          automountServiceAccountToken: false\n\
-         \x20         securityContext: {{fsGroup: 65532}}   # our image isn't root, and has to read the files\n          containers:\n\
+         \x20         securityContext: {{fsGroup: 65532}}   # the image runs as non-root and must read the files\n          containers:\n\
          \x20         - name: kopsrun\n            image: {image}\n            workingDir: {home}\n\
          \x20           command: [kopsrun, schedule, run, {job}, --spread]\n\
          \x20           env: [{{name: HOME, value: {home}}}]\n            volumeMounts:\n\

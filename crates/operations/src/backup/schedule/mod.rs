@@ -63,21 +63,21 @@ impl ScheduledJob {
             && let Some(other) = others.find(|other| other.metrics == self.metrics)
         {
             return Err(StepFailure::new(format!(
-                "the job {} writes its metrics into that file, and each would overwrite the other's",
+                "the job {} already writes its metrics to that file",
                 other.name
             ))
-            .hint(format!("give {name} a file of its own: --metrics FILE")));
+            .hint(format!("use a separate file for {name}: --metrics FILE")));
         }
         let before = there.iter().find(|other| other.name == *name);
         let before = before.map(Self::inventories);
         match before.filter(|before| *before != self.inventories()) {
             None => Ok(()),
             Some(before) => Err(StepFailure::new(format!(
-                "there is a job {name} for another inventory: {before:?}"
+                "a job {name} already exists for another inventory: {before:?}"
             ))
-            .hint("choose another name for this one")
+            .hint("choose another name for the new job")
             .hint(format!(
-                "or remove that one first: kopsrun schedule remove {name}"
+                "or remove the existing job first: kopsrun schedule remove {name}"
             ))),
         }
     }
@@ -209,12 +209,12 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
         ),
         (
             "last_verified_timestamp_seconds",
-            "When a set was last proven by a drill",
+            "When a backup set was last verified by a restore drill",
             time(history.verified),
         ),
         (
             "last_start_timestamp_seconds",
-            "When the job last began",
+            "When the job last started",
             time(history.started),
         ),
         (
@@ -229,12 +229,12 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
         ),
         (
             "set_size_bytes",
-            "Size of the last set on the disk",
+            "Size of the last backup set on disk",
             history.size as f64,
         ),
         (
             "set_revision",
-            "Revision of etcd in the last set",
+            "etcd revision in the last backup set",
             history.revision as f64,
         ),
     ];

@@ -25,7 +25,7 @@ impl CalendarTiming {
     pub fn parse_interval(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
-                "'{text}' is no rhythm of the calendar: minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w are"
+                "'{text}' is not a valid interval: use minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w"
             )
         };
         let unit = text.chars().last().ok_or_else(wrong)?;

@@ -34,7 +34,7 @@ pub fn units(
         .map(|path| format!("ReadWritePaths={}\n", word(&format!("-{}", path.display()))))
         .collect();
     let service = format!(
-        "# Written by kopsrun schedule add; kopsrun schedule remove {job} removes it.\n\
+        "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: scheduled backup {job}\nWants=network-online.target\nAfter=network-online.target\n\n\
          [Service]\nType=oneshot\nExecStart={program} schedule run {job}\nEnvironment={home}\nWorkingDirectory={directory}\n\
          UMask=0077\nTimeoutStartSec=6h\nNice=10\nNoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\n\
@@ -47,8 +47,8 @@ pub fn units(
     );
     // One service never runs twice at once; a run that was missed while the machine was off is caught up.
     let timer = format!(
-        "# Written by kopsrun schedule add; kopsrun schedule remove {job} removes it.\n\
-         [Unit]\nDescription=kopsrun: when the backup {job} is taken\n\n\
+        "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
+         [Unit]\nDescription=kopsrun: timer for the scheduled backup {job}\n\n\
          [Timer]\nOnCalendar={calendar}\nRandomizedDelaySec={jitter}\nPersistent=true\n\n\
          [Install]\nWantedBy=timers.target\n",
         job = job.name,

@@ -73,7 +73,7 @@ pub(super) async fn gather(
                     why.message
                 ))
                 .hint(format!(
-                    "bring it back; or leave it out: --limit 'all:!{host}'"
+                    "make the host reachable; or skip it: --limit 'all:!{host}'"
                 )));
             }
         }

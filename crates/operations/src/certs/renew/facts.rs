@@ -115,7 +115,7 @@ fn left_to_end(
     }
     let ended = newest.not_after.strftime("%F");
     if places.iter().all(|place| place.path.starts_with("/root/")) {
-        return Some(format!("which is a person's and ended on {ended}"));
+        return Some(format!("a user certificate that expired on {ended}"));
     }
     let usual = |place: &CertificateLocation| {
         let name = place.path.rsplit('/').next().unwrap_or_default();
@@ -123,7 +123,7 @@ fn left_to_end(
     };
     let long = now.duration_since(newest.not_after) > LONG_AGO;
     (long && !places.iter().any(usual))
-        .then(|| format!("which ended on {ended}, more than a year ago"))
+        .then(|| format!("which expired on {ended}, more than a year ago"))
 }
 
 /// What files of certificates begin with that kubeadm and kubespray make: a cluster needs them, however long it was off.
@@ -178,7 +178,7 @@ pub(super) fn plan(
         }
         if !made && let Some(why) = left_to_end(&newest, &places, options, now) {
             notes.push(format!(
-                "stays ended: '{}' ({} on {}), {why}; --path {} renews it",
+                "not renewed: '{}' ({} on {}), {why}; to renew it: --path {}",
                 newest.subject, first.path, first.host, first.path
             ));
             continue;
@@ -187,7 +187,7 @@ pub(super) fn plan(
         let Some(authority) = signer else {
             // Those of somebody else's authority, self-signed ones.
             notes.push(format!(
-                "stays as it is: '{}' ({} on {}), because the key of its authority '{}' lies on no host",
+                "not renewed: '{}' ({} on {}), because no host has the private key of its CA '{}'",
                 newest.subject, first.path, first.host, newest.issuer
             ));
             continue;
@@ -229,11 +229,11 @@ fn end(
     let last = authority.issued.not_after;
     if last <= now {
         return Err(StepFailure::new(format!(
-            "the authority '{}' has ended on {}: nothing that it signs is accepted",
+            "the CA '{}' expired on {}: certificates that it signs are not accepted",
             authority.issued.subject,
             last.strftime("%F")
         ))
-        .hint("the authority itself has to be replaced first, on all nodes"));
+        .hint("replace the CA on all nodes first"));
     }
     let length = match intent.options.days {
         Some(days) => hours(days),
@@ -256,12 +256,12 @@ fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
         let day = |at: Timestamp| at.strftime("%F").to_string();
         match target.made {
             true => format!(
-                "{realm}: '{}' ({copies}) was made anew by an earlier try, until {}",
+                "{realm}: '{}' ({copies}) was renewed by an earlier run and expires {}",
                 target.issued.subject,
                 day(target.issued.not_after)
             ),
             false => format!(
-                "{realm}: '{}' ({copies}) ends {}, then {}",
+                "{realm}: '{}' ({copies}) expires {}, after renewal {}",
                 target.issued.subject,
                 day(target.issued.not_after),
                 day(target.not_after)

@@ -141,7 +141,7 @@ fn what_nobody_can_sign_stays() {
     );
     let found = found.expect("a plan");
     assert!(found.targets.is_empty());
-    assert!(found.notes[0].contains("stays as it is"));
+    assert!(found.notes[0].contains("no host has the private key of its CA"));
     let ended = pki("old", "/etc/ssl/etcd/ssl/ca.pem", 2020);
     let leaves = vec![leaf(&ended, &key, [2019, 2027], "node1")];
     let refused = plan(
@@ -154,7 +154,7 @@ fn what_nobody_can_sign_stays() {
         refused
             .expect_err("refused")
             .message
-            .contains("has ended on 2020-01-01")
+            .contains("expired on 2020-01-01")
     );
 }
 
@@ -184,7 +184,7 @@ fn what_ended_long_ago_or_is_a_persons_gets_no_new_life_unnamed() {
     let (count, notes) = planned(&[]);
     assert_eq!(count, 1, "{notes}");
     assert!(
-        notes.contains("--path /root/.kube/config renews it"),
+        notes.contains("to renew it: --path /root/.kube/config"),
         "{notes}"
     );
     assert!(notes.contains("more than a year ago"), "{notes}");

@@ -55,17 +55,17 @@ impl HealthBefore {
                 return Ok(Self::Ended(site.clone()));
             }
             return Err(StepFailure::new(format!(
-                "etcd has no quorum: {} of {} voters serve. Certificates are renewed only while their effect can be seen",
+                "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
                 voters.healthy, voters.total
             ))
-            .hint("look at the members: kopsrun etcd status"));
+            .hint("check the members: kopsrun etcd status"));
         }
         Ok(Self::Known {
             site: site.clone(),
             etcd: Arc::new(etcd),
             unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
             voters: format!(
-                "{} of {} voters of etcd are healthy, {} more may fail",
+                "etcd: {} of {} voters are healthy, failure tolerance {}",
                 voters.healthy,
                 voters.total,
                 voters.tolerance()
@@ -90,14 +90,14 @@ impl HealthBefore {
         match self {
             Self::Apart => Vec::new(),
             Self::Ended(_) => vec![
-                "certificates of etcd have ended, so it can't be asked: its health is judged when all of them are new"
+                "etcd certificates have expired: etcd's health is checked only after all of them are renewed"
                     .to_owned(),
             ],
             Self::Known { unwell, voters, .. } => {
                 let mut notes = vec![voters.clone()];
                 if !unwell.is_empty() {
                     notes.push(format!(
-                        "{} members are unwell already, which new certificates may not mend",
+                        "{} etcd members are already unhealthy, and new certificates may not fix that",
                         unwell.len()
                     ));
                 }
@@ -112,8 +112,8 @@ impl HealthBefore {
     pub(super) async fn gate(&self, whole: bool) -> Result<String, StepFailure> {
         let none = BTreeSet::new();
         let (site, before) = match self {
-            Self::Apart => return Ok("etcd isn't concerned".to_owned()),
-            Self::Ended(_) if !whole => return Ok("etcd is asked at the end".to_owned()),
+            Self::Apart => return Ok("etcd is not affected".to_owned()),
+            Self::Ended(_) if !whole => return Ok("etcd is checked at the end".to_owned()),
             Self::Ended(site) => (site, &none),
             Self::Known { site, unwell, .. } => (site, unwell),
         };
@@ -134,10 +134,10 @@ impl HealthBefore {
             };
             if begin.elapsed() > SETTLE {
                 return Err(StepFailure::new(format!(
-                    "etcd isn't well within {} s: {why}",
+                    "etcd is still unhealthy after {} s: {why}",
                     SETTLE.as_secs()
                 ))
-                .hint("look at the members: kopsrun etcd status"));
+                .hint("check the members: kopsrun etcd status"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -159,8 +159,8 @@ fn unhealthy_voters(view: &ClusterView) -> impl Iterator<Item = &ObservedMember>
 
 fn find_regression(view: &ClusterView, before: &BTreeSet<u64>) -> Option<String> {
     if view.stale || view.leader.is_none() {
-        return Some("the members agree on no leader".to_owned());
+        return Some("the members have no agreed leader".to_owned());
     }
     let new = unhealthy_voters(view).find(|seen| !before.contains(&seen.member.id))?;
-    Some(format!("{} is unwell", new.member.label()))
+    Some(format!("{} is unhealthy", new.member.label()))
 }

@@ -47,14 +47,14 @@ pub async fn run(
     let health = health::HealthBefore::check_health(site, &members, &plan.targets, now).await?;
     plan.notes.extend(health.notes());
     let hosts = order(&plan.targets, &members);
-    let title = "Make certificates anew".to_owned();
+    let title = "Renew certificates".to_owned();
     if plan.targets.is_empty() {
         run.emit_synced(RunEvent::Plan {
             title,
             notes: plan.notes,
             steps: Vec::new(),
         })?;
-        let text = "there is no certificate to be made anew; nothing was changed";
+        let text = "no certificate needs renewal; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
     let manner = RunManner {
@@ -93,17 +93,17 @@ pub async fn run(
         .clone();
     let next = vec![
         format!(
-            "the old ones lie beside them as *{}{}",
+            "the old certificates are kept in the same directories as *{}{}",
             kopsrun_backup::find_certificates::BEFORE,
             run.id()
         ),
-        "take a new backup of them: kopsrun backup certs".to_owned(),
+        "back up the new certificates: kopsrun backup certs".to_owned(),
     ];
     Ok(driver::report(
         run,
         ended?,
         (done.unwrap_or_default(), next),
-        "that node has its old certificates",
+        "that node still has its old certificates",
     ))
 }
 

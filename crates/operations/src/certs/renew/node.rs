@@ -64,8 +64,8 @@ impl RenewContext {
         content
             .map_err(|error| StepFailure::new(format!("{}: {error}", place.host)))?
             .ok_or_else(|| {
-                StepFailure::new(format!("{}: {} is gone", place.host, place.path))
-                    .hint("somebody else changes these files")
+                StepFailure::new(format!("{}: {} has disappeared", place.host, place.path))
+                    .hint("check whether another tool or person is changing these files")
             })
     }
 
@@ -75,15 +75,18 @@ impl RenewContext {
         for (_, place) in self.places(host) {
             let content = self.content(place).await?;
             if !certificate(content.expose()).is_some_and(|issued| self.is_new(&issued)) {
-                return Ok(Some(format!("{} is the old one", place.path)));
+                return Ok(Some(format!(
+                    "{} still has the old certificate",
+                    place.path
+                )));
             }
         }
         if let Some(url) = self.stale_endpoint(remote).await? {
-            return Ok(Some(format!("{url} shows an old certificate")));
+            return Ok(Some(format!("{url} still serves an old certificate")));
         }
         let old = processes::find_stale_processes(remote, &self.paths(host)).await?;
         if let Some(old) = old.first() {
-            return Ok(Some(format!("{} has read the old certificate", old.name)));
+            return Ok(Some(format!("{} still uses the old certificate", old.name)));
         }
         if !self.has_control_plane(host) {
             return Ok(None);
@@ -102,7 +105,7 @@ impl RenewContext {
         };
         Ok(shown
             .filter(is_old)
-            .map(|_| "the API server shows an old certificate".to_owned()))
+            .map(|_| "the API server still serves an old certificate".to_owned()))
     }
 
     /// Parts of the control plane read some of the new files there, and were at work before.
@@ -168,7 +171,7 @@ impl RenewContext {
             None => {
                 let count = self.places(host).count();
                 let health = self.health.gate(false).await?;
-                StepCheck::Done(format!("{count} files hold the new certificates; {health}"))
+                StepCheck::Done(format!("{count} files renewed; {health}"))
             }
         })
     }
@@ -189,10 +192,10 @@ impl RenewContext {
         while let Some(url) = self.stale_endpoint(remote).await? {
             if begin.elapsed() > SHOWN {
                 return Err(StepFailure::new(format!(
-                    "{host}: {url} still shows the old certificate, {} s after the new one was put in place",
+                    "{host}: {url} still serves the old certificate {} s after the new one was installed",
                     SHOWN.as_secs()
                 ))
-                .hint("etcd reads its files for every connection: does it use others than its settings name?"));
+                .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -231,10 +234,12 @@ impl RenewContext {
         let text = replace_certificate(content.expose(), new).map(Secret::new);
         let (true, Some(text)) = (of_it, text) else {
             return Err(StepFailure::new(format!(
-                "{}: {} was changed meanwhile",
+                "{}: {} was changed by something else during this run",
                 remote.name, place.path
             ))
-            .hint("find out who else renews certificates here, then run this again"));
+            .hint(
+                "find out what else renews certificates on this host, then run this command again",
+            ));
         };
         let before = self.backup_path(place);
         let args = json!({ "argv": ["cp", "-p", "--", place.path, before], "creates": before });
@@ -255,7 +260,7 @@ impl RenewContext {
     /// Old certificates come back, unless the new ones serve: those stay.
     pub(super) async fn undo(&self, host: &str) -> Result<String, StepFailure> {
         if let Ok(StepCheck::Done(_)) = self.check_node(host).await {
-            return Ok("its new certificates are in order and stay".to_owned());
+            return Ok("the new certificates work and are kept".to_owned());
         }
         let remote = self.remote(host)?;
         let mut count = 0;
@@ -270,10 +275,10 @@ impl RenewContext {
             count += usize::from(outcome.changed);
         }
         if count == 0 {
-            return Ok("nothing was changed there".to_owned());
+            return Ok("nothing to undo".to_owned());
         }
         // Files have the times that they had, so whoever has read the new ones meanwhile doesn't show: those that were
         // ended for them have read a certificate that is good too.
-        Ok(format!("{count} files hold the old certificates again"))
+        Ok(format!("old certificates restored in {count} files"))
     }
 }

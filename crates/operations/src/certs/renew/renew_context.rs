@@ -109,7 +109,7 @@ impl RenewContext {
             false => target.not_after,
         });
         let sentence = format!(
-            "{} certificates in {} files on {} hosts are new, the first of them ends on {}; {health}",
+            "renewed {} certificates in {} files on {} hosts, the first expires on {}; {health}",
             self.targets.len(),
             self.targets.iter().map(|t| t.places.len()).sum::<usize>(),
             hosts.len(),

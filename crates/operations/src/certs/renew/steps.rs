@@ -11,10 +11,10 @@ type NodeRenewal = (Arc<RenewContext>, String);
 
 pub(super) fn node(host: &str, work: &Arc<RenewContext>) -> Box<dyn OperationStep> {
     let sentence = format!(
-        "on {host}: old files kept beside, new ones in place, shown at its ports; go on only when all are well"
+        "back up the old files on {host}, install the new ones, restart control-plane components that use them, and check health"
     );
     StepDefinition::new(&format!("renew-{host}"), check, run)
-        .title(format!("Put new certificates on {host}"))
+        .title(format!("Renew the certificates on {host}"))
         .sentence(sentence)
         .undo(undo)
         .bind_context(&Arc::new((Arc::clone(work), host.to_owned())))
@@ -35,6 +35,6 @@ async fn undo((work, host): &NodeRenewal) -> Result<String, StepFailure> {
 pub(super) fn verify(work: &Arc<RenewContext>) -> Box<dyn OperationStep> {
     StepDefinition::new("verify", RenewContext::check_verified, RenewContext::verify)
         .title("Verify all certificates and the cluster")
-        .sentence("every file and every port holds the new one, every member serves")
+        .sentence("check that every file and port has its new certificate and that etcd is healthy")
         .bind_context(work)
 }

@@ -13,7 +13,7 @@ use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
 use kopsrun_language::inventory::HostName;
 
-const RECOVER: &str = "the way back that loses least: kopsrun recover";
+const RECOVER: &str = "recover with the least data loss: kopsrun recover";
 
 fn of_all(what: &'static str, state: FindingState, told: impl Into<String>) -> DoctorFinding {
     DoctorFinding::new(CLUSTER, what, state, told)
@@ -46,9 +46,9 @@ pub(super) fn check_cluster(
             of_all(
                 "etcd",
                 FindingState::Warning,
-                "no host of the inventory is in the group etcd",
+                "the inventory has no host in the group etcd",
             )
-            .advise("put its members there, as kubespray does: without it etcd isn't looked after"),
+            .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
         ),
     }
     match &overview.kubernetes {
@@ -59,15 +59,15 @@ pub(super) fn check_cluster(
                 FindingState::Bad,
                 unavailable_reason(overview, "Kubernetes"),
             )
-            .advise("does an API server run? journalctl -u kube-apiserver, or crictl logs for a static pod"),
+            .advise("check that an API server is running: journalctl -u kube-apiserver (for a static pod: crictl logs)"),
         ),
         None => findings.push(
             of_all(
                 "kubernetes",
                 FindingState::Warning,
-                "no host of the inventory is in the group kube_control_plane",
+                "the inventory has no host in the group kube_control_plane",
             )
-            .advise("put the control plane there, as kubespray does, or name a kubeconfig: --kubeconfig FILE"),
+            .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
         ),
     }
     findings.extend(expiry_findings(certificates));
@@ -77,24 +77,26 @@ pub(super) fn check_cluster(
                 host,
                 "certificates",
                 FindingState::Warning,
-                format!("they can't be read: {why}"),
+                format!("the certificates can't be read: {why}"),
             )
-            .advise("look closer: kopsrun certs list"),
+            .advise("see the details: kopsrun certs list"),
         );
     }
     findings.push(match problem(overview, "backups") {
         Some(why) => of_all(
             "backup",
             FindingState::Bad,
-            format!("the sets here can't be read: {why}"),
+            format!("the backup sets on the controller can't be read: {why}"),
         )
-        .advise("whose is the directory? kopsrun backup list"),
+        .advise(
+            "check the owner and permissions of the backup directory, then: kopsrun backup list",
+        ),
         None => backup(overview.backup.as_ref(), Timestamp::now()),
     });
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
-        let told = format!("kopsrun {} was begun and isn't done", run.command);
+        let told = format!("kopsrun {} was started and has not finished", run.command);
         of_all("runs", FindingState::Warning, told)
-            .advise(format!("go on: kopsrun resume {}", run.id))
+            .advise(format!("resume it: kopsrun resume {}", run.id))
     }));
     findings
 }
@@ -106,7 +108,7 @@ fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
 
 /// Why this couldn't be looked at.
 fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
-    let why = problem(overview, what).unwrap_or("it can't be looked at");
+    let why = problem(overview, what).unwrap_or("it can't be checked");
     why.trim().replace('\n', " ")
 }
 
@@ -115,23 +117,23 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     let mut findings = Vec::new();
     for seen in view.members.iter().filter(|seen| !seen.healthy()) {
         let label = seen.member.label();
-        let start = "start it: systemctl restart etcd there; when its machine or its data are lost: kopsrun replace-node NODE";
+        let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
         let (told, advice) = match &seen.health {
             MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
                 "is a learner that doesn't answer".to_owned(),
                 format!(
-                    "when nobody is at work on it: kopsrun etcd remove {:x}",
+                    "if nobody is working on it: kopsrun etcd remove {:x}",
                     seen.member.id
                 ),
             ),
-            MemberHealth::Sick { reason } => (format!("is unwell: {reason}"), start.to_owned()),
+            MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start.to_owned()),
             MemberHealth::Unstarted => ("has never started".to_owned(), start.to_owned()),
             MemberHealth::Learning | MemberHealth::Healthy { .. } => (
-                "is a learner: somebody added it and hasn't made it a voter".to_owned(),
-                format!("when nobody is at work on it: kopsrun etcd promote {label}"),
+                "is a learner that was never promoted to a voter".to_owned(),
+                format!("if nobody is working on it: kopsrun etcd promote {label}"),
             ),
         };
-        let told = format!("the member {label} {told}");
+        let told = format!("etcd member {label} {told}");
         // Without a quorum, or under an alarm, nothing that is done to one member leads out.
         let is_alone = voters.has_quorum() && view.alarms.is_empty();
         let advice = if is_alone { &advice } else { RECOVER };
@@ -139,25 +141,28 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     }
     if !voters.has_quorum() {
         let told = format!(
-            "QUORUM IS LOST: {} of {} voters run, {} are needed",
+            "QUORUM IS LOST: {} of {} voters are healthy, {} are needed",
             voters.healthy,
             voters.total,
             voters.quorum()
         );
         findings.push(of_all("etcd", FindingState::Bad, told).advise(RECOVER));
     } else if voters.total < 3 {
-        let told = format!("{} voters bear no failure", voters.total);
+        let told = format!("{} voters tolerate no failure", voters.total);
         findings.push(
             of_all("etcd", FindingState::Warning, told)
-                .advise("three bear one: kopsrun add-node NODE"),
+                .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
         );
     } else if voters.total.is_multiple_of(2) {
         let (all, fewer) = (voters.total, voters.total - 1);
-        let told = format!("{all} voters bear no more failures than {fewer}");
-        findings.push(of_all("etcd", FindingState::Warning, told).advise("add one, or remove one"));
+        let told = format!("{all} voters tolerate no more failures than {fewer}");
+        findings.push(
+            of_all("etcd", FindingState::Warning, told)
+                .advise("add or remove a member to get an odd number"),
+        );
     }
     let reclaim = match view.members.iter().all(ObservedMember::healthy) {
-        true => "make room: kopsrun etcd reclaim",
+        true => "free up space: kopsrun etcd reclaim",
         false => RECOVER,
     };
     for alarm in &view.alarms {
@@ -175,17 +180,17 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     let largest = statuses.map(|status| status.db_size).max();
     if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
         let told = format!(
-            "the database has {} MiB; at its quota of {} MiB etcd takes no more writes",
+            "the database size is {} MiB: etcd refuses writes at its quota of {} MiB",
             size >> 20,
             etcd.quota >> 20
         );
         findings.push(of_all("etcd", FindingState::Warning, told).advise(reclaim));
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
-        let told = format!("there is no way into etcd through it: {why}");
+        let told = format!("etcd is unreachable through this host: {why}");
         findings.push(
             DoctorFinding::new(host, "etcd", FindingState::Bad, told)
-                .advise("are its certificates in order? kopsrun certs check, with the host's name"),
+                .advise("check the host's certificates: kopsrun certs check NODE"),
         );
     }
     if findings.is_empty() {
@@ -210,12 +215,12 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
         match node.ready.as_str() {
             "True" => {}
             "False" => findings.push(
-                finding(FindingState::Bad, "it isn't ready".to_owned())
+                finding(FindingState::Bad, "the node is NotReady".to_owned())
                     .advise(format!("see why: kubectl describe node {name}")),
             ),
             _ => findings.push(
-                finding(FindingState::Bad, "its kubelet is silent".to_owned()).advise(format!(
-                    "systemctl restart kubelet there; when the machine is lost: kopsrun replace-node {name}"
+                finding(FindingState::Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
+                    "on the node: systemctl restart kubelet; if the machine is lost: kopsrun replace-node {name}"
                 )),
             ),
         }
@@ -223,9 +228,11 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
             findings.push(
                 finding(
                     FindingState::Warning,
-                    format!("it takes no pods: cordoned by {}", cordon.by),
+                    format!("unschedulable: cordoned by {}", cordon.by),
                 )
-                .advise(format!("when that is over: kopsrun node uncordon {name}")),
+                .advise(format!(
+                    "when the maintenance is finished: kopsrun node uncordon {name}"
+                )),
             );
         }
         let kubelet = EtcdVersion::parse(&node.version);
@@ -233,9 +240,9 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
             && !is_supported_skew(kubelet, server)
         {
             let told =
-                format!("its kubelet of v{kubelet} doesn't go with an API server of v{server}");
+                format!("unsupported version skew: kubelet v{kubelet}, API server v{server}");
             let to = match kubelet > server {
-                true => format!("the control plane goes first: kopsrun upgrade --to v{kubelet}"),
+                true => format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}"),
                 false => format!("kopsrun upgrade --to v{server} --limit {name}"),
             };
             findings.push(finding(FindingState::Bad, told).advise(to));
@@ -250,16 +257,16 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
                     &host,
                     "node",
                     FindingState::Warning,
-                    "it is no node of the cluster",
+                    "the host is not a node of the cluster",
                 )
                 .advise(format!(
-                    "bring it in: kopsrun add-node {host}; or take it out of the inventory"
+                    "remove it from the inventory, or add it to the cluster: kopsrun add-node {host}"
                 )),
             );
         }
     }
     if findings.is_empty() {
-        let told = format!("{} nodes, all ready", kubernetes.nodes.len());
+        let told = format!("{} nodes, all Ready", kubernetes.nodes.len());
         findings.push(of_all("kubernetes", FindingState::Fine, told));
     }
     findings
@@ -282,20 +289,21 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
         hosts.push(&line.node);
         let place = &line.found.place;
         let (state, told) = match (line.state, line.problems.first()) {
-            (Ending::Expired, _) => (FindingState::Bad, format!("{place} has ended")),
+            (Ending::Expired, _) => (FindingState::Bad, format!("{place} has expired")),
             (Ending::Fine, Some(problem)) => (FindingState::Warning, format!("{place}: {problem}")),
             _ => (
                 FindingState::Warning,
-                format!("{place} ends in {} days", line.days),
+                format!("{place} expires in {} days", line.days),
             ),
         };
         findings.push(
-            DoctorFinding::new(&line.node, "certificates", state, told)
-                .advise("see all of them: kopsrun certs list; make them anew: kopsrun certs renew"),
+            DoctorFinding::new(&line.node, "certificates", state, told).advise(
+                "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
+            ),
         );
     }
     if findings.is_empty() && !certificates.certificates.is_empty() {
-        let told = format!("none ends within {} days", SOON.as_hours() / 24);
+        let told = format!("none expires within {} days", SOON.as_hours() / 24);
         findings.push(of_all("certificates", FindingState::Fine, told));
     }
     findings
@@ -303,7 +311,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
 
 fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
     let Some(backup) = backup else {
-        return of_all("backup", FindingState::Bad, "there is none here")
+        return of_all("backup", FindingState::Bad, "no backup on this controller")
             .advise("take one: kopsrun backup create; every night: kopsrun schedule add etcd-backup --every 1d --drill");
     };
     let days = now.duration_since(backup.taken).as_hours() / 24;
@@ -311,7 +319,7 @@ fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
         return of_all(
             "backup",
             FindingState::Warning,
-            format!("the newest is {days} days old"),
+            format!("the newest backup is {days} days old"),
         )
         .advise("take one every night: kopsrun schedule add etcd-backup --every 1d --drill");
     }
@@ -319,9 +327,13 @@ fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
         Some(_) => of_all(
             "backup",
             FindingState::Fine,
-            "there is a fresh one, and a proven one",
+            "a recent backup and a verified backup exist",
         ),
-        None => of_all("backup", FindingState::Warning, "none was ever proven")
-            .advise("start an etcd from it: kopsrun backup drill"),
+        None => of_all(
+            "backup",
+            FindingState::Warning,
+            "no backup has been verified",
+        )
+        .advise("verify the newest with a restore drill: kopsrun backup drill"),
     }
 }

@@ -76,24 +76,26 @@ impl MachineReadings {
 /// Each thing that was looked at, fine or not.
 pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let fine = |what, told: &str| DoctorFinding::new(host, what, FindingState::Fine, told);
-    let mut findings = vec![fine("ssh", "it lets us in")];
+    let mut findings = vec![fine("ssh", "login works")];
     findings.push(match machine.root {
-        true => fine("root", "we are root there"),
-        false => DoctorFinding::new(host, "root", FindingState::Bad, "we aren't root there")
-            .advise("say how to become it: ansible_become: true in the inventory, or --become"),
+        true => fine("root", "tasks run as root"),
+        false => DoctorFinding::new(host, "root", FindingState::Bad, "tasks don't run as root")
+            .advise(
+                "enable privilege escalation: ansible_become: true in the inventory, or --become",
+            ),
     });
     findings.push(clock(host, machine));
     findings.extend(disks(host, machine));
     findings.push(match machine.memory {
         Some(left) if left.free_mib < memory::LIMIT_MIB => {
-            let told = format!("{} MiB of memory are left", left.free_mib);
+            let told = format!("only {} MiB of memory is available", left.free_mib);
             DoctorFinding::new(host, "memory", FindingState::Warning, told)
-                .advise("kubelets evict pods below 100 MiB: see who takes it: ps aux --sort=-rss")
+                .advise("the kubelet evicts pods below 100 MiB; see what uses the memory: ps aux --sort=-rss")
         }
-        _ => fine("memory", "there is enough"),
+        _ => fine("memory", "enough memory is available"),
     });
     findings.push(match machine.failed.as_slice() {
-        [] => fine("services", "none has failed"),
+        [] => fine("services", "no failed systemd units"),
         failed => {
             let ours = ["kubelet", "etcd", "containerd", "kube-", "docker", "crio"];
             let is_ours = |unit: &String| ours.iter().any(|name| unit.starts_with(name));
@@ -101,8 +103,8 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
                 true => FindingState::Bad,
                 false => FindingState::Warning,
             };
-            let told = format!("systemd gave up on {}", failed.join(", "));
-            let log = format!("see why: journalctl -u {} there", failed[0]);
+            let told = format!("failed systemd units: {}", failed.join(", "));
+            let log = format!("read the log on the host: journalctl -u {}", failed[0]);
             DoctorFinding::new(host, "services", state, told).advise(log)
         }
     });
@@ -111,8 +113,7 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
 
 fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
     let off = machine.ahead.abs();
-    let set =
-        "let one service set all clocks: systemctl enable --now systemd-timesyncd (or chrony)";
+    let set = "enable time synchronisation on all hosts, with chrony or: systemctl enable --now systemd-timesyncd";
     if off > clock::WARNING {
         let direction = match machine.ahead.is_negative() {
             true => "behind",
@@ -123,25 +124,25 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
             false => FindingState::Warning,
         };
         let seconds = off.as_secs_f64();
-        let told = format!("its clock is {seconds:.1} s {direction} this machine's");
+        let told = format!("the clock is {seconds:.1} s {direction} the controller's");
         return DoctorFinding::new(host, "clock", state, told).advise(set);
     }
     // The clock of a container is its host's business.
     if machine.synchronized == Some(false) && !machine.container {
-        let told = "nothing sets its clock, which is right by chance";
+        let told = "time synchronisation is off (the clock happens to be correct)";
         return DoctorFinding::new(host, "clock", FindingState::Warning, told).advise(set);
     }
-    DoctorFinding::new(host, "clock", FindingState::Fine, "it is right")
+    DoctorFinding::new(host, "clock", FindingState::Fine, "the clock is correct")
 }
 
 fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     // Others than root may write next to nothing.
     for place in machine.read_only.iter().filter(|_| machine.root) {
-        let told = format!("{place} can't be written");
+        let told = format!("{place} is not writable");
         findings.push(
             DoctorFinding::new(host, "disk", FindingState::Bad, told)
-                .advise("a disk that fails is mounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
+                .advise("check whether a failing disk was remounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
         );
     }
     // Most directories lie on one disk: it is told once.
@@ -161,14 +162,14 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         };
         let told = match space < SPACE {
             true => format!(
-                "{:.0} % of the disk of {place} are left, {} MiB",
+                "{:.0} % disk space free on {place} ({} MiB)",
                 space * 100.0,
                 disk.free_mib
             ),
-            false => format!("{:.0} % of the inodes of {place} are left", inodes * 100.0),
+            false => format!("{:.0} % of inodes free on {place}", inodes * 100.0),
         };
         let look = format!(
-            "see what takes it: du -xh {place} | sort -h | tail; old logs: journalctl --vacuum-size=200M"
+            "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"
         );
         findings.push(DoctorFinding::new(host, "disk", state, told).advise(look));
     }
@@ -177,7 +178,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
             host,
             "disk",
             FindingState::Fine,
-            "there is space",
+            "enough space is free",
         ));
     }
     findings
@@ -199,18 +200,21 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
             .collect::<Vec<_>>()
     };
     for (_, hosts) in same(|machine| &machine.id) {
-        let told = format!("{hosts} have the same /etc/machine-id: one is a copy of the other");
+        let told = format!("{hosts} have the same /etc/machine-id: one is a clone of the other");
         findings.push(
             DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, told)
-                .advise("give the copy one of its own: rm /etc/machine-id; systemd-machine-id-setup; reboot")
-                .advise("two names of one machine? keep one of them in the inventory"),
+                .advise(
+                    "give the clone a new id: rm /etc/machine-id; systemd-machine-id-setup; reboot",
+                )
+                .advise("if they are the same machine, keep only one of them in the inventory"),
         );
     }
     for (name, hosts) in same(|machine| &machine.name) {
-        let told = format!("{hosts} both call themselves {name}; as nodes they would be one");
+        let told =
+            format!("{hosts} have the same hostname {name}: they would register as one node");
         findings.push(
             DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, told)
-                .advise("hostnamectl set-hostname NAME, before its kubelet starts"),
+                .advise("rename one before its kubelet starts: hostnamectl set-hostname NAME"),
         );
     }
     findings
@@ -245,51 +249,51 @@ mod tests {
     #[test]
     fn each_fault_is_named() {
         for (from, to, expected) in [
-            ("user 0", "user 1000", "Bad root: we aren't root there"),
+            ("user 0", "user 1000", "Bad root: tasks don't run as root"),
             (
                 "1766300000",
                 "1766303600",
-                "Bad clock: its clock is 3599.0 s ahead of this machine's",
+                "Bad clock: the clock is 3599.0 s ahead of the controller's",
             ),
             (
                 "1766300000",
                 "1766299996",
-                "Warning clock: its clock is 3.0 s behind this machine's",
+                "Warning clock: the clock is 3.0 s behind the controller's",
             ),
             (
                 "synchronized yes",
                 "synchronized no",
-                "Warning clock: nothing sets its clock, which is right by chance",
+                "Warning clock: time synchronisation is off (the clock happens to be correct)",
             ),
             (
                 "memory 512000",
                 "memory 51200",
-                "Warning memory: 50 MiB of memory are left",
+                "Warning memory: only 50 MiB of memory is available",
             ),
             (
                 "disk /var 1 1000000 500000",
                 "disk /var 1 1000000 50000",
-                "Warning disk: 5 % of the disk of /var are left, 48 MiB",
+                "Warning disk: 5 % disk space free on /var (48 MiB)",
             ),
             (
                 "disk /tmp 2 1000000 500000 65536 60000",
                 "disk /tmp 2 1000000 500000 65536 0",
-                "Bad disk: 0 % of the inodes of /tmp are left",
+                "Bad disk: 0 % of inodes free on /tmp",
             ),
             (
                 "name node1",
                 "readonly /var/lib/etcd",
-                "Bad disk: /var/lib/etcd can't be written",
+                "Bad disk: /var/lib/etcd is not writable",
             ),
             (
                 "name node1",
                 "failed kubelet.service",
-                "Bad services: systemd gave up on kubelet.service",
+                "Bad services: failed systemd units: kubelet.service",
             ),
             (
                 "name node1",
                 "failed man-db.service",
-                "Warning services: systemd gave up on man-db.service",
+                "Warning services: failed systemd units: man-db.service",
             ),
         ] {
             assert_eq!(wrong(&TOLD.replace(from, to)), [expected], "{from} → {to}");
@@ -314,7 +318,7 @@ mod tests {
             "{told:?}"
         );
         assert!(
-            told[1].starts_with("a and c both call themselves a"),
+            told[1].starts_with("a and c have the same hostname a"),
             "{told:?}"
         );
     }

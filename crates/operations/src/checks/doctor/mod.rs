@@ -121,7 +121,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
                 && entered(host)
             {
                 let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
-                let advice = "see what it says: journalctl -u kube-apiserver there; a static pod: crictl logs";
+                let advice = "read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs";
                 findings
                     .push(DoctorFinding::new(host, "api", FindingState::Bad, told).advise(advice));
             }
@@ -150,13 +150,15 @@ async fn check_route(
     let (host, port) = route.kubelet.as_ref()?;
     let finding = |state, told| DoctorFinding::new(&route.remote.name, "route", state, told);
     if !route.answers().await {
-        let told = format!("no API server is ready where its kubelet asks: {host}, port {port}");
-        return Some(finding(FindingState::Bad, told).advise("a dead control-plane node? kopsrun replace-node NODE; else check the network and `server:` in /etc/kubernetes/kubelet.conf"));
+        let told = format!(
+            "no API server is ready at the address that the kubelet uses: {host}, port {port}"
+        );
+        return Some(finding(FindingState::Bad, told).advise("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in /etc/kubernetes/kubelet.conf"));
     }
     let told = route.balancer_problem(site, serving)?;
     Some(
         finding(FindingState::Warning, told)
-            .advise("correct the `server` lines of nginx or haproxy there, and reload it"),
+            .advise("correct the `server` lines of nginx or haproxy on the node, then reload it"),
     )
 }
 

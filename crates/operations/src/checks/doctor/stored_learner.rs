@@ -35,11 +35,11 @@ pub(super) async fn check(
         .iter()
         .find(|seen| !seen.member.learner && found.contains(&format!(":{},", seen.member.id)))?;
     let told = format!(
-        "the stored member list has a learner where {} is a voter: etcd 3.6 wouldn't start",
+        "{} is a voter, but the stored member list has it as a learner: etcd 3.6 would not start",
         voter.member.label()
     );
     Some(
         DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, told)
-            .advise("it is repaired on the way there: kopsrun etcd upgrade --to 3.6 --plan"),
+            .advise("the upgrade to 3.6 repairs this: kopsrun etcd upgrade --to 3.6 --plan"),
     )
 }

@@ -57,8 +57,10 @@ pub(super) async fn connect(
 ) -> Result<ClusterAccess, StepFailure> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     if group.is_empty() {
-        return Err(StepFailure::new(format!("the inventory has no group '{GROUP}' with hosts in it"))
-            .hint("kopsrun finds the members through the hosts of this group, as kubespray's inventories have it"));
+        return Err(StepFailure::new(format!(
+            "the inventory has no group '{GROUP}' with hosts in it"
+        ))
+        .hint("list the etcd hosts in this group, as in a kubespray inventory"));
     }
     for name in [options.node.as_str(), options.target_host()] {
         if !site.inventory.has_host(name) {
@@ -178,7 +180,7 @@ impl ClusterAccess {
             .find(|g| healthy(&g.settings))
             .ok_or_else(|| {
                 let mut failure =
-                    StepFailure::new("no other host with a healthy member can be entered");
+                    StepFailure::new("no other host with a healthy etcd member is reachable");
                 for (host, why) in &self.closed {
                     failure = failure.hint(format!("{host}: {}", why.message));
                 }
@@ -189,7 +191,7 @@ impl ClusterAccess {
             .remotes
             .get(&host)
             .cloned()
-            .ok_or_else(|| StepFailure::new(format!("{host} is gone")))?;
+            .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))?;
         let service = EtcdService::read(gate.host_access.as_ref(), &gate.settings).await?;
         let program = match service.pod {
             true => "",
@@ -260,8 +262,9 @@ impl ClusterAccess {
                 g.settings.client_urls().first()?.clone(),
             ))
         });
-        let (peer, client) =
-            pattern.ok_or_else(|| StepFailure::new("no member's addresses are known"))?;
+        let (peer, client) = pattern.ok_or_else(|| {
+            StepFailure::new("no host has etcd settings with a peer URL and a client URL")
+        })?;
         let (member, peer_url) = match (known, inventory) {
             (Some((member, url)), _) if !member.is_empty() => (member, url),
             (Some((_, url)), _) => (name.unwrap_or_else(|| host.to_owned()), url),
@@ -270,12 +273,13 @@ impl ClusterAccess {
                 with_host(&peer, &ip),
             ),
             (None, None) => {
-                return Err(StepFailure::new(format!(
-                    "the address of {host} as a member is not known"
-                ))
-                .hint(format!(
-                    "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
-                )));
+                return Err(
+                    StepFailure::new(format!("the etcd address of {host} is unknown")).hint(
+                        format!(
+                            "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
+                        ),
+                    ),
+                );
             }
         };
         let client_url = address(&peer_url)
@@ -351,7 +355,7 @@ impl ClusterAccess {
             .await?
             .ok_or_else(|| {
                 StepFailure::new(format!(
-                    "{} has no certificate authority at {ca_path}",
+                    "{} has no etcd CA certificate at {ca_path}",
                     template_member.host
                 ))
             })?;
@@ -389,7 +393,7 @@ impl ClusterAccess {
                     ));
                 }
                 Some(wrong) => {
-                    StepFailure::new(format!("in the backup {}, {}", set.manifest.set, wrong.why))
+                    StepFailure::new(format!("in backup set {}, {}", set.manifest.set, wrong.why))
                 }
             },
             Err(why) => why,
@@ -498,10 +502,9 @@ fn missing_certificates(
     let there = there.iter().filter(|wrong| !wrong.absent);
     there
         .fold(failure, |failure, wrong| failure.hint(format!("on the machine: {}", wrong.why)))
-        .hint("take backups while nodes are well: kopsrun backup certs")
+        .hint("back up certificates while the nodes are healthy: kopsrun backup certs")
         .hint(format!(
-            "without a backup: make a certificate for {host} with the etcd authority and put it on the machine, \
-             then run this again; it is found there"
+            "without a backup: issue certificates for {host} with the etcd CA, copy them to the machine, then run this command again"
         ))
 }
 
@@ -548,14 +551,14 @@ pub(super) async fn facts(
     let listed = group.iter().any(|host| host.as_ref() == options.node);
     if !listed && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
-            "{} has no member of etcd, and is to have none",
+            "{} is not an etcd member and is not in the group 'etcd'",
             node.host
         ))
         .hint(format!(
-            "a worker leaves the cluster by: kopsrun remove-node {}",
+            "to remove a worker node: kopsrun remove-node {}",
             node.host
         ))
-        .hint("its new machine joins as the first one did; with kubespray by scale.yml"));
+        .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)"));
     }
     let home = ground.place(site, options.target_host(), &members)?;
     let (template_member, remote) = ground.template_member(&view, options).await?;

@@ -83,11 +83,11 @@ impl MembershipContext {
         let mut lock = self.lock.lock().await;
         match lock.as_mut() {
             Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {
-                StepFailure::new(format!("the lock of the cluster was lost: {error}")).hint(
-                    "another run may be at work; look with `kopsrun runs` there before going on",
+                StepFailure::new(format!("the cluster lock was lost: {error}")).hint(
+                    "another run may be changing the cluster; before you resume, check on each controller: kopsrun runs",
                 )
             }),
-            None => Err(StepFailure::new("the lock of the cluster is not held")),
+            None => Err(StepFailure::new("this run does not hold the cluster lock")),
         }
     }
 

@@ -98,7 +98,7 @@ pub(crate) async fn run(
     release(lock.lock().await.take()).await;
     result.map_err(|why| match (stop.is_cancelled(), why) {
         (true, OperationStop::Refused(why)) => {
-            OperationStop::Refused(why.hint("it was interrupted; nothing was changed"))
+            OperationStop::Refused(why.hint("the run was interrupted; nothing was changed"))
         }
         (_, why) => why,
     })
@@ -117,7 +117,7 @@ async fn node_steps(
         Ok(None) => return Ok(Default::default()),
         Err(why) => {
             let note = format!(
-                "Kubernetes is left alone, because it doesn't answer: {}; once it does: kopsrun add-node {}",
+                "Kubernetes doesn't answer, so its steps are skipped ({}); when it answers again: kopsrun add-node {}",
                 why.message,
                 options.target_host()
             );
@@ -175,7 +175,7 @@ async fn run_locked(
     {
         let set = recent_backup::require_recent_backup(site, limit).await?;
         plan.notes
-            .push(format!("the backup {set} is proven and fresh"));
+            .push(format!("backup set {set} is recent and verified"));
     }
     // What an earlier run has removed can't be asked for its address.
     let may_move = plan.old.as_ref().map_or(facts.earlier.is_some(), |old| {
@@ -262,7 +262,7 @@ async fn run_locked(
         run,
         ended,
         done,
-        "the members are as they were",
+        "the etcd members are unchanged",
     ))
 }
 
@@ -270,7 +270,7 @@ async fn run_locked(
 fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<String> {
     let mut next = Vec::from_iter(options.with.iter().map(|new| {
         format!(
-            "in the inventory, put {new} into the groups of {0}, and take {0} out",
+            "in the inventory, add {new} to the groups of {0}, then remove {0}",
             options.node
         )
     }));
@@ -283,7 +283,7 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
             .ok()
     });
     if versions.any(|patch| (1..20).contains(&patch)) {
-        next.push("this etcd stores a promoted member as a learner (etcd#19557); reach 3.6 only through 3.5.32: kopsrun etcd upgrade".to_owned());
+        next.push("this etcd version stores a promoted member as a learner (etcd#19557); upgrade to 3.5.32 before 3.6: kopsrun etcd upgrade".to_owned());
     }
     next
 }
@@ -291,9 +291,9 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
 fn title(options: &MembershipRequest) -> String {
     let (node, home) = (&options.node, options.target_host());
     match home == node {
-        true if options.adds => format!("Add {node} as a member of etcd"),
+        true if options.adds => format!("Add {node} as an etcd member"),
         true => format!("Replace the etcd member of {node}"),
-        false => format!("Replace the etcd member of {node} by one on {home}"),
+        false => format!("Replace the etcd member of {node} with one on {home}"),
     }
 }
 
@@ -302,7 +302,7 @@ async fn describe_state(work: &MembershipContext) -> String {
         Ok(view) => {
             let voters = view.voters();
             let home = match work.home.find(view.members.iter().map(|s| &s.member)) {
-                None => format!("{} has no member", work.home.host),
+                None => format!("{} is not an etcd member", work.home.host),
                 Some(m) if m.learner => format!("{} is a learner", work.home.host),
                 Some(_) => format!("{} is a voter", work.home.host),
             };
@@ -314,6 +314,6 @@ async fn describe_state(work: &MembershipContext) -> String {
                 voters.tolerance()
             )
         }
-        Err(error) => format!("the cluster can't be looked at now: {error}"),
+        Err(error) => format!("the current cluster state can't be read: {error}"),
     }
 }

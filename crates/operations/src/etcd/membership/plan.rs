@@ -99,23 +99,23 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
             "etcd has raised an alarm: {}",
             view.alarms.join(", ")
         ))
-        .hint("end the alarm, and replace what is lost: kopsrun recover")
+        .hint("clear the alarm and replace lost members: kopsrun recover")
         .hint(
-            "members aren't changed while an alarm stands, because a new member copies the trouble",
+            "members are not changed during an alarm, because a new member would copy the problem",
         ));
     }
     if view.leader.is_none() {
         return Err(StepFailure::new(
-            "the healthy members name different leaders, or none: an election is going on",
+            "a leader election is in progress: the healthy members report different leaders, or none",
         )
         .hint(
-            "wait some seconds and try again; if it stays, look at the network between the members",
+            "try again in a few seconds; if this persists, check the network between the members",
         ));
     }
     if !facts.term_stable {
         return Err(
-            StepFailure::new("leadership changed while the cluster was looked at")
-                .hint("wait until it stays with one member and try again; slow disks and lossy networks cause this"),
+            StepFailure::new("leadership changed while kopsrun was checking the cluster")
+                .hint("try again when the leader is stable; slow disks and packet loss cause frequent elections"),
         );
     }
     versions(facts)?;
@@ -127,11 +127,11 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
     let (voters, quorum) = (view.voters(), view.voters().quorum());
     if view.quorum_is_running() {
         return StepFailure::new(format!(
-            "enough of the {} voters run, but none answers a linearizable read: they have no leader",
+            "etcd has no leader: enough of the {} voters are running, but none answers a linearizable read",
             voters.total
         ))
-        .hint("look at the network between the members and at their disks: journalctl -u etcd")
-        .hint("nothing was changed; run this again when `kopsrun etcd status` names a leader");
+        .hint("check the network between the members, their disks and their logs: journalctl -u etcd")
+        .hint("nothing was changed; run this command again when `kopsrun etcd status` shows a leader");
     }
     // Without a majority none answers a linearizable read; those that say their status run and only lack the others.
     let (running, down): (Vec<&ObservedMember>, Vec<&ObservedMember>) = view
@@ -141,7 +141,7 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
         .partition(|s| s.status.is_some());
     let missing = quorum.saturating_sub(running.len()).max(1);
     let mut failure = StepFailure::new(format!(
-        "quorum is lost: {} of {} voters run, {quorum} are needed; etcd accepts no change of members",
+        "quorum is lost: {} of {} voters are running, {quorum} are needed, so etcd accepts no membership change",
         running.len(),
         voters.total
     ));
@@ -150,10 +150,10 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
     }
     failure
         .hint(format!(
-            "bring back {missing} of them with its data: power the machine on, or start etcd there (`systemctl start etcd`; \
-             a static pod: `systemctl start kubelet`); as soon as {quorum} run, run this command again"
+            "bring back {missing} of them with the data intact: power on the machine or start etcd (`systemctl start etcd`; \
+             static pod: `systemctl start kubelet`). When {quorum} are running, run this command again"
         ))
-        .hint("their disks are lost? replacing members can't help; the way back that loses least: kopsrun recover")
+        .hint("if their disks are lost, replacing members can't help; recover with the least data loss: kopsrun recover")
 }
 
 fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
@@ -211,10 +211,10 @@ fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let most = applied.iter().map(|(_, a)| *a).max().unwrap_or_default();
     match applied.iter().find(|(_, a)| most - a > MAX_LAG) {
         Some((label, a)) => Err(StepFailure::new(format!(
-            "{label} is {} entries behind: it doesn't keep up",
+            "{label} is {} entries behind and is not keeping up",
             most - a
         ))
-        .hint("look at its disk and network first; it would be needed for the majority meanwhile")),
+        .hint("check its disk and network first: quorum depends on it during the change")),
         None => Ok(()),
     }
 }
@@ -272,25 +272,25 @@ fn others_gate(
         let label = facts.hosts.call(&seen.member);
         if seen.member.learner {
             return Err(StepFailure::new(format!(
-                "{label} ({:x}) is a learner that this run knows nothing of: something else is changing the members",
+                "{label} ({:x}) is a learner that this run did not add: another membership change may be in progress",
                 seen.member.id
             ))
             .hint(format!(
-                "wait for it to be promoted; if nobody owns it: kopsrun etcd remove {:x}",
+                "wait until it is promoted, or remove it if it is abandoned: kopsrun etcd remove {:x}",
                 seen.member.id
             )));
         }
         if !seen.healthy() {
             let node = &facts.node.host;
             return Err(StepFailure::new(format!(
-                "another member is dead: {}; {node} isn't touched while the cluster can't bear it",
+                "another member is unhealthy: {}; changing {node} now would put quorum at risk",
                 describe(&facts.hosts, seen)
             ))
             .hint(format!(
                 "bring {label} back (power on, start etcd) or replace it first: kopsrun replace-node {}",
                 facts.hosts.host(&seen.member)
             ))
-            .hint("several members have lost their data? kopsrun recover")
+            .hint("if several members have lost their data: kopsrun recover")
             .hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
         }
     }
@@ -325,14 +325,14 @@ fn branch(
         return Ok(MembershipOrder::InPlace);
     }
     Err(StepFailure::new(format!(
-        "the member of {node} is healthy: it answers linearizable reads; nothing was changed"
+        "the etcd member of {node} is healthy (it answers linearizable reads); nothing was changed"
     ))
     .hint(format!(
-        "to move it to another machine without losing tolerance: kopsrun replace-node {node} --with NEWNODE"
+        "to move it to another machine without lowering the failure tolerance: kopsrun replace-node {node} --with NEWNODE"
     ))
     .hint(format!(
-        "to set it up anew on the same address: kopsrun replace-node {node} --in-place \
-         (it leaves before it comes back, so {} of the others may fail meanwhile)",
+        "to rebuild it at the same address (the failure tolerance drops to {} meanwhile): \
+         kopsrun replace-node {node} --in-place",
         facts.view.voters().tolerance() - 1
     )))
 }
@@ -356,12 +356,12 @@ fn machine_gates(
     let (running, data) = match &facts.machine {
         MachineState::Unreachable(why) => {
             let mut failure = StepFailure::new(format!(
-                "the machine for the new member can't be worked on: {}",
+                "the machine for the new member is not usable: {}",
                 why.message
             ));
             failure.hints.clone_from(&why.hints);
             return Err(failure.hint(format!(
-                "bring up the new machine for {host} at its address, or name another node: --with NEWNODE"
+                "start the new machine for {host} at its address, or choose another host: --with NEWNODE"
             )));
         }
         // Shown in the plan; the run asks before anything else.
@@ -374,10 +374,10 @@ fn machine_gates(
     let listed = |id: u64| facts.view.by_id(id).is_some();
     match data {
         DataDirState::None if running && new.is_none() => Err(StepFailure::new(format!(
-            "an etcd process runs on {host}, but its data directory is empty: it is not clear what it is"
+            "{host} runs an unidentified etcd process: the etcd data directory is empty"
         ))
         .hint(format!(
-            "look at it and stop it, then run this again: kopsrun exec {host} -b -m command -a 'ps -C etcd -f'"
+            "stop that process, then run this command again; to find it: kopsrun exec {host} -b -m command -a 'ps -C etcd -f'"
         ))),
         DataDirState::None => Ok(()),
         DataDirState::Of(identity) if new.is_some_and(|m| m.id == identity.member) => Ok(()),
@@ -385,18 +385,18 @@ fn machine_gates(
         DataDirState::Unreadable if new.is_some_and(|m| m.learner) => Ok(()),
         DataDirState::Of(identity) if old.is_some_and(|m| m.id == identity.member) => {
             let state = if running {
-                "runs, but doesn't answer"
+                "is running but doesn't answer"
             } else {
                 "is stopped"
             };
             Err(StepFailure::new(format!(
-                "{host} still has the data of its member, whose etcd {state}: it may not need replacing"
+                "{host} still has the data of its member, and etcd {state}: it may not need replacing"
             ))
             .hint(match facts.static_pod {
-                true => format!("look why its kubelet doesn't run it: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"),
-                false => format!("try first: kopsrun exec {host} -b -m command -a 'systemctl restart etcd'"),
+                true => format!("check why the kubelet doesn't run etcd: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"),
+                false => format!("try a restart first: kopsrun exec {host} -b -m command -a 'systemctl restart etcd'"),
             })
-            .hint("if the data are damaged, move them aside and replace the member: --discard-data"))
+            .hint("if the data is damaged, move it aside and replace the member: --discard-data"))
         }
         // Left by a member that was removed: nobody can ever use it again. It is moved aside, not deleted.
         DataDirState::Of(identity)
@@ -405,9 +405,9 @@ fn machine_gates(
             Ok(())
         }
         DataDirState::Of(_) | DataDirState::Unreadable => Err(StepFailure::new(format!(
-            "the data directory of etcd on {host} holds something that isn't of this member"
+            "the etcd data directory on {host} has data that is unreadable or belongs to another member"
         ))
-        .hint("look at it; to have it moved aside (nothing is deleted): --discard-data")),
+        .hint("inspect the directory; to move the data aside (nothing is deleted): --discard-data")),
     }
 }
 
@@ -433,7 +433,7 @@ fn build_steps(
             StepForecast::Changes(change) => {
                 now = now.step(change).map_err(|why| {
                     StepFailure::new(format!("{why}; nothing was changed"))
-                        .hint("add members first, so that the cluster can bear the loss of one")
+                        .hint("add members first, so that the cluster tolerates the loss of one")
                 })?;
             }
             StepForecast::Done | StepForecast::Needed => {}
@@ -478,38 +478,33 @@ fn notes(
     match (old.and_then(|m| facts.view.by_id(m.id)), new) {
         (Some(seen), _) => notes.push(match &seen.health {
             MemberHealth::Healthy { .. } => {
-                format!("the member of {node} ({:x}) is healthy", seen.member.id)
+                format!("{node}: member {:x} is healthy", seen.member.id)
             }
-            MemberHealth::Sick { reason } => format!(
-                "the member of {node} ({:x}) is dead: {reason}",
-                seen.member.id
-            ),
+            MemberHealth::Sick { reason } => {
+                format!("{node}: member {:x} is unhealthy: {reason}", seen.member.id)
+            }
             MemberHealth::Learning => {
-                format!("the learner of {node} ({:x}) is in the way", seen.member.id)
+                format!("{node}: learner {:x} must be removed first", seen.member.id)
             }
             MemberHealth::Unstarted => {
-                format!("the member of {node} ({:x}) never started", seen.member.id)
+                format!("{node}: member {:x} never started", seen.member.id)
             }
         }),
-        (None, Some(m)) => notes.push(format!(
-            "the new member was added before ({:x}); this goes on from there",
-            m.id
-        )),
+        (None, Some(m)) => notes.push(format!("resuming: new member {:x} was already added", m.id)),
         (None, None) if overrides.adds => {}
         (None, None) => notes.push(format!(
-            "{node} has no member in the list: taken as removed before"
+            "{node} is not in the member list (assumed to be already removed)"
         )),
     }
     if branch == MembershipOrder::InPlace {
         notes.push(
-            "the old member leaves before the new one comes, because both need the same address"
-                .to_owned(),
+            "the old member is removed first, because the new one needs its address".to_owned(),
         );
     }
     if new.is_none()
         && matches!(facts.machine, MachineState::Reachable { data, .. } if data != DataDirState::None)
     {
-        notes.push("old data on the machine are moved aside, not deleted".to_owned());
+        notes.push("old etcd data on the machine is moved aside, not deleted".to_owned());
     }
     if let (CertificateSource::Missing(why), MachineState::NewKey) =
         (&facts.certificates, &facts.machine)
@@ -518,10 +513,10 @@ fn notes(
     }
     match &facts.certificates {
         CertificateSource::Backup(set) => {
-            notes.push(format!("its certificates come from the backup {set}"));
+            notes.push(format!("certificates come from backup set {set}"));
         }
         CertificateSource::New(host) => notes.push(format!(
-            "no backup gives its certificates: {host} signs new ones with the authority of the cluster"
+            "no usable certificates in a backup: {host} issues new ones with the etcd CA"
         )),
         _ => {}
     }

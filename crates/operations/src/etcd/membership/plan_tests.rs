@@ -143,7 +143,7 @@ fn a_lost_quorum_is_refused_with_what_to_do() {
         MembershipOverrides::default(),
     );
     assert!(
-        text.contains("quorum is lost: 1 of 3 voters run, 2 are needed"),
+        text.contains("quorum is lost: 1 of 3 voters are running, 2 are needed"),
         "{text}"
     );
     assert!(
@@ -169,7 +169,7 @@ fn with_one_dead_a_healthy_one_is_left_alone_whatever_is_wished() {
     ] {
         let text = refusal(&facts, overrides);
         assert!(
-            text.contains("another member is dead: etcd2 on node2"),
+            text.contains("another member is unhealthy: etcd2 on node2"),
             "{text}"
         );
         assert!(text.contains("kopsrun replace-node node2"), "{text}");
@@ -266,10 +266,10 @@ fn every_gate_of_the_cluster_holds() {
                 status.applied_index = 20_100;
             }
         }),
-        ("is a learner that this run knows nothing of", |f| {
+        ("is a learner that this run did not add", |f| {
             f.view.members.push(seen(9, MemberHealth::Learning));
         }),
-        ("can't be worked on: refused", |f| {
+        ("is not usable: refused", |f| {
             f.machine = MachineState::Unreachable(StepFailure::new("refused"));
         }),
         ("its etcd is stopped".trim_start_matches("its "), |f| {
@@ -281,7 +281,7 @@ fn every_gate_of_the_cluster_holds() {
                 }),
             };
         }),
-        ("holds something that isn't of this member", |f| {
+        ("unreadable or belongs to another member", |f| {
             f.machine = MachineState::Reachable {
                 running: false,
                 data: DataDirState::Of(WalIdentity {
@@ -396,7 +396,7 @@ fn a_node_that_is_added_replaces_nobody_but_its_own_lost_learner() {
     let new = plan(&facts(&[well(), well()]), adds).expect("a plan");
     assert!(new.steps.iter().all(|step| step.step.id != "remove-member"));
     let notes = new.notes.join("\n");
-    assert!(!notes.contains("removed before"), "{notes}");
+    assert!(!notes.contains("already removed"), "{notes}");
 
     // Its member is well: only its node may be missing.
     let mut there = facts(&[well(), well(), well()]);

@@ -13,12 +13,10 @@ pub(super) fn check_fence(
     new: Option<&EtcdMember>,
 ) -> StepCheck {
     if is_new(data, new) {
-        return StepCheck::Done("the data there are the new member's own".to_owned());
+        return StepCheck::Done("the data belongs to the new member".to_owned());
     }
     match data {
-        DataDirState::None if !running => {
-            StepCheck::Done("no etcd runs there and there are no data".to_owned())
-        }
+        DataDirState::None if !running => StepCheck::Done("no etcd process, no data".to_owned()),
         // It was started a moment ago and hasn't written its log yet.
         DataDirState::None | DataDirState::Unreadable if running && new.is_some() => {
             StepCheck::Done("the new member is starting".to_owned())
@@ -29,7 +27,7 @@ pub(super) fn check_fence(
                 .is_some_and(ObservedMember::healthy) =>
         {
             StepCheck::Blocked(StepFailure::new(format!(
-                "{home} runs a healthy member ({:x}); it isn't stopped",
+                "{home} runs a healthy etcd member ({:x}), which kopsrun will not stop",
                 identity.member
             )))
         }
@@ -47,9 +45,9 @@ pub(super) fn removal(
     let dead = !seen.healthy();
     if !dead && branch == MembershipOrder::RemoveFirst {
         return Err(StepFailure::new(format!(
-            "the member of {node} has come back: it answers linearizable reads"
+            "the etcd member of {node} is healthy again: it answers linearizable reads"
         ))
-        .hint("nothing was removed; look whether it needs replacing at all"));
+        .hint("nothing was removed; check whether it still needs replacing"));
     }
     if seen.member.learner {
         return Ok(());

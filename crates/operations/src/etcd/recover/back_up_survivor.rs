@@ -37,10 +37,9 @@ pub(super) async fn rescue(
 ) -> Result<String, StepFailure> {
     let name = &survivor.host.remote.name;
     let version = survivor.host.version.ok_or_else(|| {
-        StepFailure::new(format!(
-            "it isn't known which version of etcd the data of {name} are of"
-        ))
-        .hint("start etcd there, or put its program back, then run this again")
+        StepFailure::new(format!("the etcd version of the data on {name} is unknown")).hint(
+            "start etcd on that host, or reinstall the etcd binary, then run this command again",
+        )
     })?;
     let wanted = drill::DrillPrograms {
         release: None,
@@ -61,7 +60,7 @@ pub(super) async fn rescue(
     while survivor.host.running_processes().await?.etcd {
         if begin.elapsed() > ENDING {
             return Err(StepFailure::new(format!(
-                "etcd still runs on {name}, {} s after it was stopped",
+                "etcd is still running on {name} {} s after it was stopped",
                 ENDING.as_secs()
             ))
             .hint(survivor.host.service.advice()));
@@ -71,9 +70,11 @@ pub(super) async fn rescue(
     let scratch = UnpackDirectory::new(&site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
-            "etcd doesn't start from the data of {name}: {error}"
+            "etcd doesn't start from the data on {name}: {error}"
         ))
-        .hint("take those of another host: --from HOST; or restore a backup: kopsrun restore etcd SET")
+        .hint(
+            "use another host's data (--from HOST), or restore a backup: kopsrun restore etcd SET",
+        )
     };
     let mut etcd = match place {
         TemporaryEtcdHost::Here(programs) => {
@@ -102,7 +103,7 @@ pub(super) async fn rescue(
     run.emit(RunEvent::Note {
         level: MessageLevel::Info,
         text: format!(
-            "the data of {name} have {} keys at revision {}",
+            "the data on {name} has {} keys at revision {}",
             told.summary.keys, told.summary.revision
         ),
         host: None,
@@ -130,7 +131,7 @@ pub(super) async fn start_again(
     let name = &survivor.host.remote.name;
     run_playbook_tag(site, run, survivor, "start").await?;
     run_playbook_tag(site, run, survivor, "control-plane").await?;
-    Ok(format!("etcd of {name} runs again, as before"))
+    Ok(format!("etcd on {name} was started again"))
 }
 
 async fn run_playbook_tag(
@@ -155,7 +156,7 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
     let remote = &survivor.host.remote;
     let io = |error: std::io::Error| {
         StepFailure::new(format!(
-            "the data of {} can't be copied: {error}",
+            "the etcd data on {} can't be copied: {error}",
             remote.name
         ))
     };
@@ -190,7 +191,9 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
                 continue;
             };
             if HostPath::new(&format!("/{}", path.display())).is_none() {
-                return Err(std::io::Error::other(format!("{path:?} leads elsewhere")));
+                return Err(std::io::Error::other(format!(
+                    "the archive has an unsafe path: {path:?}"
+                )));
             }
             let kind = entry.header().entry_type();
             let to = rest
@@ -229,7 +232,9 @@ async fn describe(
     let checked = tokio::task::spawn_blocking(move || check(&file))
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
-        .map_err(|why| StepFailure::new(format!("the snapshot of the copy isn't sound: {why}")))?;
+        .map_err(|why| {
+            StepFailure::new(format!("the snapshot of the copied data is damaged: {why}"))
+        })?;
     let hash = etcd.hash_kv(checked.summary.revision).await.ok();
     Ok(SnapshotManifest {
         file: FileName::made_of(FILE),

@@ -128,7 +128,7 @@ async fn rescue_survivor(
     let data = (survivor.host.version, survivor.size);
     collect_facts::check(site, restore, run, &status::remotes(site).await, data).await?;
     let title = format!(
-        "Recover etcd from the data of {}",
+        "Recover etcd from the data on {}",
         survivor.host.remote.name
     );
     let manner = RunManner {
@@ -148,12 +148,14 @@ async fn rescue_survivor(
             run,
             ended,
             Default::default(),
-            "no data were changed",
+            "no data was changed",
         )));
     }
     let rescued = read(&run.dir().join(RESCUED));
     Ok(Ok(rescued
-        .ok_or_else(|| StepFailure::new("the set is not named"))?
+        .ok_or_else(|| {
+            StepFailure::new("the run record doesn't have the name of the new backup set")
+        })?
         .set))
 }
 
@@ -195,7 +197,7 @@ fn find_earlier_rescue(
 }
 
 fn title(host: &str) -> String {
-    format!("Make a backup set of the data of {host}")
+    format!("Back up {host}, then restore all etcd members")
 }
 
 struct RescueStep {
@@ -227,7 +229,7 @@ impl OperationStep for RescueStep {
 
     fn sentence(&self) -> String {
         format!(
-            "stop etcd on {}, make a proven backup set of its data; then restore that set on all hosts of the group {GROUP}",
+            "stop etcd on {} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'",
             self.survivor.host.remote.name
         )
     }

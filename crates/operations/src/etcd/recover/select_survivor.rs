@@ -54,12 +54,12 @@ pub(super) async fn select_survivor(
             Err(_) if options.fenced.iter().any(|fenced| fenced == name.as_ref()) => {}
             Err(why) => {
                 return Err(StepFailure::new(format!(
-                    "{name} can't be reached, and its etcd may still run: {}",
+                    "{name} is unreachable, and its etcd may still be running: {}",
                     StepFailure::from(why).message
                 ))
-                .hint("its data may go further than those of the others")
+                .hint("it may have newer data than the other members")
                 .hint(format!(
-                    "bring it back; or, if it is lost or off for certain: --fenced {name}"
+                    "bring it back, or confirm that it is lost or powered off: --fenced {name}"
                 )));
             }
         }
@@ -67,10 +67,10 @@ pub(super) async fn select_survivor(
     let roll = majority(&remotes).await;
     if let Some(quorum) = roll.quorum {
         return Err(StepFailure::new(format!(
-            "the cluster has its quorum: {} of {} voters are healthy, so nothing has to be recovered",
+            "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
             quorum.healthy, quorum.voters
         ))
-        .hint("bring back what is broken instead: kopsrun recover"));
+        .hint("to repair failed members instead: kopsrun recover"));
     }
     let mut found = Vec::new();
     for remote in &remotes {
@@ -83,7 +83,7 @@ pub(super) async fn select_survivor(
         .iter()
         .map(|(host, _, at)| {
             format!(
-                "{}: its log goes to entry {} of term {}, of which it knew {} to be agreed on",
+                "{}: raft log ends at entry {} (term {}), known to be committed up to entry {}",
                 host.remote.name, at.index, at.term, at.commit
             )
         })
@@ -99,11 +99,11 @@ pub(super) async fn select_survivor(
     let known = KnownMembers::new(site, &roll.members, Some(best).zip(stored.as_ref()));
     if known.is_learner(all[index].1.member) {
         let (learner, ..) = all.remove(index);
-        let why = format!("{learner} is a learner, from whose data etcd can't begin");
+        let why =
+            format!("{learner} is a learner, and etcd can't be recovered from a learner's data");
         if options.from.is_some() || all.is_empty() {
-            return Err(
-                StepFailure::new(why).hint("take a voter's data, or a backup: kopsrun recover")
-            );
+            return Err(StepFailure::new(why)
+                .hint("recover from a voter's data or from a backup: kopsrun recover"));
         }
         notes.push(why);
         found.remove(index);
@@ -114,12 +114,12 @@ pub(super) async fn select_survivor(
     if options.from.is_none() && known.count_voters(disks) >= quorum(known.voters()) {
         let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
         return Err(StepFailure::new(format!(
-            "{} have data of the cluster, and are a majority: started together they lose nothing",
+            "enough members for quorum still have their data ({}): starting them together loses nothing",
             names.join(", ")
         ))
         .hint("start them: kopsrun etcd coldstart")
         .hint(format!(
-            "if that fails, take the data that go furthest: --from {}",
+            "if that fails, recover from the member with the newest log: --from {}",
             all[index].0
         )));
     }
@@ -138,18 +138,18 @@ pub(super) async fn select_survivor(
     });
     if let Some(member) = stranger {
         return Err(StepFailure::new(format!(
-            "the member {} of the cluster is on no host of the inventory, and may still run",
+            "etcd member {} is on no host of the inventory, and may still be running",
             member.name
         ))
         .hint(format!(
-            "add its host to the group; or, when it is off for certain: --fenced {}",
+            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {}",
             member.name
         )));
     }
     let (host, identity, position) = found.swap_remove(index);
     let mut told = notes;
     told.push(format!(
-        "all that is in the log of {} counts as agreed on from then on; what the others may have had beyond it is lost",
+        "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
         host.remote.name
     ));
     let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
@@ -175,17 +175,17 @@ pub(super) async fn select_survivor(
 fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
     let Some(seen) = seen else {
         return format!(
-            "its data go to revision {revision}; how far the cluster went isn't known here"
+            "the surviving data is at revision {revision}; this controller doesn't know the cluster's last revision"
         );
     };
     let minutes = Timestamp::now().duration_since(seen.at).as_mins();
     match seen.revision - revision {
         lost @ 1.. => format!(
-            "LOST: up to {lost} changes and all later ones: its data go to revision {revision}, and the cluster was at {} when it was seen from here {minutes} min ago",
+            "LOST: up to {lost} changes, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
             seen.revision
         ),
         _ => format!(
-            "its data go to revision {revision}: they hold all that was seen from here {minutes} min ago (revision {})",
+            "the surviving data is at revision {revision} and has everything that this controller saw {minutes} min ago (revision {})",
             seen.revision
         ),
     }
@@ -236,26 +236,24 @@ fn furthest(
         return all
             .iter()
             .position(|(host, ..)| host == named)
-            .ok_or_else(|| {
-                StepFailure::new(format!("{named} has no data of etcd that can be read"))
-            });
+            .ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
     }
     let best = all.iter().enumerate().max_by_key(|(_, (.., at))| *at);
     let Some((index, (first, identity, _))) = best else {
-        return Err(
-            StepFailure::new("no host has data of etcd that can be read")
-                .hint("restore the newest verified backup: kopsrun recover"),
-        );
+        return Err(StepFailure::new("no host has readable etcd data")
+            .hint("restore the newest verified backup: kopsrun recover"));
     };
     let other = all
         .iter()
         .find(|(_, other, _)| other.cluster != identity.cluster);
     match other {
         Some((host, other, _)) => Err(StepFailure::new(format!(
-            "the data of {first} are of the cluster {:x}, those of {host} of {:x}",
+            "{first} has data of etcd cluster {:x}, but {host} has data of cluster {:x}",
             identity.cluster, other.cluster
         ))
-        .hint(format!("name the host whose data count: --from {first}"))),
+        .hint(format!(
+            "choose the host whose data to keep: --from {first}"
+        ))),
         None => Ok(index),
     }
 }
@@ -280,7 +278,7 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
     let tar = fetched.expose();
     let unreadable = |error: std::io::Error| {
         StepFailure::new(format!(
-            "the log of {} can't be read: {error}",
+            "the write-ahead log on {} can't be read: {error}",
             host.remote.name
         ))
     };
@@ -354,6 +352,6 @@ mod tests {
         assert!(none.hints[0].contains("kopsrun recover"));
         let two = [host("a", 1, 3, 900), host("b", 2, 4, 100)];
         let why = furthest(&two, None).expect_err("two clusters");
-        assert!(why.message.contains("of the cluster 2") && why.hints[0].contains("--from b"));
+        assert!(why.message.contains("of etcd cluster 2") && why.hints[0].contains("--from b"));
     }
 }

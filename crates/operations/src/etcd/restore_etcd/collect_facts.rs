@@ -49,8 +49,8 @@ pub(super) async fn gather(
 ) -> Result<RestoreAccess, StepFailure> {
     let set = find(site, &options.set)?;
     let told = set.manifest.snapshot.clone().ok_or_else(|| {
-        StepFailure::new(format!("{} holds no snapshot of etcd", options.set))
-            .hint("kopsrun backup list shows which sets have keys")
+        StepFailure::new(format!("backup set {} has no etcd snapshot", options.set))
+            .hint("find a backup set that has etcd keys: kopsrun backup list")
     })?;
     let snapshot = open_snapshot(site, &set).await?;
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
@@ -112,7 +112,7 @@ pub(super) async fn gather(
             && own != new
         {
             notes.push(format!(
-                "{} gets etcd {new} instead of {own}, as the data need",
+                "{} gets etcd {new} instead of {own}, because the snapshot requires it",
                 host.remote.name
             ));
         }
@@ -136,13 +136,13 @@ pub(super) async fn gather(
         {
             Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),
             Err(why) => notes.push(format!(
-                "the data of {name} may be newer than the set, and can't be read: {why}"
+                "the data on {name} can't be read, and may be newer than the backup: {why}"
             )),
         }
     }
 
     notes.push(format!(
-        "the set is {} minutes old",
+        "the backup set is {} minutes old",
         jiff::Timestamp::now()
             .duration_since(set.manifest.taken)
             .as_mins()
@@ -151,13 +151,15 @@ pub(super) async fn gather(
         .iter()
         .any(|(_, revision, _)| *revision > told.summary.revision)
     {
-        notes
-            .push("a member has newer data than the set; to keep them: kopsrun recover".to_owned());
+        notes.push(
+            "a member has newer data than the backup; to keep that data: kopsrun recover"
+                .to_owned(),
+        );
     }
     notes.extend(
         empty
             .iter()
-            .map(|host| format!("{host} is an empty machine, and is left out for now")),
+            .map(|host| format!("{host} is an empty machine and is left out of this restore")),
     );
     let (seen_revision, seen_where) = last_seen(&told, known.as_ref(), &alive);
     let indices = alive.iter().map(|(_, _, index)| *index);
@@ -223,10 +225,10 @@ async fn homes(
     let fenced = &options.overrides.fenced;
     if let Some(remote) = remotes.iter().find(|remote| fenced.contains(&remote.name)) {
         return Err(StepFailure::new(format!(
-            "{} is named as fenced, but it can be entered: it isn't off",
+            "{} is given as --fenced, but it is reachable, so it is not powered off",
             remote.name
         ))
-        .hint("leave --fenced away: its etcd is stopped and its data are moved aside like the others'"));
+        .hint("omit --fenced for this host: kopsrun stops its etcd and moves its data aside, as on the other hosts"));
     }
     let mut hosts = Vec::new();
     let mut first_lack = None;
@@ -262,7 +264,7 @@ fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
     found.ok_or_else(|| {
         StepFailure::new(format!("there is no backup set {name}"))
             .hint("list them: kopsrun backup list")
-            .hint("a snapshot file becomes a set first: kopsrun backup import FILE")
+            .hint("to restore a snapshot file, import it first: kopsrun backup import FILE")
     })
 }
 
@@ -281,7 +283,7 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
             )));
         }
         let told = of.manifest.snapshot.as_ref();
-        let told = told.ok_or_else(|| StepFailure::new("there is no snapshot of etcd in it"))?;
+        let told = told.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
         Ok(snapshot::open(&of, told, &keys)?)
     };
     tokio::task::spawn_blocking(work)
@@ -310,12 +312,12 @@ async fn read_host(
         (None, None) => (None, remote as &dyn HostAccess),
     };
     let settings = settings.ok_or_else(|| {
-        let set = set.map_or("a set of what is left", |set| set.manifest.set.as_str());
+        let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
         StepFailure::new(format!(
-            "{} has no settings of etcd, and {set} holds none of it",
+            "{} has no etcd settings, and {set} has none for it",
             remote.name
         ))
-        .hint("restore on the other hosts (take it out of the group), then: kopsrun replace-node OLD --with NEW")
+        .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
     })?;
     let service = EtcdService::read(from, &settings).await?;
     member_host::read_member_host(remote, settings, service, archived.is_some()).await
@@ -419,7 +421,7 @@ fn foreign(
         why.get_or_insert(cluster_identity::check_same_cluster(set, &cluster).err()?);
     }
     why.or(Some(
-        "nothing says which cluster this is: no host has data or certificates, and it was never seen from here".to_owned(),
+        "the cluster can't be identified: no host has data or certificates, and this controller has never seen it".to_owned(),
     ))
 }
 
@@ -472,16 +474,13 @@ fn last_seen(
     alive: &[LiveMember],
 ) -> (i64, String) {
     let mut all: BTreeMap<i64, String> = BTreeMap::new();
-    all.insert(
-        told.summary.revision,
-        "which is that of the set itself".to_owned(),
-    );
+    all.insert(told.summary.revision, "in the backup set".to_owned());
     if let Some(seen) = known {
         let when = seen.at.strftime("%Y-%m-%d %H:%M:%S UTC");
-        all.insert(seen.revision, format!("seen from here at {when}"));
+        all.insert(seen.revision, format!("seen by this controller at {when}"));
     }
     for (member, revision, _) in alive {
-        all.insert(*revision, format!("which {member} has now"));
+        all.insert(*revision, format!("found on {member}"));
     }
     all.pop_last().unwrap_or_default()
 }

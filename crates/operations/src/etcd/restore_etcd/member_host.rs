@@ -96,7 +96,7 @@ pub(crate) async fn read_member_host(
     let peer_urls = settings.peer_urls();
     if peer_urls.is_empty() {
         return Err(StepFailure::new(format!(
-            "{}: {} names no ETCD_INITIAL_ADVERTISE_PEER_URLS",
+            "{}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
             remote.name, settings.file
         )));
     }
@@ -227,7 +227,7 @@ for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
         }
     }
     Ok(StepCheck::Done(
-        "it is at work, where there is one".to_owned(),
+        "all control-plane components (if any) are up".to_owned(),
     ))
 }
 

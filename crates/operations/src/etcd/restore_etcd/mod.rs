@@ -73,20 +73,20 @@ pub async fn run(
         && begun != plan.intent
     {
         return Err(StepFailure::new(format!(
-            "this run can't go on: etcd has come back since and lost its quorum again, or the hosts are others now. Restoring {} \
-             would be another restore",
+            "this run can't be resumed: etcd has recovered and lost quorum again, or the hosts have changed. Restoring {} \
+             needs a new run",
             begun.set
         ))
-        .hint("is a newer backup there, or the data of a member? kopsrun backup list, kopsrun etcd recover --plan")
+        .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun etcd recover --plan")
         .hint(format!(
-            "else see what would be lost: kopsrun restore etcd {} --plan",
+            "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
             begun.set
         ))
         .into());
     }
     let (planes, unreached) = separate_planes::connect(site).await;
     let unreached = Vec::from_iter(unreached.iter().map(|name| {
-        format!("the control-plane node {name} can't be reached: if it runs, power it off now, and on again afterwards")
+        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
     }));
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
@@ -122,17 +122,21 @@ pub async fn run(
     let mut next: Vec<String> = ground
         .empty
         .iter()
-        .map(|host| format!("{host} is no member yet: kopsrun replace-node {host}"))
+        .map(|host| {
+            format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
+        })
         .collect();
     next.push(
-        "restart what keeps a cache of the cluster, such as operators and GitOps controllers"
+        "restart everything that caches cluster state, such as operators and GitOps controllers"
             .to_owned(),
     );
-    next.push("when all is well, old data can go: kopsrun restore commit".to_owned());
+    next.push(
+        "when the cluster is healthy, delete the old data: kopsrun restore commit".to_owned(),
+    );
     let done = (work.verified.get().cloned().unwrap_or_default(), next);
     let undone = match work.running {
-        true => "the restored data stay",
-        false => "old data are where they were, and what ran was started again",
+        true => "the restored data stays in place",
+        false => "the old data is back in place, and the stopped services were started again",
     };
     Ok(driver::report(run, ended, done, undone))
 }
@@ -151,17 +155,15 @@ pub struct OldData {
 pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
     let (etcd, closed) = crate::etcd::status::open(site).await?;
     if let Some((host, why)) = closed.first() {
-        return Err(StepFailure::new(format!(
-            "{host} can't be looked at: {why}"
-        )));
+        return Err(StepFailure::new(format!("{host} can't be checked: {why}")));
     }
     let view = etcd.cluster_view().await?;
     if let Some(unwell) = view.members.iter().find(|seen| !seen.healthy()) {
         return Err(StepFailure::new(format!(
-            "{} is not healthy: old data stay while they may be needed",
+            "{} is not healthy, so the old data is kept: it may still be needed",
             unwell.member.label()
         ))
-        .hint("look at the members: kopsrun etcd status"));
+        .hint("check the members: kopsrun etcd status"));
     }
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let found = join_all(group.iter().map(|name| async move {

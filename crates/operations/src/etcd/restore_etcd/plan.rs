@@ -56,10 +56,10 @@ pub fn plan(
     };
     if intent.bump.is_none() && intent.revision - facts.set_revision > WRITES {
         return Err(StepFailure::new(format!(
-            "the revision was {} and can't be raised so far again: etcd's tools there are older than 3.5.13",
+            "the revision can't be raised above its last value {}: the etcd tools on the hosts are older than 3.5.13",
             facts.seen_revision
         ))
-        .hint("name a directory of this machine with a newer etcd and etcdutl: --programs DIR"));
+        .hint("give a directory on the controller with a newer etcd and etcdutl: --programs DIR"));
     }
     Ok(RestorePlan {
         notes: notes(facts, &intent, overrides),
@@ -78,13 +78,13 @@ fn resume_plan(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
     let gone = facts.machines.iter().filter(|machine| !is_there(machine));
     let left: Vec<String> = gone.map(|machine| machine.place.host.clone()).collect();
     let mut notes = vec![format!(
-        "the restored cluster serves already, with the id {:x}: no data are touched any more",
+        "the restored cluster (id {:x}) is already running, so its data is not touched again",
         intent.cluster_id()
     )];
     notes.extend(
         left.iter()
-            .map(|host| format!("the member that was restored on {host} is gone since, and {host} is left as it is; if nothing serves there: \
-             kopsrun replace-node {host}")),
+            .map(|host| format!("{host} no longer has the restored member and is left unchanged; if it has no working member: \
+                kopsrun replace-node {host}")),
     );
     RestorePlan {
         intent: intent.clone(),
@@ -104,21 +104,21 @@ fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
 }
 
 /// How an etcd makes room that isn't worth keeping.
-const STOP: &str = "stop it (systemctl stop etcd; a static pod: move /etc/kubernetes/manifests/etcd.yaml to \
-     /etc/kubernetes/kopsrun-restore/), then run this again; its data are moved aside like the others'";
+const STOP: &str = "stop it (systemctl stop etcd; static pod: move /etc/kubernetes/manifests/etcd.yaml to \
+    /etc/kubernetes/kopsrun-restore/), then run this command again. Its data will be moved aside, as on the other hosts";
 
 fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     if let Some(now) = &facts.quorum {
         let failure = StepFailure::new(format!(
-            "the cluster has its quorum: {} of {} voters are healthy. A restore would throw away everything written since the backup",
+            "etcd has quorum: {} of {} voters are healthy. A restore would lose everything written since the backup",
             now.healthy, now.voters
         ));
         if now.voters < facts.machines.len() && Some(now.cluster_id) != facts.set_cluster {
             return Err(StepFailure::new(format!(
-                "an etcd serves that isn't the cluster of the backup: {} of {} voters, with the id {:x}",
+                "the running etcd is not the cluster that was backed up: {} of {} voters are healthy, cluster id {:x}",
                 now.healthy, now.voters, now.cluster_id
             ))
-            .hint("a member whose disk was lost may have begun a cluster of its own; see kopsrun etcd status")
+            .hint("a member that lost its disk may have started a new cluster; check: kopsrun etcd status")
             .hint(STOP));
         }
         // A revision never falls while the data stay.
@@ -127,22 +127,22 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             && facts.foreign.is_none()
         {
             return Err(StepFailure::new(format!(
-                "the etcd that serves has begun anew, empty or from older data: it has {keys} keys at revision {revision}, {} has \
-                 {} at {}",
+                "the running etcd has restarted empty or from older data: it has {keys} keys at revision {revision}, but {} has \
+                 {} keys at revision {}",
                 facts.set, facts.set_keys, facts.set_revision
             ))
-            .hint("when it is in use, a restore would throw away what was written to it; see kopsrun etcd status")
+            .hint("if this etcd is in use, a restore would lose everything written to it; check: kopsrun etcd status")
             .hint(format!(
-                "when its disk was lost, and it began empty: {STOP}"
+                "if it lost its disk and started empty: {STOP}"
             )));
         }
         return Err(match now.unwell.as_slice() {
             [] => {
-                failure.hint("there is nothing to restore; kopsrun etcd status shows the members")
+                failure.hint("there is nothing to restore; to see the members: kopsrun etcd status")
             }
             unwell => unwell.iter().fold(failure, |f, member| {
                 f.hint(format!(
-                    "replace what is broken instead ({member}): kopsrun replace-node NODE"
+                    "replace the unhealthy member {member} instead: kopsrun replace-node NODE"
                 ))
             }),
         });
@@ -158,20 +158,21 @@ fn check_cluster_identity(
 ) -> Result<(), StepFailure> {
     if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
         return Err(
-            StepFailure::new(format!("{} is of another cluster: {why}", facts.set))
-                .hint("if you know that it has to be this one: --other-cluster (certificates of the set then replace none that are there)"),
+            StepFailure::new(format!("{} is from another cluster: {why}", facts.set)).hint(
+                "to restore it anyway (existing certificates are not replaced): --other-cluster",
+            ),
         );
     }
     if !facts.verified && !overrides.unverified {
         return Err(StepFailure::new(format!(
-            "{} is not verified: nobody knows whether etcd starts from it",
+            "{} is not verified: etcd may fail to start from it",
             facts.set
         ))
         .hint(format!(
-            "prove it first: kopsrun backup drill {}",
+            "verify it first: kopsrun backup drill {}",
             facts.set
         ))
-        .hint("or take the risk: --unverified"));
+        .hint("or accept the risk: --unverified"));
     }
     Ok(())
 }
@@ -184,11 +185,11 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         .find(|(host, _)| !overrides.fenced.contains(host));
     if let Some((host, why)) = closed {
         return Err(StepFailure::new(format!(
-            "{host} can't be reached, and its etcd may still run: {why}"
+            "{host} is unreachable, and its etcd may still be running: {why}"
         ))
         .hint("two clusters at the same addresses would destroy each other's data")
         .hint(format!(
-            "bring it back; or cut its power for certain, then: --fenced {host}"
+            "bring it back, or power it off and confirm that: --fenced {host}"
         )));
     }
     let stranger = facts
@@ -197,10 +198,10 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         .find(|member| !overrides.fenced.contains(member));
     if let Some(member) = stranger {
         return Err(StepFailure::new(format!(
-            "the member {member} of the backed-up cluster is on no host of the inventory, and may still run"
+            "etcd member {member} of the backed-up cluster is on no host of the inventory, and may still be running"
         ))
         .hint(format!(
-            "add its host to the group; or, when it is off for certain: --fenced {member}"
+            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
         )));
     }
     match facts.machines.is_empty() {
@@ -224,13 +225,13 @@ pub(super) fn machines(
         match machine.version {
             None => {
                 return Err(StepFailure::new(format!(
-                    "{host} has no etcd with etcdutl (before 3.6: or etcdctl), and no other host gives one"
+                    "{host} has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them"
                 ))
-                .hint("name a directory of this machine that holds them: --programs DIR"));
+                .hint("give a directory on the controller with these binaries: --programs DIR"));
             }
             Some(version) if !fits(version) => {
                 return Err(StepFailure::new(format!(
-                    "{host} has etcd {version}, which doesn't start from data of {}",
+                    "{host} has etcd {version}, which can't start from data written by etcd {}",
                     of.map_or_else(String::new, |v| v.to_string())
                 )));
             }
@@ -240,7 +241,7 @@ pub(super) fn machines(
         let needed = size * 2 + (64 << 20);
         if machine.free.is_some_and(|free| free < needed) {
             return Err(StepFailure::new(format!(
-                "{host} has {} MiB free where the data go, and needs {}",
+                "{host} has {} MiB free for the etcd data directory, but needs {} MiB",
                 machine.free.unwrap_or_default() >> 20,
                 needed >> 20
             )));
@@ -287,41 +288,41 @@ fn notes(
     let lost = facts.seen_revision - facts.set_revision;
     let mut notes = vec![match lost {
         lost if lost > 0 => format!(
-            "LOST: {lost} changes, from revision {} of the set to {}, {}",
+            "LOST: {lost} changes, from revision {} in the backup to revision {} ({})",
             facts.set_revision, facts.seen_revision, facts.seen_where
         ),
         _ => format!(
-            "nothing is known to be lost: revision {} of the set is the last that was seen, {}",
+            "no known data loss: the backup has the latest known revision, {} ({})",
             facts.set_revision, facts.seen_where
         ),
     }];
     notes.push(match intent.bump {
-        Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that whoever watches starts anew"),
+        Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that watchers resync"),
         None => format!(
-            "etcd's tools there can't raise the revision (3.5.13 and later can), so it is raised to {} by writing, \
-             before the control plane starts; whoever connects to etcd before that may see the past",
+            "the etcd tools on the hosts are older than 3.5.13, so the revision is raised to {} by dummy writes \
+             before the control plane starts. Clients that connect earlier may see stale data",
             intent.revision
         ),
     });
     let members = intent.members.len();
     notes.push(format!(
-        "the new cluster has {members} members, {} needed; its id will be {:x}",
+        "the new cluster will have {members} members, a quorum of {} and the id {:x}",
         quorum(members),
         intent.cluster_id()
     ));
     if members.is_multiple_of(2) {
         notes.push(format!(
-            "{members} members bear no more than {} would",
+            "{members} members tolerate no more failures than {}",
             members - 1
         ));
     }
     for host in &overrides.fenced {
         notes.push(format!(
-            "{host} is left out, because you said that it is off; it must stay off until its data are gone"
+            "{host} is left out (--fenced): keep it powered off until its etcd data is erased"
         ));
     }
     notes.push(
-        "data that are there are moved aside and stay until kopsrun restore commit".to_owned(),
+        "existing data is moved aside and kept until you run kopsrun restore commit".to_owned(),
     );
     notes
 }

@@ -117,14 +117,14 @@ fn with_a_quorum_nothing_is_restored() {
     refused(
         &facts,
         &all,
-        &["has its quorum: 2 of 3", "etcd3", "kopsrun replace-node"],
+        &["has quorum: 2 of 3", "etcd3", "kopsrun replace-node"],
     );
     // kubeadm's first member, empty, begins a cluster of its own.
     facts.quorum = serves(8, 1, 1);
     refused(
         &facts,
         &all,
-        &["isn't the cluster of the backup", "stop it"],
+        &["is not the cluster that was backed up", "stop it"],
     );
     // Unless it is the one that an earlier try has started.
     let begun = decide(&facts, "before");
@@ -135,7 +135,7 @@ fn with_a_quorum_nothing_is_restored() {
     assert_eq!(going_on.intent, begun);
     // For other members it would be another cluster.
     facts.machines.pop();
-    refused(&facts, &all, &["has its quorum"]);
+    refused(&facts, &all, &["has quorum"]);
 }
 
 /// With the same address and the same settings it has the same ids as before.
@@ -156,9 +156,9 @@ fn a_single_member_that_came_back_empty_is_told_from_a_healthy_one() {
         &facts,
         &RestoreOverrides::default(),
         &[
-            "begun anew",
+            "restarted empty or from older data",
             "3 keys at revision 5",
-            "40 at 100",
+            "40 keys at revision 100",
             "systemctl stop etcd",
         ],
     );
@@ -250,8 +250,8 @@ fn what_would_do_harm_is_refused() {
         &unreachable,
         &overrides,
         &[
-            "c can't be reached",
-            "may still run: no route",
+            "c is unreachable",
+            "may still be running: no route",
             "--fenced c",
         ],
     );

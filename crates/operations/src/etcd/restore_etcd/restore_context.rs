@@ -214,15 +214,13 @@ impl RestoreContext {
                 running.manifests.retain(|part| part != "etcd");
             }
             if running.etcd {
-                return Ok(Some(format!("etcd runs on {name}")));
+                return Ok(Some(format!("etcd is running on {name}")));
             }
             if let Some(part) = running.control_plane.first() {
-                return Ok(Some(format!("{part} runs on {name}")));
+                return Ok(Some(format!("{part} is running on {name}")));
             }
             if let Some(part) = running.manifests.first() {
-                return Ok(Some(format!(
-                    "the kubelet of {name} has the manifest of {part}"
-                )));
+                return Ok(Some(format!("the {part} manifest is active on {name}")));
             }
         }
         let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;
@@ -230,7 +228,7 @@ impl RestoreContext {
             .into_iter()
             .flatten()
             .next()
-            .map(|url| format!("somebody answers at {url}")))
+            .map(|url| format!("a process is listening at {url}")))
     }
 
     /// Where a person looks when etcd doesn't start or end.
@@ -241,7 +239,9 @@ impl RestoreContext {
 
     pub(super) async fn must_be_stopped(&self) -> Result<(), StepFailure> {
         match self.still_running().await? {
-            Some(who) => Err(StepFailure::new(format!("{who}, which was stopped before"))),
+            Some(who) => Err(StepFailure::new(format!(
+                "{who}, although it was stopped earlier"
+            ))),
             None => Ok(()),
         }
     }

@@ -28,12 +28,12 @@ impl RestoreContext {
         for host in self.members() {
             let id = self.intent.member_id(host.place());
             if !view.by_id(id).is_some_and(MemberSeen::healthy) {
-                return Some(format!("{} doesn't serve yet", host.remote.name));
+                return Some(format!("{} is not healthy yet", host.remote.name));
             }
         }
         match (view.stale, view.leader) {
             (false, Some(_)) => None,
-            _ => Some("the members agree on no leader yet".to_owned()),
+            _ => Some("the members don't agree on a leader yet".to_owned()),
         }
     }
 }

@@ -25,19 +25,19 @@ pub(super) async fn hosts_with_data(
             Ok(remote) => remote,
             Err(why) => {
                 notes.push(format!(
-                    "{name} can't be reached, and is left out: {}",
+                    "{name} is unreachable and is left out: {}",
                     StepFailure::from(why).message
                 ));
                 continue;
             }
         };
         let Some(host) = stored_data::member_host(&remote).await? else {
-            notes.push(format!("{name} has no settings of etcd, and is left out"));
+            notes.push(format!("{name} has no etcd settings and is left out"));
             continue;
         };
         if stored_data::has_moved(site, &remote, &host.settings).await {
             notes.push(format!(
-                "{name} has another address than its member, and is left out"
+                "{name} no longer has the address of its etcd member and is left out"
             ));
             continue;
         }
@@ -45,7 +45,7 @@ pub(super) async fn hosts_with_data(
             Some(DataDirState::Of(_)) if !host.machine.can_run => return Err(no_kubelet(name)),
             Some(DataDirState::Of(identity)) => hosts.push((host, identity)),
             _ => notes.push(format!(
-                "{name} has no data of etcd: it would begin a cluster of its own, and is left out"
+                "{name} has no etcd data and is left out, because it would start a new cluster"
             )),
         }
     }
@@ -70,7 +70,7 @@ pub(super) async fn hosts_with_data(
             let is_removed = known.was_removed(identity.member);
             notes.extend(is_removed.then(|| {
                 format!(
-                    "{} has the data of a removed member, and is left out",
+                    "{} has the data of a removed member and is left out",
                     host.remote.name
                 )
             }));
@@ -99,9 +99,9 @@ fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
         return Ok(());
     };
     Err(StepFailure::new(format!(
-        "the data of {a} are of the cluster {ours:x}, those of {b} of {theirs:x}: they never form one"
+        "{a} has data of etcd cluster {ours:x}, but {b} has data of cluster {theirs:x}: they can't form one cluster"
     ))
-    .hint("say whose count: kopsrun etcd recover --from NODE"))
+    .hint("choose the host whose data to keep: kopsrun etcd recover --from NODE"))
 }
 
 fn check_majority(
@@ -112,10 +112,10 @@ fn check_majority(
     match there >= quorum(all) {
         true => Ok(()),
         false => Err(StepFailure::new(format!(
-            "{there} of {all} voters have their data and can be reached; {} are needed",
+            "only {there} of {all} voters are reachable and have their data; {} are needed for quorum",
             quorum(all)
         ))
-        .hint("bring the others back; or, when they are lost: kopsrun recover")),
+        .hint("bring the other members back, or if they are lost: kopsrun recover")),
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
         assert!(check_one_cluster(&[("node1", 7), ("node2", 7)]).is_ok());
         let two = check_one_cluster(&[("node1", 7), ("node2", 8), ("node3", 7)])
             .expect_err("two clusters");
-        assert!(two.message.contains("never form one"));
+        assert!(two.message.contains("can't form one cluster"));
     }
 
     #[test]

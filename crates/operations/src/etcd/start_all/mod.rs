@@ -46,12 +46,12 @@ pub async fn run(
     notes.extend(
         unreached
             .iter()
-            .map(|name| format!("the control-plane node {name} can't be reached, and is left out")),
+            .map(|name| format!("control-plane node {name} is unreachable and is left out")),
     );
     let names: Vec<String> = hosts.iter().map(|host| host.remote.name.clone()).collect();
     notes.insert(
         0,
-        format!("data of one cluster are on {}", names.join(", ")),
+        format!("hosts with this cluster's etcd data: {}", names.join(", ")),
     );
     let work = Arc::new(ColdstartContext {
         site: site.clone(),
@@ -61,7 +61,7 @@ pub async fn run(
         stop: stop.clone(),
     });
     let part = PlanPart::new(notes, steps::steps(&work));
-    let title = "Start all members of etcd together".to_owned();
+    let title = "Start all etcd members together".to_owned();
     let manner = RunManner {
         plan_only: options.plan_only,
         yes: options.yes,
@@ -75,7 +75,7 @@ pub async fn run(
         run,
         ended,
         (done, Vec::new()),
-        "no data were changed",
+        "no data was changed",
     ))
 }
 
@@ -110,13 +110,13 @@ impl ColdstartContext {
         for seen in view.members.iter().filter(|seen| !seen.healthy()) {
             self.run.emit(RunEvent::Note {
                 level: MessageLevel::Warning,
-                text: format!("{} doesn't serve", seen.member.label()),
+                text: format!("{} is not healthy", seen.member.label()),
                 host: None,
             });
         }
         let voters = view.voters();
         Some(format!(
-            "{} of {} voters serve, {} more may fail",
+            "{} of {} voters are healthy, {} more may fail",
             voters.healthy,
             voters.total,
             voters.tolerance()

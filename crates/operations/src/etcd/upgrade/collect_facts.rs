@@ -61,7 +61,7 @@ pub(super) async fn members(
         .find(|seen| !members.iter().any(|member| member.id == seen.member.id))
     {
         return Err(StepFailure::new(format!(
-            "the member {} is on no host of the group etcd that can be entered",
+            "etcd member {} is on no reachable host of the group 'etcd'",
             seen.member.label()
         ))
         .hint("see why: kopsrun doctor"));
@@ -94,7 +94,7 @@ pub(super) async fn releases(
             .filter(|_| dir.join("etcdutl").is_file() && dir.join("etcdctl").is_file());
         let found = found.ok_or_else(|| {
             StepFailure::new(format!(
-                "{} has no etcd, etcdctl and etcdutl that run on this machine",
+                "{} must contain etcd, etcdctl and etcdutl binaries that run on the controller",
                 dir.display()
             ))
         })?;
@@ -107,7 +107,7 @@ pub(super) async fn releases(
             .filter(|_| !image.contains(char::is_whitespace));
         let version = version.ok_or_else(|| {
             StepFailure::new(format!(
-                "'{image}' doesn't end in a version, as registry.k8s.io/etcd:3.6.5-0 does"
+                "image '{image}' has no version tag (example: registry.k8s.io/etcd:3.6.5-0)"
             ))
         })?;
         all.entry(version).or_default().image = Some(image.clone());
@@ -135,16 +135,18 @@ pub(super) fn route(
             .filter(|own| own > route.last().unwrap_or(&oldest))
         {
             return Err(
-                StepFailure::new(format!("{name} runs etcd {newer} already"))
-                    .hint("name that version, or take it back: kopsrun etcd upgrade --back"),
+                StepFailure::new(format!("{name} already runs the newer etcd {newer}"))
+                    .hint("upgrade to that version, or roll back: kopsrun etcd upgrade --back"),
             );
         }
         if member.running.is_some() || installed.is_some() && installed.as_ref() == route.first() {
             continue;
         }
         if installed != Some(oldest) || !work.releases.contains_key(&oldest) {
-            return Err(StepFailure::new(format!("the member on {name} is down"))
-                .hint("bring it back first: kopsrun recover"));
+            return Err(
+                StepFailure::new(format!("the etcd member on {name} is down"))
+                    .hint("bring it back first: kopsrun recover"),
+            );
         }
         route.insert(0, oldest);
     }
@@ -166,7 +168,7 @@ pub(super) async fn check_hosts(
             let stored = stored_members::read(work, member).await?.differences;
             changes.extend((!stored.is_empty()).then(|| {
                 format!(
-                    "in the database of {name}, {}: that is repaired, and checked before 3.6",
+                    "in the database of {name}, {}: this will be repaired and checked before the upgrade to 3.6",
                     stored.join(", ")
                 )
             }));
@@ -174,7 +176,7 @@ pub(super) async fn check_hosts(
                 V2Data::Absent => {}
                 V2Data::Present => problems.push(format!("{name} has v2 data; {}", v2_data::ADVICE)),
                 V2Data::InLog => drop(changes.insert(format!(
-                    "{name} has v2 writes in its log: 3.6 may refuse them. It is checked again before, if an etcdutl of 3.5.32 or newer is there by then"
+                    "{name} has v2 writes in its log, which etcd 3.6 may refuse. They are checked again before that upgrade, if the host has etcdutl 3.5.32 or newer by then"
                 ))),
             }
         }
@@ -186,7 +188,7 @@ pub(super) async fn check_hosts(
                 changes.extend(made);
             }
             Err(why) => problems.push(format!(
-                "{name}: {why}: move its clients to v3, then remove it from {file}"
+                "{name}: {why}: move the clients to the v3 API, then remove the setting from {file}"
             )),
         }
         if !host.service.pod {
@@ -196,12 +198,12 @@ pub(super) async fn check_hosts(
                 .script(&format!("p={}; {FOREIGN}", quote(&host.program)))
                 .await?;
             problems.extend(foreign.lines().map(|why| {
-                format!("{name}: {why}: let etcd.service start a copy of etcd in /usr/local/bin")
+                format!("{name}: {why}: copy the etcd binary to /usr/local/bin and make etcd.service start that copy")
             }));
         }
         problems.extend(
             settings::find_removed(&untranslated, goal.minor)
-                .map(|flag| format!("{name}: {flag} is gone, and is set where kopsrun can't translate it: make it a line of its own in {file}")),
+                .map(|flag| format!("{name}: the new etcd no longer supports {flag}, and kopsrun can't convert it where it is set: move it to its own line in {file}")),
         );
     }
     problems.extend(check_kubeadm(work, *goal).await?);
@@ -213,10 +215,10 @@ pub(super) async fn check_hosts(
     }
     let mut notes = Vec::from_iter(changes);
     notes.extend((work.members.len() < 3).then(|| {
-        "with fewer than three members, etcd doesn't serve while one restarts".to_owned()
+        "with fewer than three members, etcd is unavailable while a member restarts".to_owned()
     }));
     notes.push(
-        "until the last member has a release, there is a way back: kopsrun etcd upgrade --back"
+        "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back"
             .to_owned(),
     );
     Ok(notes)
@@ -255,7 +257,7 @@ async fn check_kubeadm(
         .flat_map(|line| line.split([' ', ':']))
         .find(|word| settings::is_removed(word, goal.minor));
     Ok(removed.map(|flag| {
-        format!("{flag} is gone: change etcd's extraArgs in the ConfigMap kubeadm-config")
+        format!("the new etcd no longer supports {flag}: change etcd's extraArgs in the ConfigMap kubeadm-config")
     }))
 }
 
@@ -266,7 +268,10 @@ pub(super) async fn read_settings(host: &RestoreHost) -> Result<(String, FileRig
         .await?
         .remove(path)
         .ok_or_else(|| {
-            StepFailure::new(format!("{}: {path} is no regular file", host.remote.name))
+            StepFailure::new(format!(
+                "{}: {path} is not a regular file",
+                host.remote.name
+            ))
         })?;
     Ok((
         String::from_utf8_lossy(file.bytes.expose()).into_owned(),

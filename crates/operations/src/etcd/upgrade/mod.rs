@@ -144,8 +144,8 @@ pub(crate) async fn plan_to_newest(
 ) -> Result<EtcdUpgradePart, StepFailure> {
     let work = EtcdUpgrade::read(site, options, run, stop).await?;
     let newest = work.releases.keys().max().ok_or_else(|| {
-        StepFailure::new("no release of etcd that was named fits all members")
-            .hint("members that are services need --programs DIR, static pods --image IMAGE")
+        StepFailure::new("none of the given etcd releases can be installed on all members")
+            .hint("use --programs DIR for members that are systemd services, and --image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
     let (goal, part) = work.plan_forward(&to).await?;
@@ -193,14 +193,14 @@ pub async fn run(
             work.members.len()
         );
         let next = vec![
-            "take a backup of this version: kopsrun backup create".to_owned(),
-            "if an installer like kubespray manages etcd, give it this version too".to_owned(),
+            "take a backup with this version: kopsrun backup create".to_owned(),
+            "if an installer such as kubespray manages etcd, set this version there too".to_owned(),
         ];
         Ok(driver::report(
             run,
             ended,
             (done, next),
-            "members that were done stay so",
+            "members that were already finished keep their version",
         ))
     };
     driver::with_cluster_lock(site, run, options.plan_only, locked).await

@@ -18,11 +18,13 @@ pub(super) fn route(
         .or_else(|| EtcdVersion::parse(&format!("{to}.0")))
         .filter(|goal| goal.major == from.major)
         .ok_or_else(|| {
-            StepFailure::new(format!("'{to}' is no version of etcd like 3.6 or 3.6.17"))
+            StepFailure::new(format!(
+                "'{to}' is not an etcd version such as 3.6 or 3.6.17"
+            ))
         })?;
     if goal.minor < from.minor || exact.is_some_and(|exact| exact < from) {
         return Err(StepFailure::new(format!(
-            "all members run {from} or newer, and etcd isn't downgraded"
+            "all members run {from} or newer, and kopsrun doesn't downgrade etcd"
         )));
     }
     let (mut route, mut missing) = (Vec::new(), Vec::new());
@@ -65,10 +67,10 @@ pub(super) fn route(
     match missing.is_empty() {
         true => Ok(route),
         false => Err(StepFailure::new(format!(
-            "the way from {from} to {to} needs etcd {}",
+            "the upgrade from {from} to {to} needs etcd {}",
             missing.join(", then ")
         ))
-        .hint("name each: --programs DIR with etcd, etcdctl and etcdutl; for static pods --image registry.k8s.io/etcd:VERSION-0")),
+        .hint("give each release with --programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with --image registry.k8s.io/etcd:VERSION-0")),
     }
 }
 

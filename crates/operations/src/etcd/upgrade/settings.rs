@@ -96,7 +96,9 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
         } else if is_off || flag.starts_with("proxy-") || flag.starts_with("discovery") {
             changes.push(format!("{flag} is removed"));
         } else {
-            return Err(format!("{flag} is on, and etcd 3.6 has no v2 API any more"));
+            return Err(format!(
+                "{flag} is on, but etcd 3.6 no longer has the v2 API"
+            ));
         }
     }
     if let Some((at, line)) = gates_line {

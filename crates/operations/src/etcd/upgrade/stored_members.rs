@@ -25,7 +25,7 @@ pub(super) async fn read(
     let own = live
         .iter()
         .find(|one| one.id == member.id)
-        .ok_or_else(|| failed(&"it is no member any more"))?;
+        .ok_or_else(|| failed(&"the host is no longer an etcd member"))?;
     let scratch = UnpackDirectory::new(&work.site.backups)?;
     let path = scratch.path().join("db");
     let mut file = tokio::fs::File::create(&path)
@@ -48,9 +48,10 @@ pub(super) async fn read(
     let mut differences = Vec::new();
     for one in &live {
         match listed.remove(&one.id) {
-            None => differences.push(format!("{} is known to the v2 store only", one.label())),
+            None => differences.push(format!("{} exists only in the v2 store", one.label())),
             Some(learner) if learner != one.learner => {
-                differences.push(format!("{} is stored as a learner", one.label()));
+                let role = if learner { "learner" } else { "voter" };
+                differences.push(format!("{} is stored as a {role}", one.label()));
             }
             Some(_) => {}
         }

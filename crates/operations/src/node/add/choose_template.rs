@@ -44,7 +44,7 @@ pub(super) async fn choose_template(
         };
         // Its kubelet may be silent only because it asks the API server that has died.
         if !(is_ready(node) || plane && node::api::answers(site, host).await) {
-            closed.push(format!("{host}: its kubelet isn't ready"));
+            closed.push(format!("{host}: the node is NotReady"));
             continue;
         }
         let who = node_names::of_node(node);
@@ -54,7 +54,7 @@ pub(super) async fn choose_template(
                 && remote.script("uname -m").await? != *wanted
             {
                 return Err(StepFailure::new(format!(
-                    "its programs don't run on {wanted}"
+                    "its binaries don't run on {wanted}"
                 )));
             }
             TemplateNode::read(remote, who, plane).await
@@ -78,9 +78,9 @@ pub(super) async fn choose_template(
         let (peer, node) = read.swap_remove(choice.index);
         return Ok((peer, node, note));
     }
-    let kind = if plane { "control plane" } else { "node" };
+    let kind = if plane { "control-plane node" } else { "node" };
     let failure = StepFailure::new(format!(
-        "no healthy {kind} can be read, as which the new one would be made"
+        "no healthy {kind} is available as a template for the new node"
     ));
     Err(closed.into_iter().fold(failure, StepFailure::hint))
 }
@@ -103,7 +103,7 @@ async fn copied_architecture(
         0 | 1 => Ok(all.pop_first()),
         _ => Err(
             StepFailure::new("the new machines have different processor architectures")
-                .hint("add those of one architecture at a time"),
+                .hint("add the machines of one architecture at a time"),
         ),
     }
 }
@@ -120,17 +120,17 @@ fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -
     let mut notes = Vec::new();
     if read.len() > 1 && !choice.programs.is_empty() {
         notes.push(format!(
-            "only {name} has them like this, so make sure that nobody has tampered with it: {}",
+            "make sure that nobody has tampered with {name}, because these differ from the other nodes that were compared: {}",
             choice.programs.join(", ")
         ));
     }
     match &choice.settings {
         None => notes.push(format!(
-            "{name} is the only node of its kind: its settings are copied without a comparison"
+            "{name} is the only node with its role: its settings are copied without a comparison"
         )),
         Some((_, paths)) if paths.is_empty() => {}
         Some((other, paths)) => notes.push(format!(
-            "{name} has other settings than {}: {}",
+            "the settings of {name} differ from those of {}: {}",
             name_of(*other),
             Vec::from_iter(paths.clone()).join(", ")
         )),

@@ -52,7 +52,7 @@ impl NodeSoftware<'_> {
         let mut alone: Vec<String> = alone.map(|program| program.path.to_string()).collect();
         let authority = self.authority();
         if !others.iter().any(|other| other.authority() == authority) {
-            alone.push("the authority that its kubelet trusts".to_owned());
+            alone.push("the CA that its kubelet trusts".to_owned());
         }
         alone
     }
@@ -229,7 +229,7 @@ mod tests {
         assert!(alone(&good, &[&also, &bad]).is_empty());
         assert_eq!(
             alone(&bad, &[&good, &also]),
-            ["/usr/bin/kubelet", "the authority that its kubelet trusts"]
+            ["/usr/bin/kubelet", "the CA that its kubelet trusts"]
         );
         assert_eq!(alone(&good, &[]).len(), 2);
     }

@@ -119,8 +119,11 @@ async fn make(
         .ok()
         .filter(|key| !key.is_empty());
     let public = public.ok_or_else(|| {
-        StepFailure::new(format!("{}: no key could be made", remote.name))
-            .hint("install openssl there")
+        StepFailure::new(format!(
+            "{}: a private key could not be generated",
+            remote.name
+        ))
+        .hint("install openssl on that host")
     })?;
     let rename = |text: &str| adoption.name(text);
     let now = Timestamp::now();

@@ -79,27 +79,27 @@ impl NewMachineInspection {
             .find(|other| machine_id(other) == Some(&self.id) && node::name(other) != node);
         if let Some(twin) = twin {
             problems.push(format!(
-                "it has the machine id of {}: a copy of its disk? rm /etc/machine-id; systemd-machine-id-setup; reboot",
+                "it has the same machine ID as {} (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot",
                 node::name(twin)
             ));
         }
         if !self.systemd {
-            problems.push("systemd doesn't run there, which starts kubelets".to_owned());
+            problems.push("systemd is not running, but the kubelet needs it".to_owned());
         }
         if self.skew > clock::LIMIT.as_secs() {
             problems.push(format!(
-                "its clock is {} s away from the one here: turn on time synchronisation",
+                "its clock differs from the controller's by {} s: turn on time synchronisation",
                 self.skew
             ));
         }
         if self.free < ROOM {
             problems.push(format!(
-                "/var has {} MiB left; images need more than {ROOM}",
+                "/var has only {} MiB free; images need more than {ROOM} MiB",
                 self.free
             ));
         }
         if self.swap && !peer_swaps {
-            problems.push("swap is on, with which a kubelet doesn't start: swapoff -a, and take it out of /etc/fstab".to_owned());
+            problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
         }
         problems
     }
@@ -109,7 +109,7 @@ impl NewMachineInspection {
 pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
     let uri: http::Uri = server
         .parse()
-        .map_err(|_| format!("'{server}' is no URL"))?;
+        .map_err(|_| format!("'{server}' is not a URL"))?;
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     // A balancer of the node's own, which isn't there yet.
     if api_route::is_local(server) {
@@ -118,11 +118,9 @@ pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(
     let dialled = remote.connect_port(host, uri.port_u16().unwrap_or(443));
     match tokio::time::timeout(CONNECT, dialled).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(why)) => Err(format!(
-            "it doesn't get to the API server at {server}: {why}"
-        )),
+        Ok(Err(why)) => Err(format!("it can't reach the API server at {server}: {why}")),
         Err(_) => Err(format!(
-            "it doesn't get to the API server at {server}: a firewall?"
+            "it can't reach the API server at {server}: timed out (check the firewall)"
         )),
     }
 }
@@ -148,7 +146,7 @@ mod tests {
         .expect("a node");
         let told = look.problems("node7", std::slice::from_ref(&twin), false);
         assert_eq!(told.len(), 4, "{told:?}");
-        assert!(told[0].contains("machine id of node4"));
+        assert!(told[0].contains("same machine ID as node4"));
         assert_eq!(look.problems("node4", &[twin], true).len(), 2);
     }
 }

@@ -134,7 +134,7 @@ impl JoinContext {
         };
         let mut cluster = KubeconfigCluster::read(text, read).ok_or_else(|| {
             StepFailure::new(format!(
-                "{}: {} names no server or no authority",
+                "{}: {} has no server or no CA certificate",
                 self.peer.remote.name, self.peer.kubeconfig_path
             ))
         })?;
@@ -161,8 +161,8 @@ impl JoinContext {
                 )
             })
             .ok_or_else(|| {
-                StepFailure::new("the address of no control plane is known")
-                    .hint("set `ip` of its hosts in the inventory")
+                StepFailure::new("the IP address of the control-plane node is unknown")
+                    .hint("set `ip` for the control-plane hosts in the inventory")
             })
     }
 }

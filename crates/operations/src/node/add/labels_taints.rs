@@ -126,7 +126,7 @@ impl NodeMarks {
     }
 
     pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
-        let gone = || StepFailure::new(format!("the node {name} has gone"));
+        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let Some(lacks) = self.missing_on(&node) else {
             return Ok(());

@@ -46,8 +46,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "add-node";
-const CHOICES: &str =
-    "there are kubeadm, binaries and kubespray, and the absolute path of a playbook of your own";
+const CHOICES: &str = "use kubeadm, binaries, kubespray, or the absolute path of your own playbook";
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,8 +87,8 @@ pub async fn run(
         let names = options.nodes.join(", ");
         let title = format!("Add {names}");
         let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-        let done = (format!("{names}: ready, and takes pods"), Vec::new());
-        let undone = "the cluster is as it was";
+        let done = (format!("{names}: Ready and schedulable"), Vec::new());
+        let undone = "the changes were rolled back";
         Ok(driver::report(run, ended, done, undone))
     };
     driver::with_cluster_lock(site, run, options.plan_only, work).await
@@ -103,9 +102,9 @@ async fn with_member(
 ) -> Result<OperationReport, OperationStop> {
     if options.nodes.len() > 1 {
         return Err(StepFailure::new(format!(
-            "{host} becomes a member of etcd, and members are added one at a time"
+            "{host} will be an etcd member, and members must be added one at a time"
         ))
-        .hint(format!("first: kopsrun add-node {host}"))
+        .hint(format!("add it alone first: kopsrun add-node {host}"))
         .into());
     }
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
@@ -220,7 +219,7 @@ pub(crate) async fn build_steps(
     if let Some(unknown) = hosts.iter().find(|host| !site.inventory.has_host(host)) {
         return Err(
             StepFailure::new(format!("{unknown} is not in the inventory"))
-                .hint("a new node is a host of it first: its address, and the group kube_node"),
+                .hint("add it to the inventory first, with its address and in the group kube_node"),
         );
     }
     let replaced = before.map(|before| &before.node);

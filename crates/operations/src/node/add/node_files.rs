@@ -76,7 +76,7 @@ pub(crate) fn files_to_copy(
             .find(|(authority, _)| issued.signed_by(authority))
             .ok_or_else(|| {
                 format!(
-                    "{path} is made out to {}, and '{}', who signed it, has no key there",
+                    "{path} is issued for {}, but the private key of its CA '{}' is not on that host",
                     adoption.from.name, issued.issuer
                 )
             })?;

@@ -37,7 +37,7 @@ pub(super) async fn of_new_machine(
 ) -> Result<NodeNames, StepFailure> {
     let host = &machine.name;
     let address = node::address(site, host).ok_or_else(|| {
-        StepFailure::new("its address isn't known")
+        StepFailure::new("its IP address is unknown")
             .hint("set `ip` or `ansible_host` in the inventory")
     })?;
     let of_peer = &peer.who.second_address;
@@ -55,7 +55,7 @@ pub(super) async fn of_new_machine(
             .find(|other| is_of_other_family(other, &address))
             .ok_or_else(|| {
                 StepFailure::new(format!(
-                    "the cluster is dual-stack ({} also has {of_peer}), and its second address isn't known",
+                    "the cluster is dual-stack ({} also has {of_peer}), but this host's second address is unknown",
                     peer.who.name
                 ))
                 .hint("set `ip6` in the inventory")
@@ -95,7 +95,7 @@ pub(super) async fn check_hostname(
     let name = &new_node.who.name;
     match of_peer == peer.who.name && own != *name {
         true => Err(StepFailure::new(format!(
-            "its kubelet would call the node {own:?}, by its hostname, and not {name}"
+            "its kubelet would register under the hostname {own:?} instead of {name}"
         ))
         .hint(format!("on the machine: hostnamectl set-hostname {name}"))),
         false => Ok(()),
@@ -118,7 +118,7 @@ async fn hostname(
     match is_plain && !is_taken {
         true => Ok(name),
         false => Err(StepFailure::new(format!(
-            "nodes have their hostnames here, and {name:?} can't be the name of a new one"
+            "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
         ))
         .hint("on the machine: hostnamectl set-hostname NAME")),
     }

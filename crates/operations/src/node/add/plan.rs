@@ -46,9 +46,9 @@ pub(super) fn joins_control_plane(
         .any(|host| planes.contains(host));
     match plane && hosts.len() > 1 {
         true => Err(StepFailure::new(
-            "control planes are added one at a time, and not together with workers",
+            "control-plane nodes must be added one at a time, and not together with worker nodes",
         )
-        .hint("name one host, wait until it serves, then the next")),
+        .hint("add one host, wait until it is Ready, then add the next")),
         false => Ok(plane),
     }
 }
@@ -64,7 +64,9 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
             check_machine(machine, facts)?;
             match names.insert(&machine.name) {
                 true => Ok(()),
-                false => Err(StepFailure::new("another new machine has its hostname")),
+                false => Err(StepFailure::new(
+                    "another new machine has the same hostname",
+                )),
             }
         });
         unfit.extend(
@@ -80,11 +82,11 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
     }
     let how = match facts.provisioner {
         NodeProvisioner::Kubeadm => "joined by kubeadm",
-        NodeProvisioner::Binaries => "its programs and settings",
-        NodeProvisioner::Kubespray(_) => "by kubespray",
-        NodeProvisioner::Own(_) => "by a step file of yours",
+        NodeProvisioner::Binaries => "its binaries and settings are copied",
+        NodeProvisioner::Kubespray(_) => "installed by kubespray",
+        NodeProvisioner::Own(_) => "installed by your playbook",
     };
-    Ok(format!("made as {} is: {how}", facts.template))
+    Ok(format!("template node {}: {how}", facts.template))
 }
 
 fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), StepFailure> {
@@ -93,10 +95,12 @@ fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), Ste
         .look
         .problems(name, facts.nodes, facts.template_swaps);
     if machine.is_of_another_cluster {
-        problems.push("it is a node of another cluster".to_owned());
+        problems.push("it belongs to another cluster".to_owned());
     }
     if machine.name_is_in_use {
-        problems.push(format!("another machine is the node {name}, and is ready"));
+        problems.push(format!(
+            "the node {name} already exists on another machine and is Ready"
+        ));
     }
     let mut problems = problems.into_iter().chain(machine.no_api.clone());
     match problems.next() {
@@ -136,7 +140,10 @@ mod tests {
     #[test]
     fn every_machine_that_isnt_fit_is_named() {
         let fit = plan_for(vec![("a", Ok(machine("a"))), ("b", Ok(machine("b")))]);
-        assert_eq!(fit.expect("a plan"), "made as node4 is: joined by kubeadm");
+        assert_eq!(
+            fit.expect("a plan"),
+            "template node node4: joined by kubeadm"
+        );
         let foreign = MachineFacts {
             is_of_another_cluster: true,
             no_api: Some("a firewall?".to_owned()),
@@ -155,14 +162,14 @@ mod tests {
             ("e", Ok(taken)),
         ])
         .expect_err("refused");
-        assert_eq!(refused.message, "b: it is a node of another cluster");
+        assert_eq!(refused.message, "b: it belongs to another cluster");
         assert_eq!(
             refused.hints,
             [
                 "a firewall?",
-                "c: another new machine has its hostname",
+                "c: another new machine has the same hostname",
                 "d: no connection",
-                "e: another machine is the node e, and is ready"
+                "e: the node e already exists on another machine and is Ready"
             ]
         );
     }

@@ -37,10 +37,10 @@ impl JoinContext {
                     .await;
             Ok(shown
                 .map(drop)
-                .ok_or_else(|| "its kubelet shows no certificate".to_owned()))
+                .ok_or_else(|| "the kubelet has no serving certificate".to_owned()))
         };
         if let Err(why) = poll_until(look, WAIT, &self.stop, StepFailure::new).await {
-            self.run.emit(RunEvent::Note { level: MessageLevel::Warning, text: format!("logs and exec may not work here: {why}; see kubectl get csr, then kubectl certificate approve NAME"), host: Some(host.clone()) });
+            self.run.emit(RunEvent::Note { level: MessageLevel::Warning, text: format!("kubectl logs and exec may fail on this node: {why}; find its request with kubectl get csr, then: kubectl certificate approve NAME"), host: Some(host.clone()) });
         }
     }
 }

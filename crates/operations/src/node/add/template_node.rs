@@ -93,7 +93,7 @@ impl TemplateNode {
         let look = NodeReadings::read(&remote.script(&script(&services)).await?);
         if !look.services.iter().any(|name| name == "kubelet") {
             return Err(StepFailure::new(format!(
-                "no kubelet runs on {}",
+                "the kubelet is not running on {}",
                 remote.name
             )));
         }

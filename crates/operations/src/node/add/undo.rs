@@ -26,7 +26,7 @@ impl JoinContext {
             // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
             told.push(match (is_member || self.plane) && self.peer.etcd_pod {
                 true => format!(
-                    "the kubelet of {host} goes on, which runs its member of etcd (kopsrun remove-node {host} removes both)"
+                    "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
                 ),
                 false => self.leave(new_node, is_member).await?,
             });
@@ -50,14 +50,16 @@ impl JoinContext {
         let node = node.filter(|node| is_on(node, &new_node.id));
         if let Some(node) = &node {
             if !self.is_being_made(node) {
-                return Ok(format!("{name} was in service before, and stays"));
+                return Ok(format!(
+                    "{name} was already in service and stays in the cluster"
+                ));
             }
             if drain::count_remaining_pods(&self.kube, name, &drain::DrainSettings::default())
                 .await?
                 > 0
             {
                 return Ok(format!(
-                    "{name} has pods already, and stays (kopsrun remove-node {host} moves them)"
+                    "{name} already runs pods and stays in the cluster (kopsrun remove-node {host} drains it)"
                 ));
             }
         }
@@ -80,14 +82,12 @@ impl JoinContext {
         }
         let member = match is_member {
             true => {
-                format!(
-                    "; its member of etcd goes on (kopsrun remove-node {host} removes that too)"
-                )
+                format!("; its etcd member keeps running (kopsrun remove-node {host} removes it)")
             }
             false => String::new(),
         };
         Ok(format!(
-            "{name} left again; its settings stay on the machine{member}"
+            "{name} was removed again; its settings stay on the machine{member}"
         ))
     }
 }

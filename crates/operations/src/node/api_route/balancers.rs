@@ -155,16 +155,13 @@ impl UpdateBalancers {
         let (id, title) = match (&self.later, &self.without) {
             (Some(_), Some(host)) => (
                 "balancers-before",
-                format!("Take {host} out of the nodes' balancers"),
+                format!("Remove {host} from the local load balancers"),
             ),
-            _ => (
-                "balancers",
-                "Tell the nodes' balancers where the API servers are".to_owned(),
-            ),
+            _ => ("balancers", "Update the local load balancers".to_owned()),
         };
         StepDefinition::new(id, Self::check_balancers, Self::point)
             .title(title)
-            .sentence("nginx or haproxy on each node, where there is one, one node after the other")
+            .sentence("update the API server list of nginx or haproxy on each node that has one, one node at a time")
             .undo(Self::undo)
             .undo_only_if(|work| !work.follows_member())
             .bind_context(&Arc::new(self))
@@ -183,7 +180,7 @@ impl UpdateBalancers {
             ..self.clone()
         };
         before.point().await?;
-        Ok("they know the API servers of before".to_owned())
+        Ok("previous API server list restored".to_owned())
     }
 
     /// Control planes that there are or were, and the names of those that there are in the end.
@@ -248,7 +245,7 @@ impl UpdateBalancers {
     async fn check_balancers(&self) -> Result<StepCheck, StepFailure> {
         let (behind, _) = self.outdated_balancers().await;
         Ok(match behind.is_empty() {
-            true => StepCheck::Done("those that there are know the API servers".to_owned()),
+            true => StepCheck::Done("no outdated API server list found".to_owned()),
             false => StepCheck::Needed,
         })
     }
@@ -258,9 +255,7 @@ impl UpdateBalancers {
         for why in closed {
             self.run.emit(RunEvent::Note {
                 level: MessageLevel::Warning,
-                text: format!(
-                    "the balancer there may name other API servers than there are: {why}"
-                ),
+                text: format!("a local load balancer can't be checked and may be outdated: {why}"),
                 host: None,
             });
         }
@@ -273,10 +268,10 @@ impl UpdateBalancers {
                 if begin.elapsed() > ANSWERS {
                     put(&remote, &path, &content, content.bytes.expose()).await?;
                     return Err(StepFailure::new(format!(
-                        "{}: no API server answers its kubelet with the new {path}, so the old one is back",
+                        "{}: the kubelet can't reach an API server with the new {path}, so the old file was restored",
                         remote.name
                     ))
-                    .hint("see what the balancer says in its log"));
+                    .hint("check the load balancer's log"));
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -43,8 +43,8 @@ pub(crate) async fn step(
     };
     (!change.outdated_files().await.is_empty()).then(|| {
         StepDefinition::new("keepalived-peers", check, run)
-            .title(format!("Take {} out of keepalived's peers", change.leaving))
-            .sentence("stop keepalived there; then unicast_peer on the other control-plane nodes, one at a time")
+            .title(format!("Remove {} from the keepalived peers", change.leaving))
+            .sentence("stop keepalived on it, then update unicast_peer on the other control-plane nodes, one at a time")
             .bind_context(&Arc::new(change))
     })
 }
@@ -52,7 +52,7 @@ pub(crate) async fn step(
 async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
         change.outdated_files().await.is_empty(),
-        "none names it",
+        "peer lists are up to date",
     ))
 }
 

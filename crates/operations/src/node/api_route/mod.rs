@@ -143,14 +143,16 @@ impl NodeRoute {
             .iter()
             .find(|plane| names_of(site, plane).is_disjoint(&self.targets))
         {
-            return Some(format!("its balancer lacks the API server of {plane}"));
+            return Some(format!(
+                "its load balancer is missing the API server on {plane}"
+            ));
         }
         let gone = self
             .targets
             .iter()
             .find(|address| plane_at(site, address).is_none())?;
         Some(format!(
-            "its balancer names {gone}, which is no control-plane node"
+            "its load balancer lists {gone}, which is not a control-plane node"
         ))
     }
 
@@ -162,12 +164,12 @@ impl NodeRoute {
             .map(|address| plane_at(site, address).unwrap_or_else(|| address.clone()));
         let behind = behind.collect::<Vec<_>>().join(", ");
         Some(match () {
-            () if self.has_balancer => format!("local balancer → {behind}"),
+            () if self.has_balancer => format!("local load balancer → {behind}"),
             () if is_loopback(host) || behind == self.remote.name => {
                 "on the node itself".to_owned()
             }
             () if self.is_external(site) => {
-                format!("{host} (an external balancer or a virtual address)")
+                format!("{host} (external load balancer or virtual IP)")
             }
             () => format!("{host} = {behind}"),
         })
@@ -232,9 +234,9 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
         .filter_map(|route| Some((route.balancer_problem(site, &planes)?, &route.remote.name)))
         .collect();
     lines.extend(
-        problems
-            .iter()
-            .map(|(problem, host)| format!("{host}: {problem}; for all nodes: kopsrun doctor")),
+        problems.iter().map(|(problem, host)| {
+            format!("{host}: {problem}; to check all nodes: kopsrun doctor")
+        }),
     );
     lines
 }
@@ -253,8 +255,8 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
         }
     }
     let line = |(way, hosts): (String, Vec<&str>)| match hosts.len() {
-        ..=3 => format!("API server of {}: {way}", hosts.join(", ")),
-        count => format!("API server of {count} nodes: {way}"),
+        ..=3 => format!("API endpoint of {}: {way}", hosts.join(", ")),
+        count => format!("API endpoint of {count} nodes: {way}"),
     };
     ways.into_iter().map(line).collect()
 }

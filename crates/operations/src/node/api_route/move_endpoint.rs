@@ -170,13 +170,13 @@ pub(crate) async fn build_steps(
                 .cloned()
                 .or_else(|| node::address(site, plane.host))
         });
-        notes.extend(
-            gone.map(|address| format!("kopsrun can't change that balancer: take {address} out of it (a hook can: --before-node)")),
-        );
-        notes.extend(successor.iter().map(|address| {
+        notes.extend(gone.map(|address| {
             format!(
-                "kopsrun can't change that balancer: add {address} to it (a hook can: --after-node)"
+                "remove {address} from the external load balancer yourself, or with --before-node"
             )
+        }));
+        notes.extend(successor.iter().map(|address| {
+            format!("add {address} to the external load balancer yourself, or with --after-node")
         }));
     }
     let Some(plane) = leaving else {
@@ -192,13 +192,13 @@ pub(crate) async fn build_steps(
     }
     if !closed.is_empty() {
         notes.push(format!(
-            "not reached, and may keep the address of {leaving}: {}",
+            "these unreachable hosts may keep using the address of {leaving}: {}",
             closed.join(", ")
         ));
     }
     let step = change.map(|change| {
         let sentence = format!(
-            "kubeconfigs and ConfigMaps that name {leaving} get {}, one node at a time",
+            "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
             change.new
         );
         let work = EndpointMove {
@@ -210,7 +210,7 @@ pub(crate) async fn build_steps(
             stop: stop.clone(),
         };
         StepDefinition::new("api-endpoint", check, run)
-            .title(format!("Move clients off the API server of {leaving}"))
+            .title(format!("Move API clients off {leaving}"))
             .sentence(sentence)
             .bind_context(&Arc::new(work))
     });
@@ -237,7 +237,7 @@ async fn cut_off(
     {
         return Ok(Some(
             StepFailure::new(format!(
-                "nodes may depend on {leaving}, whose IP address the inventory doesn't have"
+                "nodes may depend on {leaving}, but its IP address is not in the inventory"
             ))
             .hint("set `ip` for all control-plane nodes"),
         ));
@@ -257,7 +257,7 @@ async fn cut_off(
         }
         if !old.contains(host) && !route.targets.is_empty() && route.targets.is_subset(&old) {
             return Ok(Some(only.hint(format!(
-                "let {host} resolve to another control-plane node"
+                "make {host} resolve to another control-plane node"
             ))));
         }
     }
@@ -286,10 +286,10 @@ async fn cut_off(
         .find(|name| !read.contains(name));
     Ok(unread.map(|name| {
         StepFailure::new(format!(
-            "{leaving} is the cluster's endpoint, and the kubeconfig of {name} can't be changed from here"
+            "{leaving} is the cluster's API endpoint, and kopsrun can't update the kubeconfig on {name}"
         ))
         .hint(format!(
-            "put {name} into the group kube_node, and make SSH work there"
+            "add {name} to the group kube_node, and make it reachable over SSH"
         ))
     }))
 }
@@ -332,10 +332,10 @@ impl EndpointMove {
             && !is_ready(remote, new, *port).await
         {
             return Err(StepFailure::new(format!(
-                "{} doesn't reach the API server at {new}, port {port}; its kubeconfigs are unchanged",
+                "{} can't reach the API server at {new}, port {port}; its kubeconfigs are unchanged",
                 remote.name
             ))
-            .hint("open that port for it in the firewall"));
+            .hint("open that port for the node in the firewall"));
         }
         let old: Vec<String> = self
             .change
@@ -358,9 +358,9 @@ impl EndpointMove {
             };
             let late = |_| {
                 StepFailure::new(format!(
-                    "the kubelet of {node} is silent with the API server at {new}"
+                    "the kubelet on {node} sends no heartbeat after the switch to the API server at {new}"
                 ))
-                .hint("see why, on the node: journalctl -u kubelet")
+                .hint("check the log on the node: journalctl -u kubelet")
             };
             poll_until(look, HEARTBEAT, &self.stop, late).await?;
         }
@@ -371,7 +371,7 @@ impl EndpointMove {
 async fn check(work: &EndpointMove) -> Result<StepCheck, StepFailure> {
     Ok(
         match work.stale_map().await?.is_none() && work.stale_nodes().await.is_empty() {
-            true => StepCheck::Done(format!("none that can be read names {}", work.leaving)),
+            true => StepCheck::Done(format!("no reachable client uses {}", work.leaving)),
             false => StepCheck::Needed,
         },
     )

@@ -55,8 +55,8 @@ pub(super) async fn step(
         stop: stop.clone(),
     };
     let step = StepDefinition::new("virtual-address", check, run)
-        .title(format!("Move the virtual address off {leaving}"))
-        .sentence("stop keepalived or kube-vip there, and see that another node takes over")
+        .title(format!("Move the virtual IP off {leaving}"))
+        .sentence("stop keepalived or kube-vip on it, and wait until another node takes over")
         .undo(undo);
     Ok(Some(step.bind_context(&Arc::new(work))))
 }
@@ -72,7 +72,10 @@ async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFail
             return Ok(Err(format!("it still has {address}")));
         }
         if !route.answers().await {
-            return Ok(Err(format!("no API server answers {}", route.remote.name)));
+            return Ok(Err(format!(
+                "{} can't reach an API server",
+                route.remote.name
+            )));
         }
     }
     Ok(Ok(()))
@@ -80,23 +83,29 @@ async fn is_moved(work: &AddressHandOver) -> Result<Result<(), String>, StepFail
 
 async fn check(work: &AddressHandOver) -> Result<StepCheck, StepFailure> {
     let is_done = work.leaving.script(RUNS).await?.is_empty() && is_moved(work).await?.is_ok();
-    Ok(StepCheck::done_if(is_done, "another node has it"))
+    Ok(StepCheck::done_if(
+        is_done,
+        "another node has the virtual IP",
+    ))
 }
 
 async fn run(work: &AddressHandOver) -> Result<(), StepFailure> {
     work.leaving.script(STOP).await?;
     let late = |why| {
         StepFailure::new(format!(
-            "no node takes the virtual address over from {}: {why}",
+            "no node took over the virtual IP from {}: {why}",
             work.leaving.name
         ))
-        .hint("set up keepalived or kube-vip on a control-plane node that stays")
-        .hint("where it runs in another way than as keepalived.service or a static pod kube-vip, stop it by hand")
+        .hint("set up keepalived or kube-vip on another control-plane node")
+        .hint("kopsrun only stops keepalived.service and the kube-vip static pod: stop any other setup by hand")
     };
     poll_until(|| is_moved(work), FAILOVER, &work.stop, late).await
 }
 
 async fn undo(work: &AddressHandOver) -> Result<String, StepFailure> {
     work.leaving.script(START).await?;
-    Ok(format!("{} may carry it again", work.leaving.name))
+    Ok(format!(
+        "{} can hold the virtual IP again",
+        work.leaving.name
+    ))
 }

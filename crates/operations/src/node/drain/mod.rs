@@ -102,20 +102,22 @@ impl PodSurvey {
         if self.refuse.is_empty() {
             return Ok(());
         }
-        let mut failure =
-            StepFailure::new("some pods would lose something that nothing brings back");
+        let mut failure = StepFailure::new("the drain would lose pods or data permanently");
         if !emptydir.is_empty() {
             failure = failure
-                .hint(format!("data in emptyDir volumes: {}", emptydir.join(", ")))
-                .hint("they may be lost: --delete-emptydir-data");
+                .hint(format!(
+                    "these pods have data in emptyDir volumes: {}",
+                    emptydir.join(", ")
+                ))
+                .hint("to accept the loss of that data: --delete-emptydir-data");
         }
         if !unmanaged.is_empty() {
             failure = failure
                 .hint(format!(
-                    "no controller makes them anew: {}",
+                    "these pods have no controller to recreate them: {}",
                     unmanaged.join(", ")
                 ))
-                .hint("they may be lost: --force");
+                .hint("to accept the loss of these pods: --force");
         }
         Err(failure)
     }
@@ -129,7 +131,7 @@ impl PodSurvey {
         full.filter_map(|budget| {
             let pod = self.evict.iter().find(|pod| budget.guards(pod))?;
             Some(format!(
-                "the budget {} of {} allows no eviction now: {} of {} pods are healthy, {} must be",
+                "PodDisruptionBudget {} of {} allows no eviction now: {} of {} pods are healthy, {} required",
                 budget.name(),
                 owner(pod),
                 budget.status.current_healthy,
@@ -197,7 +199,7 @@ pub async fn drain(
                 asked.insert(key, (Instant::now(), why));
             }
         }
-        let text = format!("{} pods to go on {node}", left.len());
+        let text = format!("pods left on {node}: {}", left.len());
         if text != said {
             sink.emit(RunEvent::Progress {
                 step: Some("drain".to_owned()),
@@ -264,7 +266,7 @@ async fn timeout_failure(
 ) -> StepFailure {
     let budgets = kube.budgets().await.unwrap_or_default();
     let mut failure = StepFailure::new(format!(
-        "{node} isn't empty after {} s: {} pods are left",
+        "{node} isn't drained after {} s; pods left: {}",
         limit.as_secs(),
         left.len()
     ));
@@ -277,32 +279,36 @@ async fn timeout_failure(
         let told = match (is_terminating(pod), why) {
             (false, Some(why)) => {
                 forbidden = true;
-                let names = names.join(" and ");
-                format!("the budget {names} of {} forbids it: {why}", owner(pod))
+                let budget = format!("PodDisruptionBudget {}", names.join(" and "));
+                format!(
+                    "{} of {} blocks the eviction: {why}",
+                    budget.trim_end(),
+                    owner(pod)
+                )
             }
-            (false, None) => "it wasn't asked to end yet".to_owned(),
+            (false, None) => "not evicted yet".to_owned(),
             (true, _) if !finalizers.is_empty() => {
                 let finalizers = finalizers.join(", ");
-                format!("whoever has put these finalizers on it hasn't let it go: {finalizers}")
+                format!("waiting for finalizers: {finalizers}")
             }
             (true, _) => {
                 hangs = true;
-                "it was told to end and hasn't".to_owned()
+                "stuck in Terminating".to_owned()
             }
         };
         failure = failure.hint(format!("{}: {told}", label(pod)));
     }
     if forbidden {
         failure = failure
-            .hint("more pods elsewhere (kubectl scale) or a smaller budget lets it through")
-            .hint("if its pods never get ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the budget");
+            .hint("add replicas (kubectl scale), or relax the PodDisruptionBudget")
+            .hint("if the pods never become Ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the PodDisruptionBudget");
     }
     if hangs {
         failure = failure.hint(format!(
-            "its kubelet says what keeps it: journalctl -u kubelet on {node}; a container that can't be killed needs a restart of the machine"
+            "if a container can't be killed, reboot the machine; first check the log on {node}: journalctl -u kubelet"
         ));
     }
-    failure.hint("--drain-timeout gives it more time")
+    failure.hint("to wait longer, raise --drain-timeout")
 }
 
 fn is_terminating(pod: &Pod) -> bool {

@@ -40,7 +40,7 @@ impl FixState {
         match self {
             Self::NotInstalled => "not installed",
             Self::Fixed => "fixed",
-            Self::InChangelog => "named in a changelog",
+            Self::InChangelog => "mentioned in a changelog",
             Self::Unknown => "unknown",
             Self::NoFix => "without a fix",
             Self::Open => "OPEN",
@@ -52,7 +52,7 @@ pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, StepFailure> {
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text)).map_err(|why| {
         StepFailure::new(format!("{}: {why}", file.display()))
-            .hint("--advisory takes what `trivy rootfs --format json /` writes, OVAL results, or one CVE id a line")
+            .hint("--advisory takes the output of `trivy rootfs --format json /`, OVAL results, or one CVE ID per line")
     })
 }
 
@@ -73,14 +73,17 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
                         id: id.to_owned(),
                         package: None,
                     }),
-                    false => Err(format!("line {number} is no CVE id")),
+                    false => Err(format!("line {number} is not a CVE ID")),
                 },
             )
             .collect();
     }
     let report: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let mut findings = Vec::new();
-    for result in report["Results"].as_array().ok_or("it has no Results")? {
+    for result in report["Results"]
+        .as_array()
+        .ok_or("the JSON has no \"Results\" list")?
+    {
         for found in result["Vulnerabilities"].as_array().into_iter().flatten() {
             let [id, name, fixed] = ["VulnerabilityID", "PkgName", "FixedVersion"]
                 .map(|key| found[key].as_str().unwrap_or_default().to_owned());
@@ -155,7 +158,7 @@ mod tests {
         assert_eq!(parse(report), parse("# a list\nCVE-1\n"));
         assert_eq!(
             parse("CVE-1\n\n<oval_results>"),
-            Err("line 3 is no CVE id".to_owned())
+            Err("line 3 is not a CVE ID".to_owned())
         );
     }
 }

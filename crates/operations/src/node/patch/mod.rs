@@ -80,7 +80,7 @@ pub async fn run(
         .iter()
         .find(|name| name.is_empty() || !packages::is_plain(name))
     {
-        return Err(StepFailure::new(format!("'{odd}' is no name of a package")).into());
+        return Err(StepFailure::new(format!("'{odd}' is not a valid package name")).into());
     }
     let findings = options
         .advisory
@@ -118,7 +118,7 @@ pub async fn run(
                 work.roll_out(
                     format!("Patch {count}"),
                     plan(&work, &change, &nodes, targets).await?,
-                    format!("{count} patched, fit for work"),
+                    format!("{count} patched and healthy"),
                 )
                 .await?
             }
@@ -128,7 +128,7 @@ pub async fn run(
             ended
                 .next
                 .push(match change.finish_report(run, &findings).await {
-                    Ok(()) => format!("the report: {}", run.dir().entry(report::FILE).display()),
+                    Ok(()) => format!("patch report: {}", run.dir().entry(report::FILE).display()),
                     Err(why) => why.message,
                 });
         }
@@ -150,7 +150,7 @@ async fn read_hosts(
 ) -> Result<SystemChange, StepFailure> {
     run.emit(RunEvent::Progress {
         step: None,
-        text: "asking the hosts for their updates".to_owned(),
+        text: "checking the hosts for updates".to_owned(),
         done: None,
         total: None,
     });
@@ -161,7 +161,9 @@ async fn read_hosts(
         .filter(|host| is_server(site, host) || node::find(site, nodes, host).is_some());
     let read = hosts.map(async |host| {
         let leave_out = |why: StepFailure| {
-            why.hint(format!("repair it, or leave it out: --limit 'all:!{host}'"))
+            why.hint(format!(
+                "repair the host, or exclude it: --limit 'all:!{host}'"
+            ))
         };
         let packages = HostPackages::open(site, host, options)
             .await
@@ -175,7 +177,7 @@ async fn read_hosts(
     let hosts: BTreeMap<_, _> = join_all(read).await.into_iter().collect::<Result<_, _>>()?;
     if hosts.is_empty() {
         return Err(StepFailure::new(
-            "none of these hosts belongs to the cluster",
+            "none of the selected hosts belongs to the cluster",
         ));
     }
     if let Some(name) = options
@@ -184,7 +186,7 @@ async fn read_hosts(
         .find(|name| !hosts.values().any(|(_, state)| state.has.contains(name)))
     {
         return Err(StepFailure::new(format!(
-            "the package {name} is installed on none of these hosts"
+            "the package {name} is not installed on any selected host"
         )));
     }
     let mut report = report::find_unfinished_report(site, run).unwrap_or_default();
@@ -247,7 +249,7 @@ async fn plan(
         .map(|update| update.name.as_str())
         .collect();
     notes.push(format!(
-        "{} packages: {}",
+        "packages to update ({}): {}",
         updates.len(),
         Vec::from_iter(updates).join(" ")
     ));
@@ -261,13 +263,13 @@ async fn plan(
     if !servers.is_empty() {
         if let Some(limit) = options.backup_age {
             notes.push(format!(
-                "the backup {} is fresh and proven",
+                "the backup {} is recent and verified",
                 recent_backup::require_recent_backup(site, limit).await?
             ));
         }
         let view = status::etcd(site).await?.view;
         if view.voters().total == 1 || node::planes(site).len() == 1 {
-            notes.push("there is one control-plane node or etcd member: the API doesn't answer while it reboots".to_owned());
+            notes.push("the cluster has only one control-plane node or etcd member: the API is down while it reboots".to_owned());
         }
         // What is out of service comes first.
         servers.sort_by_cached_key(|target| {
@@ -306,9 +308,9 @@ async fn plan(
     });
 
     let what = match change.options.reboot {
-        RebootPolicy::IfNeeded => "install, reboot if needed",
-        RebootPolicy::Always => "install, reboot",
-        RebootPolicy::Never => "install, restart services",
+        RebootPolicy::IfNeeded => "install updates, reboot if needed",
+        RebootPolicy::Always => "install updates, reboot",
+        RebootPolicy::Never => "install updates, restart services",
     };
     let mut steps = vec![work.stage_step("the updates")];
     for wave in servers
@@ -337,7 +339,7 @@ fn left_out(change: &SystemChange) -> Option<String> {
         .collect();
     (!kept.is_empty()).then(|| {
         format!(
-            "held back: {} (--packages names exceptions; Kubernetes is for kopsrun upgrade)",
+            "held back: {} (to include one, name it in --packages; for Kubernetes use kopsrun upgrade)",
             Vec::from_iter(kept).join(" ")
         )
     })

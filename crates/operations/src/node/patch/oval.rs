@@ -30,7 +30,7 @@ struct OvalResults {
 pub(super) fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     let oval = OvalResults::read(text).map_err(|error| error.to_string())?;
     if oval.results.is_empty() {
-        return Err("it has no OVAL results".to_owned());
+        return Err("the file has no OVAL results".to_owned());
     }
     let mut findings = Vec::new();
     for (_, definition) in oval.elements.iter().filter(|(id, _)| oval.is_true(id)) {

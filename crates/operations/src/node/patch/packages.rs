@@ -137,7 +137,7 @@ impl HostPackages {
         self.call(&detached)
             .await
             .map(drop)
-            .map_err(|why| why.hint("the whole output is on the node: /var/lib/kopsrun/patch/log"))
+            .map_err(|why| why.hint("the full output is on the node in /var/lib/kopsrun/patch/log"))
     }
 }
 

@@ -83,10 +83,12 @@ impl PatchedHost {
                 Vec::from_iter(self.restarted.clone()).join(" ")
             )
         }));
-        parts.extend(
-            (!self.stale.is_empty())
-                .then(|| format!("old libraries until a reboot: {}", self.stale.join(" "))),
-        );
+        parts.extend((!self.stale.is_empty()).then(|| {
+            format!(
+                "using old libraries until a reboot: {}",
+                self.stale.join(" ")
+            )
+        }));
         parts.push(match self.out_of_service_since {
             Some(since) => format!("OUT OF SERVICE since {since:.0}"),
             None => format!("{} s out of service", self.out_of_service_seconds),

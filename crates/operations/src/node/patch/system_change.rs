@@ -111,7 +111,9 @@ impl SystemChange {
                 .and_then(|node| node.status?.node_info);
             match seen.is_none_or(|seen| seen.boot_id == boot_id) {
                 true => Ok(()),
-                false => Err(StepFailure::new("its kubelet hasn't reported this boot")),
+                false => Err(StepFailure::new(
+                    "its kubelet has not reported the current boot ID yet",
+                )),
             }
         })
         .await
@@ -178,7 +180,7 @@ async fn reboot(
         let now =
             tokio::time::timeout(ANSWER, remote.script("cat /proc/sys/kernel/random/boot_id"))
                 .await
-                .map_err(|_| StepFailure::new("it doesn't answer"))??;
+                .map_err(|_| StepFailure::new("it is unreachable"))??;
         match now == boot_id {
             true => Err(StepFailure::new("it hasn't rebooted")),
             false => Ok(()),
@@ -199,7 +201,7 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
             "{host} isn't back after {} s: {why}",
             limit.as_secs()
         ))
-        .hint("look at its console; no further node is begun")
+        .hint("check its console; no further node will be patched")
     };
     poll_until(look, (PAUSE, limit), &CancellationToken::new(), late).await
 }

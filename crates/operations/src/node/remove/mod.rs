@@ -122,21 +122,24 @@ async fn run_locked(
     {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: format!("the node doesn't say who drained it: {}", why.message),
+            text: format!(
+                "the node's annotation can't be updated with who drained it: {}",
+                why.message
+            ),
             host: None,
         });
     }
     let done = match options.goal {
         RemoveGoal::Drain => (
-            format!("{node} is empty and takes no new pods"),
-            format!("when it may take pods again: kopsrun node uncordon {node}"),
+            format!("{node} is drained and cordoned"),
+            format!("to put it back into service: kopsrun node uncordon {node}"),
         ),
         RemoveGoal::Remove => (
-            format!("{node} is no node of the cluster any more"),
-            format!("take {node} out of the inventory"),
+            format!("{node} is removed from the cluster"),
+            format!("remove {node} from the inventory"),
         ),
     };
-    let undone = format!("{node} is as it was");
+    let undone = format!("{node} stays in the cluster");
     Ok(driver::report(run, ended, (done.0, vec![done.1]), &undone))
 }
 
@@ -164,14 +167,14 @@ pub(crate) async fn build_steps(
     {
         let set = recent_backup::require_recent_backup(site, limit).await?;
         plan.notes
-            .push(format!("the backup {set} is proven and fresh"));
+            .push(format!("the backup {set} is recent and verified"));
     }
     if options.goal == RemoveGoal::Remove
         && let Some(finalizers) = node::find(site, &nodes, &options.node)
             .and_then(|node| node.metadata.finalizers.as_ref())
     {
         plan.notes.push(format!(
-            "its deletion will wait for the finalizers {}",
+            "deleting the node will wait for its finalizers: {}",
             finalizers.join(", ")
         ));
     }
@@ -302,10 +305,12 @@ async fn collect_facts(
         let is_here = |pod: &Pod| node_of(pod) == Some(node);
         if !is_member && everywhere.iter().any(|pod| is_here(pod) && is_etcd(pod)) {
             return Err(StepFailure::new(format!(
-                "{node} runs a member of etcd, and isn't in the inventory's group '{}'",
+                "{node} runs an etcd member, but is not in the inventory group '{}'",
                 crate::etcd::GROUP
             ))
-            .hint("put it there: then its member leaves first, if the others can do without it"));
+            .hint(
+                "add it to that group: its member is then removed first, if etcd keeps its quorum",
+            ));
         }
     }
     let planes = node::planes(site);
@@ -363,10 +368,10 @@ async fn is_no_other(
 ) -> Result<(), StepFailure> {
     if is_of_another(&machine.script(AUTHORITY).await?, kube.authorities()) {
         return Err(StepFailure::new(format!(
-            "the machine of {} is a node of another cluster; nothing was changed on it",
+            "the machine of {} belongs to another cluster; nothing was changed on it",
             machine.name
         ))
-        .hint("take it out of this inventory"));
+        .hint("remove it from this inventory"));
     }
     let id = machine.script(MACHINE_ID).await?;
     let is_it = |node: &&Node| {
@@ -377,7 +382,7 @@ async fn is_no_other(
     };
     let (name, address) = (node::name(node), node::addresses(node).next());
     Err(StepFailure::new(format!(
-        "the machine of {} is the node {name}, which the inventory doesn't say",
+        "the machine of {} runs the node {name}, but the inventory doesn't link the two",
         machine.name
     ))
     .hint(format!(

@@ -79,13 +79,13 @@ pub(super) fn plan(
     concurrent_maintenance::refuse(&facts.others_at_work, options.despite_others)?;
     if facts.evict > 0 && facts.others_take_pods == 0 {
         return Err(StepFailure::new(format!(
-            "{} pods run on {node}, and no other node takes pods",
+            "{} pods must be evicted from {node}, but no other node is schedulable",
             facts.evict
         ))
-        .hint("to look at the nodes: kopsrun status"));
+        .hint("check the nodes: kopsrun status"));
     }
     let mut notes = vec![format!(
-        "{} pods have to go, {} belong to the node",
+        "pods: {} to evict, {} to stay (such as DaemonSet and static pods)",
         facts.evict, facts.stay
     )];
     notes.extend(facts.membership.iter().flatten().cloned());
@@ -93,20 +93,20 @@ pub(super) fn plan(
     notes.extend(facts.blocked.iter().cloned());
     if !facts.homeless.is_empty() {
         notes.push(format!(
-            "by what they request these fit on no other node and will wait: {}",
+            "no other node has room for the resource requests of these pods, so they will stay Pending: {}",
             facts.homeless.join(", ")
         ));
     }
     if let Some(cordon) = &facts.cordoned {
-        notes.push(format!("{node} is cordoned already, by {cordon}"));
+        notes.push(format!("{node} is already cordoned by {cordon}"));
     }
     if facts.unreachable.is_some() {
         notes.push(format!(
-            "the machine of {node} can't be entered, and you said that it is off"
+            "{node} is unreachable, and you confirmed that it is powered off (--fenced)"
         ));
     }
     if facts.other_machine {
-        notes.push(format!("another machine stands at the address of {node}"));
+        notes.push(format!("a different machine now has the address of {node}"));
     }
     let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
     let leaves_machine = leaves && facts.in_inventory && !is_gone;
@@ -134,41 +134,41 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
     let node = &facts.node;
     if facts.plane && facts.other_planes == 0 && !options.replaced {
         return Err(StepFailure::new(format!(
-            "{node} is the only control plane that answers: without it there is no cluster"
+            "{node} can't be removed: no other control-plane node has a ready API server"
         ))
-        .hint("add another one first: kopsrun add-node NODE"));
+        .hint("add another control-plane node first: kopsrun add-node NODE"));
     }
     if !options.drain.selector.is_empty() {
         return Err(StepFailure::new(format!(
-            "{node} loses all its pods when it is removed, not only those that --pod-selector chooses"
+            "--pod-selector can't be used here: removing {node} removes all its pods"
         ))
-        .hint("leave it away"));
+        .hint("run the command without --pod-selector"));
     }
     if !facts.in_inventory && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
-            "{node} is not in the inventory, so its kubelet can't be stopped, and would bring the node back"
+            "{node} is not in the inventory, so its kubelet can't be stopped and would register the node again"
         ))
         .hint("add the host to the inventory, or stop its kubelet by hand first"));
     }
     if facts.other_machine && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
-            "another machine stands at the address of {node}, whose kubelet still speaks to the cluster"
+            "a different machine now has the address of {node}, but the old kubelet still reports to the cluster"
         ))
-        .hint("the old machine runs somewhere else: power it off first")
-        .hint("it has just gone? Kubernetes notices that within a minute: try again then"));
+        .hint("if the old machine runs at another address, power it off first")
+        .hint("if it was just powered off, try again in a minute, when Kubernetes has noticed"));
     }
     match &facts.unreachable {
         // Its kubelet speaks to the API server, so the machine runs, whatever anybody says.
         Some(why) if !facts.is_unreachable() => Err(StepFailure::new(format!(
-            "{node} runs, and its machine can't be entered: {}",
+            "{node} is still running, but unreachable over SSH: {}",
             why.message
         ))
-        .hint("its kubelet would bring the node back; make SSH work, or power the machine off")),
+        .hint("its kubelet would register the node again: fix SSH, or power the machine off")),
         Some(why) if !options.fenced => Err(StepFailure::new(format!(
-            "the machine of {node} can't be entered: {}",
+            "{node} is unreachable over SSH: {}",
             why.message
         ))
-        .hint("its containers may still run and write to volumes; power it off, then say so: --fenced")),
+        .hint("its containers may still write to volumes: power the machine off, then confirm that with --fenced")),
         _ => Ok(()),
     }
 }

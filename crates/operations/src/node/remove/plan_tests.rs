@@ -51,7 +51,7 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
         unreachable: Some(StepFailure::new("no connection")),
         ..worker()
     };
-    assert!(refused(&dead, &remove()).contains("can't be entered"));
+    assert!(refused(&dead, &remove()).contains("unreachable over SSH"));
     let fenced = RemoveOptions {
         fenced: true,
         ..remove()
@@ -69,13 +69,13 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
             unreachable: Some(StepFailure::new("no connection")),
             ..worker()
         };
-        assert!(refused(&alive, &fenced).contains("runs"));
+        assert!(refused(&alive, &fenced).contains("is still running"));
         let moved = RemoveFacts {
             unreachable: None,
             other_machine: true,
             ..alive
         };
-        assert!(refused(&moved, &fenced).contains("another machine"));
+        assert!(refused(&moved, &fenced).contains("a different machine"));
     }
     let unknown = RemoveFacts {
         in_inventory: false,
@@ -103,7 +103,7 @@ fn control_planes_and_full_clusters_are_refused() {
         plane: true,
         ..worker()
     };
-    assert!(refused(&plane, &remove()).contains("control plane"));
+    assert!(refused(&plane, &remove()).contains("control-plane node"));
     // It may be drained: what belongs to it stays.
     assert!(plan(&plane, &RemoveOptions::default()).is_ok());
     let alone = RemoveFacts {

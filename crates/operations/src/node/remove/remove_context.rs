@@ -65,23 +65,23 @@ impl RemoveContext {
     }
 
     pub(super) fn machine(&self) -> Result<&RemoteHost, StepFailure> {
-        let gone = || StepFailure::new(format!("the machine of {} isn't connected", self.node));
+        let gone = || StepFailure::new(format!("there is no SSH connection to {}", self.node));
         self.remote.as_ref().ok_or_else(gone)
     }
 }
 
 pub(super) fn already_gone() -> StepCheck {
-    StepCheck::Done("there is no such node any more".to_owned())
+    StepCheck::Done("the node no longer exists".to_owned())
 }
 
 /// Looked at again before what can't be taken back: a machine that was off may have been switched on.
 pub(super) async fn require_unreachable(work: &RemoveContext) -> Result<(), StepFailure> {
     match work.node().await? {
         Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(
-            "the kubelet of {} speaks again: its machine isn't off",
+            "the kubelet on {} is reporting again, so its machine is not powered off",
             work.node
         ))
-        .hint("look at it: kopsrun status; power it off, or make SSH work, and try again")),
+        .hint("power it off or fix SSH, then try again; to check it: kopsrun status")),
         _ => Ok(()),
     }
 }

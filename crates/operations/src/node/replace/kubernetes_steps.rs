@@ -100,9 +100,9 @@ pub(super) async fn build_steps(
     if let Some(address) = former.first().filter(|_| same) {
         let node = &options.node;
         return Err(StepFailure::new(format!(
-            "the control plane of {node} is set up for the address {address}, which its machine has no more"
+            "the control plane on {node} is configured for {address}, but the machine no longer has that address"
         ))
-        .hint(format!("give it {address} back; or install its operating system again, then: kopsrun replace-node {node} --accept-new-host-key {node}")));
+        .hint(format!("assign {address} to the machine again, or reinstall its operating system and then run: kopsrun replace-node {node} --accept-new-host-key {node}")));
     }
     // Its kubelet runs the member, or stands beside it: to begin anew with it would end the new member.
     if same && member {
@@ -112,13 +112,13 @@ pub(super) async fn build_steps(
         if same && is_ready(old) && !options.in_place {
             let node = &options.node;
             return Err(StepFailure::new(format!(
-                "{node} is healthy: its kubelet is ready; nothing was changed"
+                "{node} is healthy (Ready); nothing was changed"
             ))
             .hint(format!(
-                "to move its work to another machine: kopsrun replace-node {node} --with NEWNODE"
+                "to replace it with another machine: kopsrun replace-node {node} --with NEWNODE"
             ))
             .hint(format!(
-                "to set it up anew on its own machine: kopsrun replace-node {node} --in-place"
+                "to rebuild it on the same machine: kopsrun replace-node {node} --in-place"
             )));
         }
         if !same && !is_unreachable(old) && !is_unconfirmed {
@@ -177,7 +177,7 @@ async fn wait_until_unreachable(
 ) -> Result<(), StepFailure> {
     run.emit(RunEvent::Note {
         level: MessageLevel::Info,
-        text: format!("the kubelet of {node} spoke a moment ago: waiting until Kubernetes notices that its machine is gone"),
+        text: format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"),
         host: None,
     });
     let look = async || {
@@ -185,12 +185,14 @@ async fn wait_until_unreachable(
         Ok(match now.as_ref().is_none_or(is_unreachable) {
             true => Ok(()),
             false => Err(format!(
-                "the kubelet of {node} still speaks to the cluster, but isn't on the machine at its address"
+                "the kubelet of {node} still reports to the cluster, but not from the machine at its address"
             )),
         })
     };
-    let late =
-        |why| StepFailure::new(why).hint("the old machine runs somewhere else: power it off first");
+    let late = |why| {
+        StepFailure::new(why)
+            .hint("the old machine is running at another address: power it off first")
+    };
     poll_until(look, (PAUSE, SILENCE), stop, late).await
 }
 

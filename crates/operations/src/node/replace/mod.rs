@@ -214,7 +214,7 @@ async fn without_member(
         let steps = node_steps(site, options, machine, (run, stop), kube).await?;
         let title = match home == node {
             true => format!("Replace {node}"),
-            false => format!("Replace {node} by {home}"),
+            false => format!("Replace {node} with {home}"),
         };
         let part = (key.map(|key| key.plan_part()).unwrap_or_default())
             .followed_by(steps.before)
@@ -224,8 +224,8 @@ async fn without_member(
         if ended.end == RunEnd::Done {
             node::forget_facts(site, home, run);
         }
-        let done = (format!("{home} is ready, and takes pods"), Vec::new());
-        let undone = format!("{node} is as it was");
+        let done = (format!("{home} is Ready and schedulable"), Vec::new());
+        let undone = format!("the changes to {node} were rolled back");
         Ok(driver::report(run, ended, done, &undone))
     };
     driver::with_cluster_lock(site, run, options.plan_only, work).await

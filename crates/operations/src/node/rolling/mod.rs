@@ -127,12 +127,12 @@ impl RollingContext {
     pub(crate) fn stage_step(self: &Arc<Self>, what: &str) -> Box<dyn OperationStep> {
         async fn run(work: &RollingContext) -> Result<String, StepFailure> {
             work.change.stage(work).await?;
-            Ok("it is there, and was compared".to_owned())
+            Ok("staged and checked".to_owned())
         }
         StepDefinition::once(&format!("stage{}", self.step_suffix), run)
-            .title(format!("Bring {what} to the machines"))
+            .title(format!("Stage {what} on all machines"))
             .sentence(format!(
-                "bring {what} to all of them; nothing is changed yet"
+                "put {what} on all selected machines; nothing is installed yet"
             ))
             .bind_context(self)
     }
@@ -141,11 +141,11 @@ impl RollingContext {
     pub(crate) fn gate_step(self: &Arc<Self>) -> Box<dyn OperationStep> {
         async fn run(work: &RollingContext) -> Result<String, StepFailure> {
             work.can_go_on(&[], false).await?;
-            Ok("it may".to_owned())
+            Ok("checks passed".to_owned())
         }
         StepDefinition::once("gate", run)
-            .title("Check that the work may begin")
-            .sentence("check the maintenance window, the gate and kured's lock")
+            .title("Check that maintenance may start")
+            .sentence("check the maintenance window, the Prometheus gate and kured's lock")
             .bind_context(self)
     }
 
@@ -163,7 +163,7 @@ impl RollingContext {
         let ended =
             driver::plan_confirm_run(&self.site, &self.run, title, part, manner, &self.stop)
                 .await?;
-        let undone = "nodes that were done stay so, the others are as they were";
+        let undone = "completed nodes keep the change, the others are unchanged";
         Ok(driver::report(&self.run, ended, (done, Vec::new()), undone))
     }
 }

@@ -40,7 +40,7 @@ impl RollingContext {
             && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
         {
             return Err(StepFailure::new("the maintenance window is closed")
-                .hint("the same command goes on in the next one"));
+                .hint("run the same command in the next window to continue"));
         }
         let look = async || {
             if let Some((url, query)) = &self.options.gate
@@ -55,7 +55,7 @@ impl RollingContext {
                 Err(error) => Err(error.message),
             })
         };
-        let late = |why| StepFailure::new(why).hint("to look at the cluster: kopsrun status");
+        let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
         poll_until(look, (PAUSE, SETTLE), &self.stop, late).await
     }
 
@@ -97,7 +97,7 @@ impl RollingContext {
         let out = members.iter().filter(|member| !member.serves);
         let out: Vec<&str> = out.map(|member| member.name.as_str()).collect();
         Ok(Some(format!(
-            "no more nodes may be out of service: {} are",
+            "the limit of unavailable nodes is reached; already unavailable: {}",
             out.join(", ")
         )))
     }
@@ -131,7 +131,7 @@ impl RollingContext {
 fn no_loss(voters: VoterCount) -> Option<String> {
     (voters.total > 1 && voters.tolerance() < 1).then(|| {
         format!(
-            "etcd bears no loss: {} of {} voters are healthy",
+            "etcd would lose its quorum if a member stopped: {} of {} voters are healthy",
             voters.healthy, voters.total
         )
     })

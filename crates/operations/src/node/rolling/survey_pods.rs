@@ -31,7 +31,7 @@ pub(crate) async fn survey_pods(
     let mut notes: Vec<String> = whole.blocking_budgets(&budgets).collect();
     if !homeless.is_empty() {
         notes.push(format!(
-            "by what they request these fit on no other node, and wait for their own: {}",
+            "no other node has room for the resource requests of these pods, so they stay Pending until their node is back: {}",
             homeless.join(", ")
         ));
     }

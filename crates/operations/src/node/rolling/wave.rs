@@ -50,7 +50,7 @@ impl RollingContext {
     ) -> Result<Box<dyn OperationStep>, StepFailure> {
         let sentence = match targets.iter().any(|target| target.is_node) {
             true => format!(
-                "{}: cordon, drain, {what}, fit for work, uncordon",
+                "{}: cordon, drain, {what}, wait until healthy, uncordon",
                 names(&targets).join(", ")
             ),
             false => format!("{}: {what}", names(&targets).join(", ")),
@@ -131,7 +131,7 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
         }
     }
     wave.lock_progress().clear();
-    Ok(StepCheck::Done("fit for work".to_owned()))
+    Ok(StepCheck::Done("healthy".to_owned()))
 }
 
 /// One node that fails doesn't stop the others in the middle.
@@ -141,7 +141,7 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         work.sleep(work.options.pause, "pausing before the next node")
             .await;
     }
-    let question = format!("Go on with {}?", names(&wave.targets).join(", "));
+    let question = format!("Continue with {}?", names(&wave.targets).join(", "));
     if work.options.confirm_each && !work.site.confirm(question, Vec::new()).await {
         work.stop.cancel();
     }
@@ -187,7 +187,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
         return Ok(released.join("; "));
     }
     let failure = StepFailure::new(format!(
-        "its software may have been changed, and it isn't as it should be: {}",
+        "software may already have been changed on a node that then failed: {}",
         reasons.join("; ")
     ));
     Err(work
@@ -262,7 +262,7 @@ impl NodeWave {
         if work.options.soak.is_zero() {
             return Ok(());
         }
-        work.sleep(work.options.soak, &format!("watching {name} at work"))
+        work.sleep(work.options.soak, &format!("soak time: watching {name}"))
             .await;
         let fit = self.wait_until_fit(target, &ready).await;
         if fit.is_err() && target.is_node {

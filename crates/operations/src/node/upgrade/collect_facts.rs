@@ -81,7 +81,7 @@ pub(super) async fn removed_api_usage(site: &ClusterSite, to: EtcdVersion) -> Ve
     });
     let found = futures::future::join_all(asked).await;
     let found: BTreeSet<String> = found.into_iter().flatten().flatten().collect();
-    let told = |what| format!("somebody asks for {what}, which v{to} doesn't serve any more");
+    let told = |what| format!("a client still uses the API {what}, which v{to} no longer serves");
     found.into_iter().map(told).collect()
 }
 
@@ -92,8 +92,9 @@ fn observe_node(
 ) -> Result<ObservedNode, StepFailure> {
     let name = node::name(node).to_owned();
     let told = kubelet_version(node);
-    let kubelet = EtcdVersion::parse(told)
-        .ok_or_else(|| StepFailure::new(format!("{name}: '{told}' is no version of a kubelet")))?;
+    let kubelet = EtcdVersion::parse(told).ok_or_else(|| {
+        StepFailure::new(format!("{name}: '{told}' is not a valid kubelet version"))
+    })?;
     Ok(ObservedNode {
         zone: node::zone(node),
         serves: drain::takes_pods(node),
@@ -136,8 +137,11 @@ pub(super) async fn targets(
     let looks = plan.nodes().into_iter().cloned().map(|node| async move {
         site.host(&node.host).await.map_err(|why| {
             let why = StepFailure::from(why);
-            StepFailure::new(format!("{} can't be entered: {}", node.host, why.message)).hint(
-                format!("mend it, or leave it out: --limit 'all:!{}'", node.host),
+            StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
+                format!(
+                    "repair the host, or exclude it: --limit 'all:!{}'",
+                    node.host
+                ),
             )
         })?;
         let target = UpgradeTarget {

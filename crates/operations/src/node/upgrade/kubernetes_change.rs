@@ -113,7 +113,7 @@ impl KubernetesChange {
             let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
             let names: Vec<&str> = wave.iter().map(|one| one.node.name.as_str()).collect();
             let what = match nodes.iter().any(|node| node.plane) {
-                true => "its control plane and kubelet",
+                true => "control plane and kubelet",
                 false => "kubelet",
             };
             steps.push(work.wave_step(
@@ -151,13 +151,13 @@ impl KubernetesChange {
         StepDefinition::once(&format!("kubeadm-{version}"), run)
             .title(format!("Run kubeadm {version} on the other workers"))
             .sentence(format!(
-                "the other workers: only kubeadm to {version}; no drain, their kubelets go on"
+                "on the other workers, upgrade only kubeadm to {version}; they are not drained and keep their kubelet version"
             ))
             .bind_context(&Arc::new((Arc::clone(self), Arc::clone(work))))
     }
 
     pub(super) fn title(&self, nodes: &str) -> String {
-        let verb = if self.back { "Go back with" } else { "Upgrade" };
+        let verb = if self.back { "Roll back" } else { "Upgrade" };
         format!("{verb} {nodes} to {}", self.version)
     }
 }
@@ -220,7 +220,7 @@ impl NodeChange for KubernetesChange {
         // An earlier try may have come so far that Kubernetes knows only the new version.
         (!self.back && before != self.version).then(|| {
             format!(
-                "to what it had before: kopsrun upgrade --back --to {before} --limit {}",
+                "to roll back: kopsrun upgrade --back --to {before} --limit {}",
                 hosts.join(",")
             )
         })

@@ -57,14 +57,14 @@ const RULES: [MachineRule; 10] = [
         minors: 0..=LATER,
         applies: |machine| machine.skips_kubeadm,
         refuses: false,
-        text: "kubeadm skips a minor version there, which it isn't made for; if the kubelet doesn't start, replace the node",
+        text: "kubeadm would skip a minor version, which it doesn't support; if the kubelet doesn't start, replace the node",
     },
     // https://kubernetes.io/docs/concepts/architecture/cgroups/#deprecation-of-cgroup-v1
     MachineRule {
         minors: 35..=LATER,
         applies: |machine| machine.refuses_cgroups,
         refuses: true,
-        text: "has cgroup v1; boot with systemd.unified_cgroup_hierarchy=1; or set failCgroupV1: false for the kubelet (with kubeadm in the ConfigMap kubelet-config, and kubeadm_ignore_preflight_errors: [SystemVerification])",
+        text: "has cgroup v1: boot with systemd.unified_cgroup_hierarchy=1, or set failCgroupV1: false for the kubelet (with kubeadm: in the ConfigMap kubelet-config, and also set kubeadm_ignore_preflight_errors: [SystemVerification])",
     },
     // DefaultSysSpec in https://github.com/kubernetes/system-validators/blob/v1.12.1/validators/types_unix.go
     MachineRule {
@@ -75,26 +75,26 @@ const RULES: [MachineRule; 10] = [
                 .is_some_and(|own| (own.major, own.minor) < (5, 4))
         },
         refuses: false,
-        text: "has a kernel before 5.4, which Kubernetes isn't tested with; 5.10 or newer is recommended",
+        text: "has a kernel older than 5.4, which Kubernetes isn't tested with; 5.10 or newer is recommended",
     },
     // The next three: https://github.com/containerd/containerd/blob/v2.4.3/RELEASES.md#kubernetes-support
     MachineRule {
         minors: 35..=35,
         applies: |machine| machine.has_containerd_before([1, 7, 28]),
         refuses: false,
-        text: "has a containerd before 1.7.28, which this version isn't tested with; upgrade it",
+        text: "has containerd older than 1.7.28, which this Kubernetes version isn't tested with; upgrade containerd",
     },
     MachineRule {
         minors: 36..=36,
         applies: |machine| machine.has_containerd_before([2, 2, 0]),
         refuses: false,
-        text: "has a containerd before 2.2, which this version isn't tested with; upgrade it",
+        text: "has containerd older than 2.2, which this Kubernetes version isn't tested with; upgrade containerd",
     },
     MachineRule {
         minors: 37..=LATER,
         applies: |machine| machine.has_containerd_before([2, 3, 0]),
         refuses: false,
-        text: "has a containerd before 2.3, which this version isn't tested with; upgrade it",
+        text: "has containerd older than 2.3, which this Kubernetes version isn't tested with; upgrade containerd",
     },
     // https://kubernetes.io/docs/setup/production-environment/container-runtimes/#cgroup-drivers
     MachineRule {
@@ -174,7 +174,7 @@ pub(super) fn apply(
     match problems.is_empty() {
         true => Ok(notes),
         false => Err(StepFailure {
-            message: format!("the kubelet of v{to} wouldn't start on all nodes"),
+            message: format!("the v{to} kubelet would fail to start on some nodes"),
             hints: problems,
         }),
     }

@@ -89,15 +89,15 @@ async fn run_locked(
     if plan.nodes().is_empty() {
         if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
             let why = StepFailure::new(format!(
-                "all nodes that are meant run v{to}; only etcd is left"
+                "all selected nodes already run v{to}; only etcd needs an upgrade"
             ));
             let hint = format!(
-                "with the same releases, as --programs or --image: kopsrun etcd upgrade --to {}",
+                "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
                 etcd.goal
             );
             return Err(why.hint(hint).into());
         }
-        let text = "all nodes that are meant run it; nothing was changed";
+        let text = "all selected nodes already run this version; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
     }
     concurrent_maintenance::refuse(&facts.others_at_work, options.rolling.despite_others)?;
@@ -149,7 +149,7 @@ async fn run_locked(
         part = part.followed_by(PlanPart::new(Vec::new(), change.steps(work)?));
     }
     let nodes = rolling::count_nodes(targets.len());
-    let done = format!("v{to} runs on {nodes}, fit for work");
+    let done = format!("v{to} runs on {nodes}, all healthy");
     last.roll_out(goal.title(&nodes), part, done).await
 }
 
@@ -167,18 +167,18 @@ async fn check_cluster(
     if targets.values().any(|t| t.node.plane && by_kubespray(t)) {
         if !options.etcd_programs.is_empty() || !options.etcd_images.is_empty() {
             return Err(StepFailure::new(
-                "kubespray upgrades etcd itself, and may bring an older one back",
+                "kubespray upgrades etcd itself and could downgrade it again",
             )
-            .hint("leave out --etcd-programs and --etcd-image"));
+            .hint("run the command without --etcd-programs and --etcd-image"));
         }
-        notes.push("kubespray upgrades etcd too, to the version of its checkout".to_owned());
+        notes.push("kubespray also upgrades etcd, to the version set in its checkout".to_owned());
     }
     if nodes.iter().any(|node| node.plane) {
         notes.extend(collect_facts::removed_api_usage(site, to).await);
         // The way back is taken when something is broken already.
         if let Some(limit) = options.rolling.backup_age.filter(|_| !options.back) {
             let set = recent_backup::require_recent_backup(site, limit).await?;
-            notes.push(format!("the backup {set} is fresh and proven"));
+            notes.push(format!("the backup {set} is recent and verified"));
         }
     }
     Ok(notes)

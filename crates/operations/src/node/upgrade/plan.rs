@@ -168,23 +168,24 @@ fn notes(facts: &UpgradeFacts, to: EtcdVersion, options: &UpgradeOptions) -> Vec
         .map(|node| format!("{} (v{})", node.name, node.kubelet))
         .collect();
     if !stay.is_empty() && !options.back {
-        notes.push(format!("as they are stay {}", stay.join(", ")));
+        notes.push(format!("not upgraded: {}", stay.join(", ")));
     }
     let planes = facts.nodes.iter().filter(|node| node.plane);
     if planes.clone().count() == 1 && planes.clone().any(|node| node.waits_for(to)) {
         notes.push(
-            "there is one control plane: its API doesn't answer while it starts anew".to_owned(),
+            "the cluster has only one control-plane node: the API is down while it restarts"
+                .to_owned(),
         );
     }
     let workers = facts.nodes.iter().filter(|node| !node.plane).count();
     notes.push(format!(
-        "of {workers} workers at most {} are out of service at once{}",
+        "at most {} of {workers} worker nodes are unavailable at a time{}",
         options.rolling.budget.total.count_out_of(workers),
         options
             .rolling
             .budget
             .zone
-            .map_or_else(String::new, |most| format!(", and {most} in a zone"))
+            .map_or_else(String::new, |most| format!(", and at most {most} per zone"))
     ));
     notes
 }

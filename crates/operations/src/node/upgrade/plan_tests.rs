@@ -91,7 +91,7 @@ fn a_limit_leaves_the_gates_of_the_whole_cluster() {
     }
     let options = UpgradeOptions::default();
     let why = plan(&facts, version(21), &options).expect_err("planes first");
-    assert!(why.message.contains("API server of node1"), "{why}");
+    assert!(why.message.contains("API server on node1"), "{why}");
     // Another worker that is out uses up the budget, although nobody means it.
     facts.nodes[5].serves = false;
     facts.nodes[3].fit = false;
@@ -200,14 +200,14 @@ fn a_long_way_needs_a_release_of_each_minor_version_and_all_control_planes() {
         )
     };
     facts.nodes[1].chosen = false;
-    assert!(refusal(&facts, &options).contains("API server of node2 runs v1.33.0"));
+    assert!(refusal(&facts, &options).contains("API server on node2 runs v1.33.0"));
     (facts.nodes[1].chosen, facts.nodes[6].chosen) = (true, false);
-    assert!(refusal(&facts, &options).contains("kubelet of node7 runs v1.33.0, which is too old"));
+    assert!(refusal(&facts, &options).contains("kubelet on node7 runs v1.33.0, which is too old"));
     for (via, why) in [
         ("v1.35.2", ": --via v1.34.N --via v1.36.N"),
-        ("v1.34.1 v1.34.2", "v1.34.1 isn't on the way"),
-        ("v1.38.0", "v1.38.0 isn't on the way"),
-        ("1.35", "'1.35' is no version"),
+        ("v1.34.1 v1.34.2", "v1.34.1 is not on the upgrade path"),
+        ("v1.38.0", "v1.38.0 is not on the upgrade path"),
+        ("1.35", "'1.35' is not a version"),
     ] {
         options.via = via.split(' ').map(str::to_owned).collect();
         assert!(refusal(&facts, &options).contains(why), "{via}");

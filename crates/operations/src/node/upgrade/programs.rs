@@ -23,10 +23,10 @@ pub(super) fn check(
         match target.provisioner {
             NodeProvisioner::Kubespray(_) if !is_goal => {
                 return Err(StepFailure::new(format!(
-                    "{host}: one checkout of kubespray can't go through several minor versions"
+                    "{host}: one kubespray checkout can't upgrade across several minor versions"
                 ))
                 .hint(format!(
-                    "go to each with the checkout that belongs to it, first --to {version}"
+                    "upgrade one minor version at a time, each with its matching checkout; start with --to {version}"
                 )));
             }
             NodeProvisioner::Binaries => {}
@@ -38,10 +38,10 @@ pub(super) fn check(
         let own = info.map_or("unknown", |info| &info.architecture);
         if let Some(made_for) = architecture(&dir.join("kubelet")).filter(|other| *other != own) {
             return Err(StepFailure::new(format!(
-                "{host} is {own}, and the programs in {} are for {made_for}",
+                "{host} is {own}, but the binaries in {} are for {made_for}",
                 dir.display()
             ))
-            .hint("set kubernetes_programs for each architecture's hosts"));
+            .hint("set kubernetes_programs separately for the hosts of each architecture"));
         }
     }
     Ok(())
@@ -60,8 +60,8 @@ fn directory(
     if dir.join("kubelet").is_file() {
         return Ok(dir);
     }
-    Err(StepFailure::new(format!("{host}: there is no kubelet of {version} in '{}'", dir.display()))
-        .hint(format!("kubernetes_programs is an absolute directory of this machine with the new kubelet, kube-apiserver…, or with a directory for each version: {version}/kubelet")))
+    Err(StepFailure::new(format!("{host}: no kubelet binary for {version} found in '{}'", dir.display()))
+        .hint(format!("set kubernetes_programs to an absolute path on the controller that holds the new binaries (kubelet, kube-apiserver…), or one directory per version: {version}/kubelet")))
 }
 
 /// As Kubernetes calls it, by `e_machine` in the ELF header.

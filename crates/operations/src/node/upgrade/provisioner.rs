@@ -11,7 +11,7 @@ use kopsrun_language::value::Value;
 use serde_json::json;
 use std::sync::Arc;
 
-const CHOICES: &str = "set the variable provisioner in the inventory: binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of a playbook of your own";
+const CHOICES: &str = "set the inventory variable provisioner to binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of your own playbook";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpgradePart {
@@ -51,8 +51,7 @@ impl NodeProvisioner {
     /// The one that can bring another version.
     pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
         Self::for_host(site, host, CHOICES)?.ok_or_else(|| {
-            StepFailure::new(format!("nothing says what installs Kubernetes on {host}"))
-                .hint(CHOICES)
+            StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
         })
     }
 
@@ -73,8 +72,8 @@ impl NodeProvisioner {
             UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
             UpgradePart::Back | UpgradePart::Follow => {
                 return Err(
-                    StepFailure::new("kubespray knows no way back to an older version")
-                        .hint("replace the node instead: kopsrun replace-node"),
+                    StepFailure::new("kubespray can't roll back to an older version")
+                        .hint("replace the node instead: kopsrun replace-node NODE"),
                 );
             }
         };

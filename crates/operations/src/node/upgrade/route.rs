@@ -7,7 +7,7 @@ use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 
 pub(super) fn parse_version(text: &str) -> Result<EtcdVersion, StepFailure> {
     EtcdVersion::parse(text)
-        .ok_or_else(|| StepFailure::new(format!("'{text}' is no version like v1.34.2")))
+        .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.34.2")))
 }
 
 /// Those of `via` that aren't passed yet, then `to`. One is passed as soon as an API server has the next: so the same command goes on.
@@ -26,10 +26,10 @@ pub(super) fn route(
         |pair: &&[EtcdVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
     if let Some(pair) = route.windows(2).find(|pair| !is_next(pair)) {
         return Err(StepFailure::new(format!(
-            "--via v{} isn't on the way to v{}",
+            "--via v{} is not on the upgrade path to v{}",
             pair[0], pair[1]
         ))
-        .hint("name one release of each minor version before that of --to"));
+        .hint("give --via one release of each minor version below that of --to"));
     }
     let servers = nodes.iter().filter_map(|node| Some(node.server?.minor));
     let newest = servers.max().unwrap_or(to.minor);
@@ -52,10 +52,10 @@ pub(super) fn route(
         return Ok(route);
     }
     Err(StepFailure::new(format!(
-        "the API server of {name} runs v{now}, and goes one minor version at a time"
+        "the API server on {name} runs v{now} and must be upgraded one minor version at a time"
     ))
     .hint(format!(
-        "name the releases on the way, with N as their newest patch release: {}",
+        "add the intermediate releases (N is the newest patch release): {}",
         missing.join(" ")
     )))
 }

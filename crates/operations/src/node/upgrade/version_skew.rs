@@ -38,7 +38,7 @@ pub(crate) fn is_supported_skew(kubelet: EtcdVersion, server: EtcdVersion) -> bo
 }
 
 fn skew_refusal(why: String) -> StepFailure {
-    StepFailure::new(why).hint(format!("Kubernetes' rules for versions: {POLICY}"))
+    StepFailure::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
 }
 
 /// Whether the chosen nodes may go to this version while the others stay as they are. `back`: to programs that they had before.
@@ -54,18 +54,24 @@ pub(super) fn check_skew(
             ("the kubelet", Some(node.kubelet)),
         ] {
             let Some(now) = now else { continue };
-            let told = format!("{what} of {} runs v{now}", node.name);
+            let told = format!("{what} on {} runs v{now}", node.name);
             if now.major != to.major {
-                return Err(skew_refusal(format!("{told}: nobody knows a way to v{to}")));
+                return Err(skew_refusal(format!(
+                    "{told}: a change of the major version to v{to} is not supported"
+                )));
             }
             match back {
                 false if now > to => {
-                    return Err(skew_refusal(format!("{told}, which is newer than v{to}")).hint(
-                        "there is no way back but to the programs that a node had before: --back",
-                    ));
+                    return Err(
+                        skew_refusal(format!("{told}, which is newer than v{to}")).hint(
+                            "you can only roll back to the version that a node had before: --back",
+                        ),
+                    );
                 }
                 true if now < to => {
-                    return Err(StepFailure::new(format!("{told}: v{to} isn't a way back")));
+                    return Err(StepFailure::new(format!(
+                        "{told}: --back needs an older version, but v{to} is newer"
+                    )));
                 }
                 _ => {}
             }
@@ -83,11 +89,11 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
         if now.minor.abs_diff(to.minor) > APART {
             let next = now.minor.min(to.minor) + 1;
             return Err(skew_refusal(format!(
-                "the API server of {} runs v{now}: it goes, and lives beside others, one minor version at a time",
+                "the API server on {} runs v{now}: API servers must change one minor version at a time and stay within one of each other",
                 node.name
             ))
             .hint(format!(
-                "first to v{0}.{next}, with the number of its newest patch release: --to v{0}.{next}.N",
+                "go to v{0}.{next} first (N is its newest patch release): --to v{0}.{next}.N",
                 to.major
             )));
         }
@@ -101,7 +107,7 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     for node in nodes {
         if is_too_old(node.kubelet, to) {
             return Err(skew_refusal(format!(
-                "the kubelet of {} runs v{}, which is too old for an API server of v{to}",
+                "the kubelet on {} runs v{}, which is too old for a v{to} API server",
                 node.name, node.kubelet
             ))
             .hint(format!(
@@ -111,7 +117,7 @@ fn servers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
         }
         if !node.chosen && !node.plane && node.kubelet.minor > to.minor {
             return Err(skew_refusal(format!(
-                "the kubelet of {} runs v{}, which is too new for an API server of v{to}",
+                "the kubelet on {} runs v{}, which is too new for a v{to} API server",
                 node.name, node.kubelet
             )));
         }
@@ -128,17 +134,17 @@ fn workers(to: EtcdVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     let mut servers = stay.filter_map(|node| Some((node, node.server?)));
     if let Some((plane, server)) = servers.clone().find(|(_, server)| is_too_old(to, *server)) {
         return Err(skew_refusal(format!(
-            "the API server of {} runs v{server}, for which a kubelet of v{to} is too old",
+            "the API server on {} runs v{server}, for which a v{to} kubelet is too old",
             plane.name
         )));
     }
     match servers.find(|(_, server)| server.minor < to.minor) {
         None => Ok(()),
         Some((plane, server)) => Err(skew_refusal(format!(
-            "the API server of {} runs v{server}, and the kubelet of {} mustn't be newer",
+            "the API server on {} runs v{server}, and the kubelet on {} must not be newer",
             plane.name, worker.name
         ))
-        .hint("control planes go first: without --limit they do")),
+        .hint("upgrade the control-plane nodes first; without --limit, kopsrun does that")),
     }
 }
 
@@ -157,10 +163,10 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
     };
     if now < least {
         return Err(StepFailure::new(format!(
-            "Kubernetes v{to} needs etcd {least} or newer, and this one is {now}"
+            "Kubernetes v{to} needs etcd {least} or newer, but the cluster runs {now}"
         ))
-        .hint(format!("etcd has to go to {}", etcd_upgrade_path(now, least)))
-        .hint("name each release, and it goes first: --etcd-programs DIR with etcd, etcdctl and etcdutl; for static pods --etcd-image registry.k8s.io/etcd:VERSION-0"));
+        .hint(format!("upgrade etcd to {}", etcd_upgrade_path(now, least)))
+        .hint("to upgrade etcd first in this run, give each release: --etcd-programs DIR (with etcd, etcdctl and etcdutl), or for static pods --etcd-image registry.k8s.io/etcd:VERSION-0"));
     }
     if now.minor >= *comes_with {
         return Ok(None);
@@ -171,7 +177,7 @@ pub(super) fn etcd(to: EtcdVersion, now: EtcdVersion) -> Result<Option<String>, 
         patch: 0,
     };
     Ok(Some(format!(
-        "Kubernetes v{to} comes with etcd 3.{comes_with}; the way there from {now} is {}",
+        "Kubernetes v{to} comes with etcd 3.{comes_with}; the upgrade path from {now} is {}",
         etcd_upgrade_path(now, wanted)
     )))
 }

@@ -111,7 +111,10 @@ fn etcd_is_judged_and_its_way_told() {
     assert!(told(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
     assert_eq!(told(33, 5, 11), Ok(None));
     let why = told(33, 4, 30).expect_err("too old");
-    assert!(why.hints[0].ends_with("go to 3.5.11 or newer"), "{why:?}");
+    assert!(
+        why.hints[0].ends_with("upgrade etcd to 3.5.11 or newer"),
+        "{why:?}"
+    );
     for (now, wanted, expected) in [
         (etcd_of(4, 23), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),
         (etcd_of(5, 16), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),

@@ -16,7 +16,7 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, address, .. } = names;
-    let sentence = format!("add a learner at {address}");
+    let sentence = format!("add a learner (non-voting member) with peer URL {address}");
     StepDefinition::new(STEP.id, check, run)
         .title(format!("Add {home} as a learner"))
         .sentence(sentence)

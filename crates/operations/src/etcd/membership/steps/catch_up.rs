@@ -21,7 +21,7 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
-    let sentence = format!("wait until {home} is level with the leader");
+    let sentence = format!("wait until {home} has caught up with the leader's raft log");
     StepDefinition::new(STEP.id, check, run)
         .title(format!("Wait until {home} has caught up"))
         .sentence(sentence)
@@ -30,7 +30,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     for sample in 0..SAMPLES {
         match entries_behind(work).await {
-            Ok(None) => return Ok(StepCheck::Done("it is a voter".to_owned())),
+            Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
             Ok(Some(lag)) if lag <= LEVEL => {}
             // Not level, or not answering yet: waiting for it is what the step is for.
             Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
@@ -40,7 +40,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         }
     }
     Ok(StepCheck::Done(format!(
-        "at most {LEVEL} entries behind, {SAMPLES} times in a row"
+        "at most {LEVEL} entries behind in {SAMPLES} checks"
     )))
 }
 
@@ -70,10 +70,10 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
             return Err(match result {
                 Err(why) => why,
                 Ok(_) => StepFailure::new(format!(
-                    "the learner has come no nearer for {} s: it is {least} entries behind",
+                    "the learner has made no progress for {} s and is {least} entries behind",
                     STALLED.as_secs()
                 ))
-                .hint("writes come faster than it can follow: look at its disk, or lower the load on the cluster"),
+                .hint("writes arrive faster than the learner applies them: check its disk, or reduce the load on the cluster"),
             });
         }
         tokio::time::sleep(BETWEEN * 3).await;
@@ -85,7 +85,7 @@ async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFai
     let new_node = work
         .new_member()
         .await?
-        .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
+        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
     if !new_node.learner {
         return Ok(None);
     }
@@ -98,9 +98,9 @@ async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFai
     let leader = view.leader.and_then(applied);
     match (leader, applied(new_node.id)) {
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
-        (None, _) => Err(StepFailure::new("the members agree on no leader")),
+        (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
         (_, None) => Err(StepFailure::new("the learner doesn't answer").hint(format!(
-            "look at it: kopsrun exec {} -b -m command -a 'journalctl -u etcd -n 50'",
+            "read its log: kopsrun exec {} -b -m command -a 'journalctl -u etcd -n 50'",
             work.home.host
         ))),
     }

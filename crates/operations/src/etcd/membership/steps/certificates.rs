@@ -25,9 +25,9 @@ pub(super) const STEP: MemberStep = MemberStep {
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
     let sentence =
-        format!("on {home}: the member's own certificates, checked against the live authority");
+        format!("put the member's certificates on {home}, checked against the current etcd CA");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Put the certificates of {home} in place"))
+        .title(format!("Install the etcd certificates on {home}"))
         .sentence(sentence)
 }
 
@@ -43,7 +43,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         .await?;
         let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
         return Ok(match missing.is_empty() {
-            true => StepCheck::Done(format!("signed on {}", work.template_member.host)),
+            true => StepCheck::Done(format!("issued on {}", work.template_member.host)),
             false => StepCheck::Needed,
         });
     }
@@ -53,12 +53,12 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
             Some(_) => StepCheck::Needed,
             None => StepCheck::Blocked(
                 StepFailure::new(format!("certificates are missing: {}", missing.join(", ")))
-                    .hint("take backups while nodes are well: kopsrun backup certs"),
+                    .hint("back up certificates while the nodes are healthy: kopsrun backup certs"),
             ),
         });
     }
     let Some(set) = &work.set else {
-        return Ok(StepCheck::Done("they are on the machine".to_owned()));
+        return Ok(StepCheck::Done("present on the machine".to_owned()));
     };
     let (_opened, archive) = set.read_verified_archive(&work.home.host, &work.site.backup_keys)?;
     for entry in kopsrun_backup::select_entries(archive, &directories(work).await?) {
@@ -72,7 +72,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         }
     }
     Ok(StepCheck::Done(format!(
-        "as in the backup {}",
+        "from backup set {}",
         set.manifest.set
     )))
 }

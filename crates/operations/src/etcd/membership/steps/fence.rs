@@ -14,11 +14,10 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
-    let sentence = format!("on {home}: stop any earlier etcd, move its data aside");
+    let sentence =
+        format!("stop any old etcd on {home} and move its data aside, so that it can't come back");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!(
-            "Make sure that no earlier etcd can come back on {home}"
-        ))
+        .title(format!("Stop old etcd on {home}, move its data aside"))
         .sentence(sentence)
 }
 

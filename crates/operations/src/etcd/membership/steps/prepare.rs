@@ -16,16 +16,17 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
-    let sentence =
-        format!("on {home}: etcd, settings and service as on the other members, not started");
+    let sentence = format!(
+        "install the etcd binary, settings and service on {home} as on the other members, without starting etcd"
+    );
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Prepare the machine of {home}"))
+        .title(format!("Install and configure etcd on {home}"))
         .sentence(sentence)
 }
 
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.missing_prerequisite().await? {
-        None => StepCheck::Done("program, settings and service are in place".to_owned()),
+        None => StepCheck::Done("binary, settings and service are in place".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
@@ -47,9 +48,9 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 async fn install_binaries(work: &MembershipContext) -> Result<String, StepFailure> {
     let fits = copy_binary::check_same_architecture(&work.template_remote, &work.remote).await;
     fits.map_err(|why| {
-        why.hint("install the same version of etcd there, or name it: -e etcd_binary=PATH")
+        why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;
-    let text = format!("bringing etcd from {}", work.template_member.host);
+    let text = format!("copying etcd from {}", work.template_member.host);
     work.progress("prepare", text, None, None);
     let (remote, program) = (&work.template_remote, &work.template_member.program);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);

@@ -14,7 +14,7 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
-    let sentence = format!("make {home} a voter");
+    let sentence = format!("promote the learner on {home} to a voter, which counts towards quorum");
     StepDefinition::new(STEP.id, check, run)
         .title(format!("Promote {home} to a voter"))
         .sentence(sentence)
@@ -26,7 +26,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
         Some(_) => StepCheck::Needed,
         None => StepCheck::Blocked(StepFailure::new(
-            "the new member is not in the list any more",
+            "the new member is no longer in the member list",
         )),
     })
 }
@@ -36,6 +36,6 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     let new_node = work
         .new_member()
         .await?
-        .ok_or_else(|| StepFailure::new("the new member is not in the list any more"))?;
+        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
     Ok(work.etcd.promote(new_node.id).await?)
 }

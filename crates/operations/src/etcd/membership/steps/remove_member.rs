@@ -42,16 +42,16 @@ pub(crate) trait MemberRemoval: Send + Sync + 'static {
 pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
     StepDefinition::new(STEP.id, check::<C>, run::<C>)
         .title(format!("Remove the etcd member of {node}"))
-        .sentence("remove its member by its id; a leader hands over first")
+        .sentence("remove the member by its id; if it is the leader, transfer leadership first")
         .point_of_no_return()
 }
 
 async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
     let Some((etcd, id)) = work.leaving_member() else {
-        return Ok(StepCheck::Done("it is not in the list".to_owned()));
+        return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
     let view = wait_for_view(etcd, |_| true).await?;
-    let result = format!("{id:x} is not in the list");
+    let result = format!("{id:x} is not in the member list");
     Ok(StepCheck::done_if(view.by_id(id).is_none(), result))
 }
 
@@ -112,7 +112,7 @@ impl MemberRemoval for MembershipContext {
                 StepCheck::Needed => {
                     let home = &self.home.host;
                     return Err(StepFailure::new(format!(
-                        "an earlier etcd has appeared on {home} again"
+                        "an old etcd process or its data has reappeared on {home}"
                     )));
                 }
                 StepCheck::Blocked(why) => return Err(why),

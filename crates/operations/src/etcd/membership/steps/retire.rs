@@ -15,9 +15,9 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { node, .. } = names;
-    let sentence = format!("on {node}: stop etcd, move its data aside");
+    let sentence = format!("stop etcd on {node} and move its data aside");
     StepDefinition::new(STEP.id, check, run)
-        .title(format!("Stop the removed etcd on {node}"))
+        .title(format!("Stop the removed etcd member on {node}"))
         .sentence(sentence)
 }
 
@@ -25,7 +25,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(remote) = &work.old_remote else {
         return Ok(StepCheck::Done(format!(
-            "{} can't be reached; its member is removed, so its etcd can't take part any more",
+            "{} is unreachable; its member can't rejoin",
             work.node.host
         )));
     };
@@ -37,7 +37,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     .await?;
     Ok(match look.data() {
         DataDirState::None if !look.running => {
-            StepCheck::Done("no etcd runs there and there are no data".to_owned())
+            StepCheck::Done("no etcd process, no data".to_owned())
         }
         DataDirState::Of(identity)
             if work
@@ -48,7 +48,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
                 .any(|m| m.id == identity.member) =>
         {
             StepCheck::Blocked(StepFailure::new(format!(
-                "{} runs a member of the cluster",
+                "{} has the data of a current etcd member",
                 work.node.host
             )))
         }

@@ -26,7 +26,7 @@ pub(super) const STEP: MemberStep = MemberStep {
 
 fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
     let StepNames { home, .. } = names;
-    let sentence = format!("start etcd on {home} with the state 'existing'");
+    let sentence = format!("start etcd on {home} with the initial cluster state 'existing'");
     StepDefinition::new(STEP.id, check, run)
         .title(format!("Start etcd on {home}"))
         .sentence(sentence)
@@ -37,7 +37,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(new) = work.new_member().await? else {
         return Ok(StepCheck::Blocked(StepFailure::new(
-            "the new member is not in the list any more",
+            "the new member is no longer in the member list",
         )));
     };
     if !new.has_started() {
@@ -46,7 +46,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let seen = work.etcd.member_health(new).await;
     Ok(match seen.health {
         MemberHealth::Healthy { .. } | MemberHealth::Learning => {
-            StepCheck::Done("it has joined and answers".to_owned())
+            StepCheck::Done("joined the cluster and answers".to_owned())
         }
         MemberHealth::Sick { .. } | MemberHealth::Unstarted => StepCheck::Needed,
     })
@@ -56,7 +56,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     // Data that aren't the newcomer's would keep it from joining, or worse.
     if !matches!(super::fence::check(work).await?, StepCheck::Done(_)) {
         return Err(StepFailure::new(format!(
-            "the data directory on {} holds data of an earlier member",
+            "the data directory on {} has data of an old member",
             work.home.host
         )));
     }
@@ -86,12 +86,12 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 /// A learner's process and data are of no use once the learner is removed. A voter is left alone.
 async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
     if work.new_member().await?.is_some_and(|m| !m.learner) {
-        return Ok("it is a voter, so it is left running".to_owned());
+        return Ok("etcd keeps running: the member is a voter".to_owned());
     }
     let look = work.inspect_target().await?;
     // A pod that isn't there yet may come: the kubelet has its manifest.
     if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
-        return Ok("nothing runs there".to_owned());
+        return Ok("etcd is not running".to_owned());
     }
     work.run_playbook_tag(&work.home.host, "fence", &[]).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
@@ -107,7 +107,7 @@ async fn didnt_start(work: &MembershipContext, limit: Duration) -> StepFailure {
     ))
     .hint(service.advice());
     for line in log.lines() {
-        failure = failure.hint(format!("its log: {line}"));
+        failure = failure.hint(format!("etcd log: {line}"));
     }
     failure
 }

@@ -17,9 +17,9 @@ pub(super) const STEP: MemberStep = MemberStep {
 };
 
 fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
-    let sentence = "all voters healthy, no learner, equal hashes at one revision, data still there";
+    let sentence = "check that all voters are healthy, no learner is left, hashes are equal, and the new member has a key written before the change";
     StepDefinition::new(STEP.id, check, run)
-        .title("Verify the cluster")
+        .title("Verify the etcd cluster")
         .sentence(sentence)
 }
 
@@ -55,7 +55,7 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
     }
     if let Some(old) = work.old.as_ref().and_then(|o| view.by_id(o.id)) {
         return no(format!(
-            "the old member {:x} is still in the list",
+            "the old member {:x} is still in the member list",
             old.member.id
         ));
     }
@@ -64,7 +64,7 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
     }
     if voters.total != work.voters {
         return no(format!(
-            "{} voters where {} were to be",
+            "the cluster has {} voters, expected {}",
             voters.total, work.voters
         ));
     }
@@ -76,31 +76,31 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
         return no(format!("{} is not healthy: {why}", sick.member.label()));
     }
     let Some(leader) = view.leader else {
-        return no("the members agree on no leader".to_owned());
+        return no("the members don't agree on a leader".to_owned());
     };
     if !view.alarms.is_empty() {
         return no(format!("alarms: {}", view.alarms.join(", ")));
     }
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let Some(new) = work.home.find(members.iter()) else {
-        return no(format!("{} has no member", work.home.host));
+        return no(format!("{} is not an etcd member", work.home.host));
     };
     let mark = work.etcd.get_from(new, LOCK_KEY).await?;
     if mark.as_deref() != Some(work.mark.as_bytes()) {
         return no(format!(
-            "{} doesn't have what was written before the change",
+            "{} is missing a key that was written before the change",
             work.home.host
         ));
     }
     let (revision, same) = work.etcd.compare_hashes(&members).await?;
     if !same {
         return Err(StepFailure::new(format!(
-            "the members hold different data at revision {revision}"
+            "the members have different data at revision {revision}"
         ))
-        .hint("compare them before anything else is changed: kopsrun etcd status"));
+        .hint("compare the members before you change anything else: kopsrun etcd status"));
     }
     Ok(format!(
-        "{} voters, all healthy, {} more may fail, {} leads, equal hashes at revision {revision}",
+        "{} voters, all healthy, {} more may fail, leader {}, equal hashes at revision {revision}",
         voters.total,
         voters.tolerance(),
         label(view, leader)

@@ -6,9 +6,10 @@ use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "member becomes member.before-RUN in the data directory; nothing is deleted";
+    let sentence =
+        "rename 'member' to 'member.before-RUN' in each data directory; nothing is deleted";
     StepDefinition::new("aside", check, run)
-        .title("Move the data that are there aside")
+        .title("Move the existing etcd data aside")
         .sentence(sentence)
         .undo(undo)
 }
@@ -18,7 +19,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     Ok(
         match left.iter().find(|(_, data)| *data != DataDirState::None) {
             Some(_) => StepCheck::Needed,
-            None => StepCheck::Done("no old data are in the way".to_owned()),
+            None => StepCheck::Done("no old data left to move".to_owned()),
         },
     )
 }
@@ -37,5 +38,5 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
 async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
     work.must_be_stopped().await?;
     work.parts_on(work.hosts.iter().collect(), "back").await?;
-    Ok("the data that were there are back".to_owned())
+    Ok("the old data is back in place".to_owned())
 }

@@ -9,9 +9,9 @@ use kopsrun_backup::{BackupSet, SetEncryption};
 use kopsrun_journal::MessageLevel;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "the first set under the cluster's new id; older ones remain its own";
+    let sentence = "take the first backup set with the new cluster id; older sets still belong to this cluster";
     StepDefinition::new("backup", check, run)
-        .title("Take a new backup and prove it")
+        .title("Take a new backup and verify it")
         .sentence(sentence)
 }
 
@@ -30,7 +30,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
         Some(set) if set.mark().is_some() => {
             StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
         }
-        Some(set) => StepCheck::Done(format!("{} is taken, unverified", set.manifest.set)),
+        Some(set) => StepCheck::Done(format!("{} created, not verified", set.manifest.set)),
         None => StepCheck::Needed,
     })
 }

@@ -7,7 +7,7 @@ use crate::etcd::restore_etcd::restore_context::RestoreContext;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
-        "manifests and services are back, and the API servers there say that they are ready";
+        "put the manifests back, start the services, and wait until the API servers are ready";
     StepDefinition::new("control-plane", check, run)
         .title("Start the control plane")
         .sentence(sentence)

@@ -16,9 +16,9 @@ if systemctl is-active -q kube-proxy; then systemctl restart kube-proxy || faile
 systemctl restart kubelet && echo yes && exit $failed";
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "kube-proxy too: what they know of the cluster is of before the restore; pods go on meanwhile";
+    let sentence = "restart kubelet and kube-proxy, whose caches are from before the restore; pods keep running";
     StepDefinition::once("kubelets", run)
-        .title("Restart the kubelets of all nodes")
+        .title("Restart kubelet and kube-proxy on all nodes")
         .sentence(sentence)
 }
 
@@ -39,7 +39,7 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
             Err(why) => work.note(
                 MessageLevel::Warning,
                 format!(
-                    "the kubelet of {name} isn't restarted, or its kube-proxy; it may miss new pods and Services until both are (systemctl restart kubelet; the same for kube-proxy, or delete its pod): {}",
+                    "{name}: kubelet or kube-proxy was not restarted ({}). The node may miss new pods and Services. Restart kube-proxy (or delete its pod), then: systemctl restart kubelet",
                     why.message
                 ),
             ),
@@ -50,12 +50,12 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
         work.note(
             MessageLevel::Warning,
             format!(
-                "not in the inventory, so restart their kubelets and kube-proxy yourself: {}",
+                "restart kubelet and kube-proxy yourself on these nodes, which are not in the inventory: {}",
                 strangers.join(", ")
             ),
         );
     }
-    Ok(format!("{count} restarted"))
+    Ok(format!("restarted on {count} nodes"))
 }
 
 /// Such as those of an autoscaler.

@@ -14,9 +14,9 @@ use kopsrun_journal::{MessageLevel, NullSink};
 use std::collections::BTreeMap;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "programs, users, certificates, settings and the service, from another host and from the set";
+    let sentence = "install missing binaries, users, certificates, settings and the etcd service, from another host and from the backup set";
     StepDefinition::new("prepare", check, run)
-        .title("Prepare machines that lack something")
+        .title("Install missing etcd binaries and files")
         .sentence(sentence)
 }
 
@@ -24,7 +24,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let hosts = hosts_to_prepare(work).await?;
     if hosts.is_empty() {
         return Ok(StepCheck::Done(
-            "nothing is to be restored there".to_owned(),
+            "all hosts already have the restored data".to_owned(),
         ));
     }
     for host in hosts {
@@ -37,7 +37,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
         }
     }
     Ok(StepCheck::Done(
-        "programs, settings and certificates are in place".to_owned(),
+        "binaries, settings and certificates in place".to_owned(),
     ))
 }
 
@@ -76,7 +76,7 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
         return Ok(Some("etcd"));
     }
     if !host.service.pod && !look.unit {
-        return Ok(Some("the service"));
+        return Ok(Some("the etcd service"));
     }
     let tool = host
         .remote
@@ -86,7 +86,7 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
         ))
         .await?;
     if tool.trim() != "yes" {
-        return Ok(Some("the program that restores"));
+        return Ok(Some("the restore tool (etcdutl or etcdctl)"));
     }
     for (from, to) in &host.bring {
         let (sum, _) = digest(from)
@@ -97,7 +97,7 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
             .await?
             .starts_with(&sum)
         {
-            return Ok(Some("programs that fit the data"));
+            return Ok(Some("etcd binaries that match the snapshot version"));
         }
     }
     Ok(lacks_certificates(host).await?.then_some("certificates"))
@@ -124,7 +124,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     let name = &host.remote.name;
     if work.set.manifest.node(name).is_none() {
         return Err(StepFailure::new(format!(
-            "{name} lacks certificates, and {} holds none of it",
+            "{name} lacks certificates, and backup set {} has no archive of it",
             work.set.manifest.set
         )));
     }
@@ -156,7 +156,10 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     .map_err(|halfway| StepFailure::from(halfway.error))?;
     work.note(
         MessageLevel::Info,
-        format!("{} files of the set went to {name}", written.len()),
+        format!(
+            "restored {} files from the backup set to {name}",
+            written.len()
+        ),
     );
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "the same snapshot, a new cluster token, new ids; unpacked beside its place, then put there at once";
+    let sentence = "restore the same snapshot with a new cluster token and new ids into a temporary directory, then move it into place";
     StepDefinition::new("restore", check, run)
         .title("Restore the snapshot on every member")
         .sentence(sentence)
@@ -14,7 +14,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.unrestored_hosts().await?.is_empty() {
         true => StepCheck::Done(format!(
-            "the data of {:x} are in place",
+            "data of cluster {:x} in place",
             work.intent.cluster_id()
         )),
         false => StepCheck::Needed,

@@ -7,9 +7,10 @@ use kopsrun_journal::{EventSink, RunEvent};
 use std::time::Instant;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "the revision lies beyond all that may have been lost, and everything before it is compacted";
+    let sentence =
+        "raise the revision above any that may have been lost, and compact the history before it";
     StepDefinition::new("revision", check, run)
-        .title("Make sure that nobody is shown the past as the present")
+        .title("Raise the etcd revision so watchers resync")
         .sentence(sentence)
 }
 
@@ -19,7 +20,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     if revision < work.intent.revision {
         return match work.intent.bump {
             Some(_) => Err(StepFailure::new(format!(
-                "the revision is {revision}, although etcd's tool should have raised it to {}",
+                "the revision is {revision}, but the restore tool should have raised it to {}",
                 work.intent.revision
             ))),
             None => Ok(StepCheck::Needed),
@@ -27,9 +28,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     }
     let past = set_revision(work);
     Ok(match etcd.is_compacted(past).await? {
-        true => StepCheck::Done(format!(
-            "revision {revision}; whoever watches from {past} or before is told to start anew"
-        )),
+        true => StepCheck::Done(format!("revision {revision}, revision {past} is compacted")),
         false => StepCheck::Needed,
     })
 }

@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 const FORMING: Duration = Duration::from_secs(300);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "until every member answers a linearizable read under its new id";
+    let sentence =
+        "start all members and wait until each answers a linearizable read with its new id";
     StepDefinition::new("start", check, run)
-        .title("Start all members together")
+        .title("Start all etcd members together")
         .sentence(sentence)
         .point_of_no_return()
 }
@@ -31,7 +32,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     };
     Ok(match etcd.cluster_view().await {
         Ok(view) if work.why_not_formed(&view).is_none() => {
-            StepCheck::Done(format!("{} members serve", members.len()))
+            StepCheck::Done(format!("{} members are healthy", members.len()))
         }
         _ => StepCheck::Needed,
     })
@@ -54,7 +55,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         };
         if begin.elapsed() > FORMING {
             return Err(StepFailure::new(format!(
-                "the cluster doesn't form within {} s: {why}",
+                "the etcd cluster didn't form within {} s: {why}",
                 FORMING.as_secs()
             ))
             .hint(work.advice()));

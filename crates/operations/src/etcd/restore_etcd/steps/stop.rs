@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 const ENDING: Duration = Duration::from_secs(180);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "API server, controller manager and scheduler are stopped and kept from starting, as static pods or as services; etcd is \
-             stopped and disabled; then no process may run and no port may answer";
+    let sentence = "stop and disable the API server, controller manager, scheduler and etcd (static pods or services), \
+         then check that no process runs and no port answers";
     StepDefinition::new("stop", check, run)
-        .title("Stop etcd and the control plane on all hosts, and prove it")
+        .title("Stop etcd and the control plane on all hosts")
         .sentence(sentence)
         .undo(undo)
 }
@@ -24,7 +24,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     if work.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
-            "all data are those of the new cluster".to_owned(),
+            "all hosts already have the restored data".to_owned(),
         ));
     }
     Ok(match work.still_running().await? {
@@ -39,10 +39,10 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     while let Some(who) = work.still_running().await? {
         if begin.elapsed() > ENDING {
             return Err(StepFailure::new(format!(
-                "{who} still, {} s after it was stopped",
+                "{who} {} s after it was stopped",
                 ENDING.as_secs()
             ))
-            .hint("stop it by hand; two clusters at one address destroy each other's data")
+            .hint("stop it manually: two clusters at the same address destroy each other's data")
             .hint(work.advice()));
         }
         work.check_cancelled()?;
@@ -65,7 +65,7 @@ async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
         .map(|(host, _)| host)
         .collect();
     let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
-    let told = format!("started as before: {}", names.join(", "));
+    let told = format!("etcd started again on: {}", names.join(", "));
     work.parts_on(old, "start").await?;
     work.run_part_everywhere("control-plane").await?;
     Ok(told)

@@ -8,9 +8,10 @@ use kopsrun_backup::{KnownCluster, KnownClusters};
 use kopsrun_cluster::ClusterView;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence = "the same hash of all keys on every member, and no fewer keys than in the set";
+    let sentence =
+        "check that all members have the same hash, and at least as many keys as the backup set";
     StepDefinition::new("verify", check, run)
-        .title("Verify the cluster")
+        .title("Verify the etcd cluster")
         .sentence(sentence)
 }
 
@@ -36,7 +37,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let (_, keys) = etcd.count().await?;
     let wanted = work.set.manifest.snapshot.as_ref().map(|s| s.summary.keys);
     let sentence = format!(
-        "{} members serve the same {keys} keys at revision {revision}; the set has {}",
+        "{} members serve the same {keys} keys at revision {revision} (the backup has {})",
         members.len(),
         wanted.unwrap_or_default()
     );

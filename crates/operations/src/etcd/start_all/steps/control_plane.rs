@@ -9,7 +9,7 @@ use crate::etcd::start_all::ColdstartContext;
 pub(super) fn step() -> StepDefinition<ColdstartContext> {
     StepDefinition::new("control-plane", check, run)
         .title("Start the control plane")
-        .sentence("start what should run and doesn't, until every API server is ready")
+        .sentence("start stopped control-plane components and wait until every API server is ready")
 }
 
 async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {

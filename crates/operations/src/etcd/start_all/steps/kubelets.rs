@@ -8,15 +8,15 @@ use futures::future::try_join_all;
 
 pub(super) fn step() -> StepDefinition<ColdstartContext> {
     StepDefinition::new("kubelets", check, run)
-        .title("Start the kubelets")
-        .sentence("on all nodes that can be reached, where one is enabled and doesn't run")
+        .title("Start stopped kubelets")
+        .sentence("start the kubelet on every reachable node where it is enabled but not running")
 }
 
 async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
     let stopped = kubelet::find_stopped(&work.site).await;
     Ok(StepCheck::done_if(
         stopped.is_empty(),
-        "they run, where there are any",
+        "no enabled kubelet is stopped",
     ))
 }
 

@@ -16,8 +16,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) fn step() -> StepDefinition<ColdstartContext> {
     StepDefinition::new("start", check, run)
-        .title("Start all members together")
-        .sentence("start etcd on all of them, now and at boot, until a majority serves")
+        .title("Start all etcd members together")
+        .sentence("start and enable etcd on all hosts with data, then wait for quorum")
 }
 
 /// Why it doesn't serve yet; none: all that were started do.
@@ -32,7 +32,7 @@ async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
     let voters = view.voters();
     if view.stale || view.leader.is_none() || !voters.has_quorum() {
         return Some(format!(
-            "{} of {} members serve, {} are needed",
+            "{} of {} voters are healthy, {} are needed",
             voters.healthy,
             voters.total,
             voters.quorum()
@@ -47,7 +47,7 @@ async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
         .hosts
         .iter()
         .find(|host| !started(host.settings.peer_urls()))?;
-    Some(format!("{} doesn't serve yet", late.remote.name))
+    Some(format!("{} is not healthy yet", late.remote.name))
 }
 
 async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
@@ -56,7 +56,7 @@ async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Needed);
     }
     Ok(match why_not_formed(work).await {
-        None => StepCheck::Done(format!("{} members serve", work.hosts.len())),
+        None => StepCheck::Done(format!("{} members are healthy", work.hosts.len())),
         Some(_) => StepCheck::Needed,
     })
 }
@@ -77,11 +77,11 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
     };
     let late = |why| {
         StepFailure::new(format!(
-                "the cluster doesn't form within {} s: {why}",
+                "the etcd cluster didn't form within {} s: {why}",
                 FORMING.as_secs()
             ))
             .hint(work.hosts.first().map_or("", |host| host.service.advice()))
-            .hint("when members can't start from their data, take those of one that can: kopsrun etcd recover --from NODE")
+            .hint("if some members can't start from their data, recover from one that can: kopsrun etcd recover --from NODE")
     };
     poll_until(look, (PAUSE, FORMING), &work.stop, late).await
 }

@@ -23,9 +23,9 @@ const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let version = of.version;
     StepDefinition::once(&format!("drill-{version}"), run)
-        .title(format!("Try etcd {version} on a new backup"))
+        .title(format!("Test etcd {version} with a new backup"))
         .sentence(format!(
-            "check v2 data, repair the stored member list; take a backup and drill it with {version}"
+            "check for v2 data, repair the stored member list, take a backup, and run a restore drill with etcd {version}"
         ))
         .bind_context(of)
 }
@@ -74,7 +74,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     };
     let proof = drill::drill(site, &set, &programs, work.run.as_ref()).await?;
     Ok(format!(
-        "etcd {} serves {}",
+        "etcd {} restored {}",
         proof.etcd_version, set.manifest.set
     ))
 }
@@ -89,17 +89,14 @@ async fn check_stored(
     if !stored.differences.is_empty() {
         let differences = stored.differences.join(", ");
         return Ok(Err(format!(
-            "in the database of {host}, {differences}; restart its etcd"
+            "in the database of {host}, {differences}: restart etcd on that host"
         )));
     }
     let is_agreed =
         EtcdVersion::parse(&stored.version).is_some_and(|agreed| of.version.can_start_from(agreed));
-    Ok(is_agreed.then_some(()).ok_or_else(|| {
-        format!(
-            "the cluster's version is still {} on {host}",
-            stored.version
-        )
-    }))
+    Ok(is_agreed
+        .then_some(())
+        .ok_or_else(|| format!("the cluster version is still {} on {host}", stored.version)))
 }
 
 /// Again, for by now the host may have an `etcdutl` that can tell.
@@ -112,7 +109,8 @@ async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
         }
         V2Data::InLog => of.work.run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: "its log has v2 writes, and it has no etcdutl that can check them".to_owned(),
+            text: "the etcd log has v2 writes, and the host has no etcdutl that can check them"
+                .to_owned(),
             host: Some(name.clone()),
         }),
     }

@@ -10,9 +10,9 @@ use std::sync::Arc;
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let (host, version) = (&of.member().host.remote.name, of.version);
     StepDefinition::once(&format!("back-{host}"), run)
-        .title(format!("Take etcd {version} back on {host}"))
+        .title(format!("Roll back etcd {version} on {host}"))
         .sentence(format!(
-            "{host}: restart with the programs and settings from before {version}"
+            "restart etcd on {host} with the binaries and settings from before {version}"
         ))
         .bind_context(of)
 }
@@ -20,7 +20,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     of.prepare_restart().await?;
     restore(of).await?;
-    Ok("it runs its old version again".to_owned())
+    Ok("the member runs its old version again".to_owned())
 }
 
 /// Once all members have shown a minor version, the cluster has it, and the older program refuses the data without touching them.

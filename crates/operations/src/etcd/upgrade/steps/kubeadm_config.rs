@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     StepDefinition::new("kubeadm-config", check, run)
-        .title("Tell kubeadm the version of etcd")
+        .title("Set the etcd version in kubeadm-config")
         .sentence(
-            "set etcd.local.imageTag in kubeadm-config: kubeadm keeps to this version from then on",
+            "set etcd.local.imageTag in the ConfigMap kubeadm-config, so that kubeadm uses this version from now on",
         )
         .bind_context(of)
 }
@@ -59,7 +59,7 @@ fn with_image(text: &str, image: &str) -> Option<String> {
 async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
         changed_map(of).await?.is_none(),
-        "it names no other",
+        "no other etcd version is configured",
     ))
 }
 

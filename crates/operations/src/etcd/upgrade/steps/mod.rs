@@ -69,7 +69,7 @@ impl ReleaseStep {
                 .members
                 .iter()
                 .find(|seen| seen.member.id != id && !seen.healthy())
-                .map(|seen| format!("the member {} is down", seen.member.label()));
+                .map(|seen| format!("etcd member {} is down", seen.member.label()));
             Ok(down.or(view.alarms.first().cloned()).map_or(Ok(view), Err))
         };
         let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
@@ -112,7 +112,7 @@ systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.s
         };
         let late = |_| {
             StepFailure::new(format!(
-                "the member on {} isn't healthy with the other version after {} s",
+                "the etcd member on {} isn't healthy {} s after the version change",
                 host.remote.name,
                 limit.as_secs()
             ))
@@ -129,7 +129,7 @@ systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.s
         Err(log
             .lines()
             .fold(why.hint(host.service.advice()), |why, line| {
-                why.hint(format!("its log: {line:.300}"))
+                why.hint(format!("etcd log: {line:.300}"))
             }))
     }
 }
@@ -192,9 +192,9 @@ pub(super) fn rollback_steps(
         .collect();
     if steps.is_empty() {
         return Err(StepFailure::new(format!(
-            "all members have etcd {oldest}: no upgrade is half-way"
+            "all members have etcd {oldest}: there is no partial upgrade to roll back"
         ))
-        .hint("after a whole upgrade, see https://etcd.io/docs/latest/downgrades/"));
+        .hint("to undo a completed upgrade, see https://etcd.io/docs/latest/downgrades/"));
     }
     steps.push(verify::step(&ReleaseStep::new(work, oldest, 0)));
     Ok(steps)

@@ -13,9 +13,9 @@ use std::sync::Arc;
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     let version = of.version;
     StepDefinition::once(&format!("stage-{version}"), run)
-        .title(format!("Bring etcd {version} to the hosts"))
+        .title(format!("Copy etcd {version} to the hosts"))
         .sentence(format!(
-            "bring {version} to all hosts; nothing is changed yet"
+            "copy the binaries or pull the image of etcd {version} on all hosts; the running etcd is not changed yet"
         ))
         .bind_context(of)
 }
@@ -28,7 +28,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             .map(|member| stage_release(of, &member.host)),
     )
     .await?;
-    Ok("it is there".to_owned())
+    Ok("available on all hosts".to_owned())
 }
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {

@@ -16,7 +16,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     StepDefinition::new(&format!("{host}-{version}"), check, run)
         .title(format!("Upgrade etcd on {host} to {version}"))
         .sentence(format!(
-            "{host}: restart with {version}, wait until it is healthy, compare hashes"
+            "restart etcd on {host} with {version}, wait until it is healthy, and compare hashes"
         ))
         .undo(undo)
         .undo_only_if(|of| of.failure.get().is_some())
@@ -86,14 +86,14 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
 
 async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
     if of.running_version().await >= Some(of.version) {
-        return Ok("it is healthy by now, and stays".to_owned());
+        return Ok("the member is now healthy and stays upgraded".to_owned());
     }
     if go_back::restore(of).await.is_err() {
         // It may have been the last one, and only slow: then the cluster has the new version.
         restart_with_release(of).await?;
         return Ok(
-            "its old version doesn't start any more; it is healthy with the new one".to_owned(),
+            "the old version no longer starts; the member is healthy with the new one".to_owned(),
         );
     }
-    Ok("it runs its old version again".to_owned())
+    Ok("the member runs its old version again".to_owned())
 }

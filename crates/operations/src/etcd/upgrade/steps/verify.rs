@@ -11,9 +11,9 @@ use std::time::Duration;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     StepDefinition::once("verify", run)
-        .title("Verify the cluster")
+        .title("Verify the etcd cluster")
         .sentence(
-            "all members healthy with one version and equal hashes; remove the copies of programs",
+            "check that all members are healthy, with the same version and equal hashes; then delete the saved binaries",
         )
         .bind_context(of)
 }
@@ -52,7 +52,7 @@ pub(super) async fn equal_hashes(of: &ReleaseStep) -> Result<String, StepFailure
     match etcd.compare_hashes(&etcd.members().await?).await? {
         (revision, true) => Ok(format!("equal hashes at revision {revision}")),
         (revision, false) => Err(StepFailure::new(format!(
-            "the members hold different data at revision {revision}"
+            "the members have different data at revision {revision}"
         ))
         .hint("see which one differs: kopsrun etcd hashkv")),
     }

@@ -22,16 +22,19 @@ type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
 pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> Box<dyn OperationStep> {
     let (work, who) = &nodes;
     let how = match work.provisioner {
-        NodeProvisioner::Kubeadm => "kubeadm joins it with a token that ends at once",
+        NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
         NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
-            "the cluster signs its kubelet's certificate, its services start"
+            "issue the kubelet certificate, start the services"
         }
-        NodeProvisioner::Kubespray(_) => "kubespray makes it a node",
+        NodeProvisioner::Kubespray(_) => "run kubespray",
     };
     StepDefinition::new(id, check, run)
-        .title(format!("Let {} in", hosts[who.clone()].join(", ")))
+        .title(format!(
+            "Join {} to the cluster",
+            hosts[who.clone()].join(", ")
+        ))
         .sentence(format!(
-            "{how}; labels and taints; wait until it is fit for work"
+            "{how}, set labels and taints, wait until it is healthy"
         ))
         .undo(undo)
         .bind_context(&Arc::new(nodes))
@@ -46,7 +49,7 @@ async fn check((work, who): &JoiningNodes) -> Result<StepCheck, StepFailure> {
     }
     let verb = if new_nodes.len() == 1 { "is" } else { "are" };
     Ok(StepCheck::Done(format!(
-        "{} {verb} ready",
+        "{} {verb} Ready",
         names(new_nodes)
     )))
 }
@@ -69,13 +72,15 @@ impl JoinContext {
         let name = &new_node.who.name;
         let node = self.kube.node(name).await?;
         let Some(node) = node.filter(|node| is_on(node, &new_node.id)) else {
-            return Ok(Some(format!("the machine isn't the node {name} yet")));
+            return Ok(Some(format!(
+                "the machine has not registered as {name} yet"
+            )));
         };
         if !new_node.marks.are_on(&node) {
-            return Ok(Some(format!("{name} lacks labels or taints")));
+            return Ok(Some(format!("{name} is missing labels or taints")));
         }
         if maintenance_cordon::is_held(&node) {
-            return Ok(Some(format!("{name} is out of service")));
+            return Ok(Some(format!("{name} is still in maintenance")));
         }
         readiness::unmet_condition(&self.kube, name, &readiness::ReadinessConditions::default())
             .await

@@ -22,16 +22,18 @@ use std::sync::Arc;
 pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
     let peer = &work.peer.remote.name;
     let sentence = match &work.provisioner {
-        NodeProvisioner::Own(path) => format!("run the part 'prepare' of {path}"),
-        NodeProvisioner::Kubespray(_) => "nothing: kubespray does that".to_owned(),
-        _ => format!("container runtime, programs and settings as on {peer}; nothing is started"),
+        NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
+        NodeProvisioner::Kubespray(_) => "nothing to do: kubespray prepares the machine".to_owned(),
+        _ => format!(
+            "install the container runtime, binaries and settings as on {peer}; start nothing"
+        ),
     };
     StepDefinition::new(
         "prepare-machine",
         JoinContext::check_prepared,
         JoinContext::prepare,
     )
-    .title(format!("Prepare the machines of {}", hosts.join(", ")))
+    .title(format!("Prepare {} for Kubernetes", hosts.join(", ")))
     .sentence(sentence)
     .bind_context(work)
 }
@@ -68,7 +70,7 @@ impl JoinContext {
 
     async fn check_prepared(&self) -> Result<StepCheck, StepFailure> {
         if self.is_kubesprays() {
-            return Ok(StepCheck::Done("kubespray does that".to_owned()));
+            return Ok(StepCheck::Done("left to kubespray".to_owned()));
         }
         for new_node in &self.new_nodes {
             if self.is_node(new_node).await? {
@@ -86,7 +88,7 @@ impl JoinContext {
         }
         let peer = &self.peer.remote.name;
         Ok(StepCheck::Done(format!(
-            "programs and settings are as on {peer}"
+            "binaries and settings match {peer}"
         )))
     }
 
@@ -165,7 +167,7 @@ impl JoinContext {
         let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
         let _one = self.bringing.lock().await;
         if !to.exists() {
-            let text = format!("bringing {path} from {}", self.peer.remote.name);
+            let text = format!("downloading {path} from {}", self.peer.remote.name);
             self.progress("prepare", text);
             copy_binary::download_binary(&self.peer.remote, path, &to).await?;
             let (sha256, _) = digest(&to)
@@ -174,10 +176,10 @@ impl JoinContext {
                 std::fs::remove_file(&to).ok();
                 let peer = &self.peer.remote.name;
                 return Err(StepFailure::new(format!(
-                    "{peer} sent another {path} than it had said it has"
+                    "{path} from {peer} doesn't match the checksum that the host reported earlier"
                 ))
                 .hint(format!(
-                    "run it again if the program was just being replaced; otherwise find out who changes {peer}"
+                    "if the binary was just being updated, run the command again; otherwise find out who is changing {peer}"
                 )));
             }
         }

@@ -30,13 +30,13 @@ const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
 
 pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
-    let sentence = "the cluster signs its certificate; it will run the member of etcd, and takes no other pods yet";
+    let sentence = "issue its certificate and start it, so that it can run the etcd member; no other pods are scheduled yet";
     StepDefinition::new(
         "start-kubelet",
         JoinContext::check_enlisted,
         JoinContext::enlist_all,
     )
-    .title(format!("Start the kubelet of {}", hosts.join(", ")))
+    .title(format!("Start the kubelet on {}", hosts.join(", ")))
     .sentence(sentence)
     .undo(JoinContext::undo_enlist)
     .bind_context(work)
@@ -52,9 +52,7 @@ impl JoinContext {
                 return Ok(StepCheck::Needed);
             }
         }
-        Ok(StepCheck::Done(
-            "it runs, and the cluster knows it".to_owned(),
-        ))
+        Ok(StepCheck::Done("running and registered".to_owned()))
     }
 
     async fn enlist_all(&self) -> Result<(), StepFailure> {
@@ -156,11 +154,11 @@ impl JoinContext {
         };
         let late = |_| {
             StepFailure::new(format!(
-                "the kubelet of {name} runs, but the cluster hasn't heard of it after {} s",
+                "the kubelet on {name} was started, but has not registered after {} s",
                 limit.as_secs()
             ))
             .hint(format!(
-                "see what it says: kopsrun exec {} -b -m command -a 'journalctl -u kubelet -n 50'",
+                "check its log: kopsrun exec {} -b -m command -a 'journalctl -u kubelet -n 50'",
                 new_node.host
             ))
         };
@@ -170,7 +168,7 @@ impl JoinContext {
             && let Ok(complaint) = new_node.remote.script(COMPLAINT).await
             && !complaint.is_empty()
         {
-            return waited.map_err(|late| late.hint(format!("it complained last: {complaint}")));
+            return waited.map_err(|late| late.hint(format!("last kubelet error: {complaint}")));
         }
         waited
     }

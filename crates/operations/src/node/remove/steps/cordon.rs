@@ -8,9 +8,9 @@ use crate::node::remove::remove_context::already_gone;
 use kopsrun_cluster::kube::cordoned_by;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence = format!("cordon {node}");
+    let sentence = format!("mark {node} unschedulable, so that it gets no new pods");
     StepDefinition::new("cordon", check, run)
-        .title(format!("Keep new pods off {node}"))
+        .title(format!("Cordon {node}"))
         .sentence(sentence)
         .undo(undo)
 }
@@ -21,12 +21,10 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     };
     Ok(match cordoned_by(&node) {
         None => StepCheck::Needed,
-        Some(cordon) if cordon.by == work.mark => {
-            StepCheck::Done("it takes no new pods".to_owned())
-        }
+        Some(cordon) if cordon.by == work.mark => StepCheck::Done("cordoned".to_owned()),
         // Left by a run that died: from now on it is this run's to take back.
         Some(cordon) if maintenance_cordon::by_a_run(&cordon) => StepCheck::Needed,
-        Some(cordon) => StepCheck::Done(format!("{} had cordoned it before", cordon.by)),
+        Some(cordon) => StepCheck::Done(format!("already cordoned by {}", cordon.by)),
     })
 }
 
@@ -39,9 +37,9 @@ async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
     match node.as_ref().and_then(cordoned_by) {
         Some(cordon) if cordon.by == work.mark => {
             work.kube.uncordon(&work.node).await?;
-            Ok(format!("{} takes pods again", work.node))
+            Ok(format!("{} is uncordoned", work.node))
         }
-        Some(cordon) => Ok(format!("it stays cordoned by {}", cordon.by)),
-        None => Ok("it isn't cordoned".to_owned()),
+        Some(cordon) => Ok(format!("stays cordoned by {}", cordon.by)),
+        None => Ok("not cordoned".to_owned()),
     }
 }

@@ -8,7 +8,7 @@ use crate::node::remove::remove_context::{PAUSE, already_gone, require_unreachab
 use std::time::Duration;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence = format!("delete the object of the node {node}");
+    let sentence = format!("delete the Node object {node} from Kubernetes");
     StepDefinition::new("delete-node", check, run)
         .title(format!("Delete the node {node}"))
         .sentence(sentence)
@@ -35,7 +35,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         require_unreachable(work).await?;
     } else if super::stop_kubelet::check(work).await? == StepCheck::Needed {
         return Err(StepFailure::new(format!(
-            "the kubelet of {} runs again",
+            "the kubelet on {} is running again",
             work.node
         )));
     } else {
@@ -57,7 +57,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
 
 fn finalizer_failure(work: &RemoveContext, finalizers: &str) -> StepFailure {
     let node = &work.node;
-    StepFailure::new(format!("the deletion of {node} can't be taken back, and waits for the finalizers {finalizers}"))
-.hint("see the log of the controller that owns them")
-.hint(format!(r#"if it is gone for good: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#))
+    StepFailure::new(format!("the deletion of {node} can't be undone and is waiting for finalizers: {finalizers}"))
+.hint("check the log of the Kubernetes controller that owns them")
+.hint(format!(r#"if that controller no longer exists: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#))
 }

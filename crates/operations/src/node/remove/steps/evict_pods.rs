@@ -9,9 +9,9 @@ use crate::node::remove::RemoveContext;
 const FLAPS: usize = 5;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence = format!("evict the pods of {node}, as their budgets allow");
+    let sentence = format!("evict the pods from {node}, respecting PodDisruptionBudgets");
     StepDefinition::new("drain", check, run)
-        .title(format!("Move the pods of {node}"))
+        .title(format!("Drain {node}"))
         .sentence(sentence)
 }
 
@@ -19,7 +19,7 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
     let settings = &work.options.drain;
     Ok(
         match drain::count_remaining_pods(&work.kube, &work.node, settings).await? {
-            0 => StepCheck::Done("no pod is left that could run elsewhere".to_owned()),
+            0 => StepCheck::Done("no pods left to evict".to_owned()),
             _ => StepCheck::Needed,
         },
     )

@@ -6,10 +6,11 @@ use crate::node::remove::RemoveContext;
 use crate::node::remove::remove_context::require_unreachable;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence =
-        format!("delete the pods of {node}, which are lost, so that others start elsewhere");
+    let sentence = format!(
+        "force-delete the pods of the dead machine of {node}, so that their controllers recreate them elsewhere"
+    );
     StepDefinition::new("forget-pods", super::evict_pods::check, run)
-        .title(format!("Give up the pods that died with {node}"))
+        .title(format!("Force-delete the pods of {node}"))
         .sentence(sentence)
 }
 

@@ -8,11 +8,11 @@ use crate::node::remove::RemoveContext;
 const ACCESS: &str = "/etc/kubernetes/kubelet.conf";
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence = format!("on {node}: kubeadm reset where kubeadm is, the kubelet's access aside");
+    let sentence = format!(
+        "on {node}: run kubeadm reset if kubeadm is installed, and delete the kubelet's kubeconfig"
+    );
     StepDefinition::new("reset", check, run)
-        .title(format!(
-            "Take Kubernetes' settings from the machine of {node}"
-        ))
+        .title(format!("Reset Kubernetes on {node}"))
         .sentence(sentence)
 }
 
@@ -21,7 +21,7 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     let there = work.machine()?.read(ACCESS).await;
     let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", work.node)))?;
     Ok(match there {
-        None => StepCheck::Done("nothing there opens the cluster to a kubelet".to_owned()),
+        None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }

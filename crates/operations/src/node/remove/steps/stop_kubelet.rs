@@ -6,10 +6,10 @@ use crate::node::remove::RemoveContext;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
-        "on {node}: stop and disable the kubelet and what else is of the cluster, so that it can't come back"
+        "on {node}: stop and disable the kubelet and any control-plane services, so that the node can't register again"
     );
     StepDefinition::new("stop-kubelet", check, run)
-        .title(format!("Stop the services of {node}"))
+        .title(format!("Stop the Kubernetes services on {node}"))
         .sentence(sentence)
         .undo(undo)
 }
@@ -26,9 +26,7 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
         .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));
     Ok(match comes_back {
         true => StepCheck::Needed,
-        false => {
-            StepCheck::Done("no kubelet runs there, and none starts with the machine".to_owned())
-        }
+        false => StepCheck::Done("stopped and disabled".to_owned()),
     })
 }
 
@@ -38,5 +36,5 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
 
 async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
     work.run_playbook_tag("start").await?;
-    Ok("the kubelet runs again".to_owned())
+    Ok("the kubelet is running again".to_owned())
 }

@@ -9,21 +9,21 @@ use kopsrun_cluster::kube::is_unreachable;
 use std::time::Duration;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
-    let sentence = "wait until no volume is attached to it any more";
+    let sentence = "wait until no volume is attached to the node";
     StepDefinition::new("volumes", check, run)
-        .title(format!("Wait until the volumes of {node} are free"))
+        .title(format!("Wait for volumes to detach from {node}"))
         .sentence(sentence)
 }
 
 async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     let attached = work.kube.attached_volumes(&work.node).await?;
     if attached.is_empty() {
-        return Ok(StepCheck::Done("no volume is attached to it".to_owned()));
+        return Ok(StepCheck::Done("no volumes attached".to_owned()));
     }
     // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
     if work.node().await?.is_none_or(|node| is_unreachable(&node)) {
         return Ok(StepCheck::Done(format!(
-            "its kubelet is silent: Kubernetes frees {} some minutes after the node has gone",
+            "the kubelet is unreachable: Kubernetes detaches {} a few minutes after the node is deleted",
             attached.join(", ")
         )));
     }
@@ -43,7 +43,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
             "volumes are still attached to {}: {volumes}",
             work.node
         ))
-        .hint("the log of the storage's attacher says why: kubectl describe volumeattachment")
+        .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
     let limit = Duration::from_secs(work.options.drain.timeout);
     poll_until(look, (PAUSE, limit), &work.stop, late).await
