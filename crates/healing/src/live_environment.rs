@@ -97,12 +97,12 @@ impl LiveEnvironment {
         let held = match etcd {
             Some(etcd) => holder(etcd).await.map_err(|error| error.to_string()),
             None if members.is_none_or(|members| members.is_empty()) => Ok(None),
-            None => Err("etcd doesn't answer".to_owned()),
+            None => Err("etcd is unreachable".to_owned()),
         };
         match held {
             Ok(held) => Ok(held.as_deref().map(LockHolder::describe_holder)),
             // Who can't see the lock can't know that nobody has it.
-            Err(why) => Err(format!("the cluster's lock can't be read: {why}")),
+            Err(why) => Err(format!("cannot read the cluster lock: {why}")),
         }
     }
 
@@ -112,7 +112,7 @@ impl LiveEnvironment {
             Ok(others) if others.is_empty() => None,
             Ok(others) => Some(others.join("; ")),
             Err(why) => Some(format!(
-                "who else is at work can't be seen: {}",
+                "cannot check for maintenance by other tools: {}",
                 why.message
             )),
         }
@@ -129,7 +129,7 @@ impl LiveEnvironment {
         &self,
         etcd: Option<&(EtcdCluster, kopsrun_cluster::ClusterView)>,
     ) -> Result<(), String> {
-        let (etcd, view) = etcd.ok_or("etcd doesn't say which cluster it is")?;
+        let (etcd, view) = etcd.ok_or("cannot read the cluster ID from etcd")?;
         let meant = timeout(
             ETCD,
             cluster_identity::of_live(self.prober.site(), etcd, view),
@@ -170,7 +170,7 @@ impl Environment for LiveEnvironment {
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
         let kube = &self.healing_store().kube;
         let ready = node::api::readiness_of(kube).await;
-        ready.map_err(|why| format!("the API server isn't ready: {why}"))?;
+        ready.map_err(|why| format!("the API server is not ready: {why}"))?;
         let all = kube.nodes().await.map_err(|error| error.to_string())?;
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
@@ -266,7 +266,7 @@ impl Environment for LiveEnvironment {
         let (Some(watched), Some(rule)) = (watched, rule) else {
             return match act {
                 HealingAction::Undo => self.remediator.return_to_service(node, &record.ours).await,
-                _ => ActionResult::Failed("no rule is about it any more".to_owned()),
+                _ => ActionResult::Failed("no rule matches the node any more".to_owned()),
             };
         };
         let sick_node = RemediationTarget {

@@ -245,7 +245,7 @@ impl NodeReplay {
                         kubelet: node_snapshot.kubelet,
                         reaches_api: node_snapshot.reaches_api,
                     },
-                    "closed" => SshStatus::Closed("it was closed".to_owned()),
+                    "closed" => SshStatus::Closed("the host was unreachable".to_owned()),
                     _ => SshStatus::Unasked,
                 },
                 findings: Vec::new(),
@@ -335,7 +335,7 @@ impl Environment for ReplayState {
                     && !told
                 {
                     let (at, node) = (state.now, node.to_owned());
-                    let what = format!("needs a person: {why}");
+                    let what = format!("needs manual action: {why}");
                     state
                         .simulated_actions
                         .push(SimulatedAction { at, node, what });
@@ -391,7 +391,7 @@ impl Environment for ReplayState {
                         state.simulated_actions.push(SimulatedAction {
                             at,
                             node: decision.node.clone(),
-                            what: format!("held back by {guard}: {}", blocked.why),
+                            what: format!("blocked by {guard}: {}", blocked.why),
                         });
                     }
                 }
@@ -444,11 +444,11 @@ mod tests {
         assert_eq!(
             told,
             [
-                "06 keep pods off it: Ready: Ready is Unknown",
+                "06 isolate the node: Ready: Ready is Unknown",
                 "06 restart kubelet: Ready: Ready is Unknown",
-                "08 tell people: Ready: Ready is Unknown",
-                "08 needs a person: no step is left to try",
-                "13 take it back into service: Ready: Ready is Unknown",
+                "08 notify operators: Ready: Ready is Unknown",
+                "08 needs manual action: no remediation step is left to try",
+                "13 return the node to service: Ready: Ready is Unknown",
             ]
         );
         let (number, _) = read("{}").expect_err("no line of a history");
@@ -471,7 +471,7 @@ mod tests {
         let last = simulated_actions.last().expect("it was isolated");
         assert_eq!(last.at.strftime("%M").to_string(), "07");
         assert!(
-            last.what.starts_with("take it back into service"),
+            last.what.starts_with("return the node to service"),
             "{simulated_actions:?}"
         );
     }

@@ -56,7 +56,7 @@ impl Reporter {
         }
         match news {
             HealingEvent::Blind(why) => {
-                self.record_if_new("", &format!("nothing can be seen: {why}"), true);
+                self.record_if_new("", &format!("cannot read the cluster state: {why}"), true);
                 self.notifier.note_outage();
             }
             HealingEvent::Round {
@@ -106,7 +106,7 @@ impl Reporter {
     ) {
         let mut firing = BTreeMap::new();
         if round.storm {
-            let text = "more nodes are sick than the brake allows: nothing is begun; which ones: kopsrun heal status";
+            let text = "more nodes are unhealthy than `brake` allows, so no remediation is started; list them: kopsrun heal status";
             firing.insert((NotifyOccasion::Storm, "fleet".to_owned()), text.to_owned());
         }
         for decision in &round.decisions {
@@ -120,7 +120,8 @@ impl Reporter {
                     fault: super::policy::FailureKind::Network,
                     why,
                 } => {
-                    let text = format!("it lives, and can't reach the API server: {why}");
+                    let text =
+                        format!("the node is running but cannot reach the API server: {why}");
                     firing.insert((NotifyOccasion::Network, node.clone()), text);
                 }
                 _ => {}
@@ -145,14 +146,14 @@ impl Reporter {
                 self.notifier.send_news(
                     NotifyOccasion::Recovered,
                     node,
-                    "it is well again",
+                    "the node is healthy again",
                     record.since,
                 );
             }
             if let Some(IncidentPhase::NeedsHuman { why }) = record.map(|record| &record.phase) {
-                told = format!("{told}; a person is needed: {why}");
+                told = format!("{told}; needs manual action: {why}");
                 let because = record.map(|r| r.why.as_str()).unwrap_or_default();
-                let text = format!("{why}; it was {because}");
+                let text = format!("{why}; original failure: {because}");
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
             }
             if let (NextAction::Do { act, record }, Some(blocked)) =
@@ -160,7 +161,7 @@ impl Reporter {
             {
                 let what = self.describe_action(record, *act);
                 told = format!(
-                    "{told}; {what} is held back by {}: {}",
+                    "{told}; '{what}' is blocked by {}: {}",
                     blocked.guard, blocked.why
                 );
             }
@@ -189,7 +190,7 @@ impl Reporter {
         (record.well.is_none() && steps.any(|step| step.remedy.kind() == StepKind::Notify)).then(
             || {
                 format!(
-                    "the rule {} calls for a person; it is {}",
+                    "rule {} asks for manual action; failure: {}",
                     rule.name, record.why
                 )
             },
@@ -241,12 +242,12 @@ impl Reporter {
         let what = self.describe_action(record, act);
         let (result, text) = match ended {
             ActionResult::Done => ("done", format!("{what}: done")),
-            ActionResult::Replaced => ("done", format!("{what}: its machine is a new one")),
-            ActionResult::Failed(why) => ("failed", format!("{what} failed: {why}")),
-            ActionResult::GivenUp(why) => ("given-up", format!("{what} was given up: {why}")),
+            ActionResult::Replaced => ("done", format!("{what}: the machine was replaced")),
+            ActionResult::Failed(why) => ("failed", format!("{what}: failed: {why}")),
+            ActionResult::GivenUp(why) => ("given-up", format!("{what}: aborted: {why}")),
             ActionResult::Vetoed => (
                 "vetoed",
-                format!("{what} was stopped: a person took the node back into service"),
+                format!("{what}: stopped because somebody uncordoned the node"),
             ),
         };
         self.metrics.count_action(&self.kind(record, act), result);
@@ -311,7 +312,7 @@ impl Reporter {
                 message: &text,
             };
             if let Err(error) = event_recorder.record(&occurrence).await {
-                tracing::debug!("the event {reason} wasn't written: {error}");
+                tracing::debug!("cannot record event {reason}: {error}");
             }
         });
     }
@@ -320,7 +321,7 @@ impl Reporter {
         let Some(audit) = &self.audit else { return };
         let mut audit = audit.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(error) = audit.append(what) {
-            tracing::error!("the audit file can't be written: {error}");
+            tracing::error!("cannot write the audit log: {error}");
         }
     }
 }
@@ -329,8 +330,8 @@ impl Reporter {
 pub fn describe(settings: &HealSettings, record: &NodeIncident, act: HealingAction) -> String {
     let rule = settings.rules.iter().find(|rule| rule.name == record.rule);
     match act {
-        HealingAction::Isolate => "keep pods off it".to_owned(),
-        HealingAction::Undo => "take it back into service".to_owned(),
+        HealingAction::Isolate => "isolate the node".to_owned(),
+        HealingAction::Undo => "return the node to service".to_owned(),
         HealingAction::Step(step) => rule
             .and_then(|rule| rule.steps.get(step))
             .map_or_else(|| format!("step {step}"), |step| step.remedy.to_string()),

@@ -30,7 +30,7 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
         return;
     }
     if node::planes(site).is_empty() {
-        tracing::warn!("`api_down` does nothing: no control plane is in the inventory");
+        tracing::warn!("`api_down` has no effect: the inventory has no control-plane node");
         return;
     }
     let limit = Duration::try_from(settings.api_down_for).unwrap_or_default();
@@ -40,8 +40,8 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
             silent = None;
         } else if silent.get_or_insert_with(Instant::now).elapsed() >= limit {
             let told = match start_one(site).await {
-                Ok(done) => format!("the API server is away: {done}"),
-                Err(why) => format!("the API server is away, and no service is started: {why}"),
+                Ok(done) => format!("the API server is down: {done}"),
+                Err(why) => format!("the API server is down, and no service was restarted: {why}"),
             };
             if told != said {
                 tracing::warn!("{told}");
@@ -64,12 +64,12 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     let hosts: Vec<(RemoteHost, String)> = hosts.into_iter().flatten().collect();
     if hosts.len() * 2 <= planes.len() {
         return Err(
-            "most control planes can't be entered either: this machine may be what is cut off"
+            "at least half of the control-plane nodes are unreachable: the problem may be the controller's own network"
                 .to_owned(),
         );
     }
     if hosts.iter().any(|(_, said)| said.contains("rests")) {
-        return Err("another was started less than ten minutes ago".to_owned());
+        return Err("a service was already restarted less than ten minutes ago".to_owned());
     }
     check_no_operation(site).await?;
     let stopped = |(remote, said): &(RemoteHost, String)| {
@@ -80,15 +80,18 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
         Some(found) => found,
         None => find_hung_apiserver(site, &hosts)
             .await
-            .ok_or("no service of the control plane is stopped")?,
+            .ok_or("no control-plane service is stopped")?,
     };
     let script = format!(
         "touch /run/kopsrun-revived; systemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}"
     );
     match timeout(ANSWER * 4, remote.script(&script)).await {
-        Ok(Ok(_)) => Ok(format!("{unit} of {} was started", remote.name)),
+        Ok(Ok(_)) => Ok(format!("restarted {unit} on {}", remote.name)),
         Ok(Err(error)) => Err(error.message),
-        Err(_) => Err(format!("{unit} of {} doesn't start in time", remote.name)),
+        Err(_) => Err(format!(
+            "the restart of {unit} on {} timed out",
+            remote.name
+        )),
     }
 }
 
@@ -119,7 +122,7 @@ async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
             None => Ok(()),
         }
     };
-    let late = |_| Err("etcd doesn't answer; see kopsrun etcd status".to_owned());
+    let late = |_| Err("etcd is unreachable; see kopsrun etcd status".to_owned());
     timeout(ANSWER * 2, ask).await.unwrap_or_else(late)
 }
 

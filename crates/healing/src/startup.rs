@@ -56,16 +56,16 @@ pub enum StartError {
     File { path: PathBuf, source: io::Error },
     #[error("{0}")]
     Cloud(#[from] CloudError),
-    #[error("the settings of the cloud {name}: {source}")]
+    #[error("invalid settings for cloud {name}: {source}")]
     CloudSettings {
         name: String,
         source: serde_json::Error,
     },
-    #[error("somebody to notify: {0}")]
+    #[error("`notify`: {0}")]
     Target(#[from] TargetError),
     #[error(transparent)]
     Audit(#[from] AuditError),
-    #[error("{address} can't be listened at: {source}")]
+    #[error("cannot listen on {address}: {source}")]
     Listen {
         address: std::net::SocketAddr,
         source: io::Error,
@@ -135,7 +135,7 @@ pub async fn start(
         let cancel = stop.clone();
         beside.spawn(async move {
             if let Err(error) = server.serve(listener, cancel).await {
-                tracing::error!("{address} is no longer served: {error}");
+                tracing::error!("the HTTP server on {address} has stopped: {error}");
             }
         });
     }
@@ -184,13 +184,13 @@ pub async fn start(
 async fn log_leader_changes(leader_status: &LeaderStatus) {
     leader_status.wait_known().await;
     if let Some(other) = leader_status.other_leader() {
-        tracing::info!("{other} leads; this daemon waits");
+        tracing::info!("{other} is the leader; this daemon is on standby");
     }
     loop {
         leader_status.wait_elected().await;
-        tracing::info!("this daemon leads");
+        tracing::info!("this daemon is now the leader");
         leader_status.wait_deposed().await;
-        tracing::warn!("this daemon leads no more");
+        tracing::warn!("this daemon is no longer the leader");
     }
 }
 

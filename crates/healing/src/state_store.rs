@@ -115,7 +115,7 @@ impl HealingStateStore {
             }
         }
         Err(format!(
-            "{}/{NAME} changes too fast to be written",
+            "cannot update ConfigMap {}/{NAME}: too many write conflicts",
             self.namespace
         ))
     }
@@ -149,7 +149,9 @@ impl HealingStateStore {
                 return Ok(true);
             }
         }
-        Err(format!("the node {name} changes too fast to be written"))
+        Err(format!(
+            "cannot update node {name}: too many write conflicts"
+        ))
     }
 
     /// The node's own note counts again. While a step goes on, the ledger keeps what its cloud has to remember.
@@ -213,7 +215,7 @@ fn read(map: Option<&ConfigMap>) -> Result<FleetState, String> {
         return Ok(FleetState::default());
     };
     serde_json::from_str(text).map_err(|error| {
-        format!("the ledger in the ConfigMap {NAME} can't be read: {error}; `kubectl delete` it to begin anew")
+        format!("the healing state in ConfigMap {NAME} is invalid: {error}; to reset it, delete the ConfigMap with kubectl")
     })
 }
 

@@ -70,7 +70,7 @@ impl BackupCache {
             .await
             .map_err(|why| why.message)?;
         for why in closed {
-            tracing::warn!("a store of backups can't be looked into: {}", why.message);
+            tracing::warn!("cannot list a backup store: {}", why.message);
         }
         let mut found: Vec<BackupSummary> = Vec::new();
         for backup_cache in &listings {

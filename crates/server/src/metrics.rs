@@ -69,7 +69,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     let mut page = MetricsPage(Registry::with_prefix("kopsrun"));
     page.add_gauge(
         "leader",
-        "1 for the daemon that keeps the schedules",
+        "1 if this daemon is the leader and runs the schedules",
         yes(leads),
     );
     if let Some(seen) = seen {
@@ -77,7 +77,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     }
     page.by_schedule(
         "schedule_last_success_timestamp_seconds",
-        "When it last ended well",
+        "When the last successful run of the schedule ended",
         schedules,
         |one| {
             let last = one.history.iter().rev().find(|done| done.has_succeeded());
@@ -86,7 +86,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     );
     page.by_schedule(
         "schedule_failures",
-        "Failures since it last ended well",
+        "Failed runs of the schedule since its last success",
         schedules,
         |one| {
             one.history
@@ -98,7 +98,7 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
     );
     page.by_schedule(
         "schedule_seconds",
-        "How long the last one took",
+        "Duration of the last run of the schedule",
         schedules,
         |one| {
             one.history
@@ -106,9 +106,12 @@ pub fn text(seen: Option<&ClusterSnapshot>, schedules: &[ScheduleStatus], leads:
                 .map_or(0.0, |done: &JobResult| job_duration(done).as_secs_f64())
         },
     );
-    page.by_schedule("schedule_running", "1 while it runs", schedules, |one| {
-        yes(one.running.is_some())
-    });
+    page.by_schedule(
+        "schedule_running",
+        "1 while the schedule is running",
+        schedules,
+        |one| yes(one.running.is_some()),
+    );
     let mut text = String::new();
     // Only a writer can fail, and a string doesn't.
     encode(&mut text, &page.0).unwrap_or_default();
@@ -119,43 +122,43 @@ fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
     let overview = &seen.overview;
     page.add_gauge(
         "seen_timestamp_seconds",
-        "When the cluster was last looked at",
+        "When the cluster was last checked",
         seconds(seen.at),
     );
-    page.add_gauge("look_seconds", "How long that took", seen.seconds);
+    page.add_gauge(
+        "look_seconds",
+        "Duration of the last cluster check",
+        seen.seconds,
+    );
     page.add_gauge(
         "problems",
-        "What is wrong, or can't be seen",
+        "Problems found by the last cluster check, including parts that could not be checked",
         overview.problems.len() as f64,
     );
     let waiting = overview.runs.iter().filter(|run| run.waits).count();
     page.add_gauge(
         "runs_waiting",
-        "Operations that were killed or got stuck",
+        "Operations that were killed or are stuck",
         waiting as f64,
     );
     if let Some(kubernetes) = &overview.kubernetes {
         let nodes = || kubernetes.nodes.iter();
         let ready = nodes().map(|node| (node.name.as_str(), yes(node.ready == "True")));
-        page.by_node("node_ready", "1 while the node is ready", ready);
+        page.by_node("node_ready", "1 while the node is Ready", ready);
         let cordoned = nodes().map(|node| (node.name.as_str(), yes(node.cordoned.is_some())));
-        page.by_node("node_cordoned", "1 while it takes no new pods", cordoned);
+        page.by_node("node_cordoned", "1 while the node is cordoned", cordoned);
     }
     if let Some(etcd) = &overview.etcd {
         let voters = etcd.view.voters();
-        page.add_gauge(
-            "etcd_voters",
-            "Members of etcd that vote",
-            voters.total as f64,
-        );
+        page.add_gauge("etcd_voters", "Voting etcd members", voters.total as f64);
         page.add_gauge(
             "etcd_healthy_voters",
-            "Those that answer",
+            "Healthy voting etcd members",
             voters.healthy as f64,
         );
         page.add_gauge(
             "etcd_tolerance",
-            "How many more can be lost; negative: the quorum is lost",
+            "etcd failure tolerance; negative if quorum is lost",
             voters.tolerance() as f64,
         );
     }
@@ -168,7 +171,7 @@ fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
     }
     page.by_node(
         "certificate_expiry_timestamp_seconds",
-        "When the first certificate of the node ends",
+        "Earliest expiry time of the node's certificates",
         ends.into_iter(),
     );
     if let Some(backup) = &overview.backup {
@@ -180,7 +183,7 @@ fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
         let proven = backup.verified_taken.map_or(0.0, seconds);
         page.add_gauge(
             "backup_verified_timestamp_seconds",
-            "When the newest one that is proven was taken",
+            "When the newest verified backup was taken",
             proven,
         );
     }

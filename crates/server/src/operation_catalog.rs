@@ -58,15 +58,15 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "backup-create",
         title: "Take a backup",
-        about: "etcd, certificates and settings, as one set.",
+        about: "Saves etcd, certificates and configuration as one backup set.",
         words: &["backup", "create"],
         fields: &[],
         plans: false,
     },
     BuiltinOperation {
         name: "backup-drill",
-        title: "Prove the newest backup",
-        about: "A throwaway etcd is started from it, and has to serve what the cluster had.",
+        title: "Verify the newest backup",
+        about: "Restores the backup into a temporary etcd and checks its data.",
         words: &["backup", "drill"],
         fields: &[],
         plans: false,
@@ -74,19 +74,19 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "drain",
         title: "Drain a node",
-        about: "Its pods move as their budgets allow; it takes no new ones.",
+        about: "Cordons the node and evicts its pods, respecting PodDisruptionBudgets.",
         words: &["node", "drain"],
         fields: &[
             ("node", "Node", FieldKind::Host, true),
             (
                 "delete-emptydir-data",
-                "Data in emptyDir volumes may be lost",
+                "Also evict pods with emptyDir volumes (their data will be lost)",
                 FieldKind::Flag,
                 false,
             ),
             (
                 "force",
-                "Pods that no controller makes anew may be lost",
+                "Also evict unmanaged pods (they will not be recreated)",
                 FieldKind::Flag,
                 false,
             ),
@@ -95,8 +95,8 @@ const KNOWN: &[BuiltinOperation] = &[
     },
     BuiltinOperation {
         name: "uncordon",
-        title: "Put a node back in service",
-        about: "It takes pods again.",
+        title: "Uncordon a node",
+        about: "Allows new pods on the node again.",
         words: &["node", "uncordon"],
         fields: &[("node", "Node", FieldKind::Host, true)],
         plans: false,
@@ -104,31 +104,26 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "replace-node",
         title: "Replace a node",
-        about: "Its machine is dead, or another one takes its place; its member of etcd included.",
+        about: "Rebuilds a dead node or moves it to another machine, including its etcd member.",
         words: &["replace-node"],
         fields: &[
             ("node", "Node", FieldKind::Host, true),
-            (
-                "with",
-                "Another host takes its place",
-                FieldKind::OtherHost,
-                false,
-            ),
+            ("with", "Replacement host", FieldKind::OtherHost, false),
             (
                 "in-place",
-                "It is healthy, and is set up anew on its own machine",
+                "Rebuild a healthy node on the same machine",
                 FieldKind::Flag,
                 false,
             ),
             (
                 "fenced",
-                "Its old machine can't be entered, and is off",
+                "Confirm that the unreachable old machine is powered off",
                 FieldKind::Flag,
                 false,
             ),
             (
                 "discard-data",
-                "Data of the dead member on the machine may be moved aside",
+                "Move the dead etcd member's data on the machine aside",
                 FieldKind::Flag,
                 false,
             ),
@@ -138,7 +133,7 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "add-node",
         title: "Add a node",
-        about: "A host of the inventory becomes a node, as the healthy ones are.",
+        about: "Sets up an inventory host like the healthy nodes and joins it to the cluster.",
         words: &["add-node"],
         fields: &[("node", "Host", FieldKind::Host, true)],
         plans: true,
@@ -146,13 +141,13 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "remove-node",
         title: "Remove a node",
-        about: "Its pods move, its services stop, and it is deleted.",
+        about: "Drains the node, stops its services and deletes it from Kubernetes.",
         words: &["remove-node"],
         fields: &[
             ("node", "Node", FieldKind::Host, true),
             (
                 "fenced",
-                "Its machine can't be entered, and is off",
+                "Confirm that the unreachable machine is powered off",
                 FieldKind::Flag,
                 false,
             ),
@@ -162,7 +157,7 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "upgrade",
         title: "Upgrade Kubernetes",
-        about: "Control planes first, then workers, one after the other, while what runs on them goes on.",
+        about: "Upgrades control-plane nodes, then worker nodes, one at a time. Workloads keep running.",
         words: &["upgrade"],
         fields: &[
             ("to", "Version", FieldKind::Version, true),
@@ -173,11 +168,11 @@ const KNOWN: &[BuiltinOperation] = &[
     BuiltinOperation {
         name: "renew-certificates",
         title: "Renew certificates",
-        about: "Made anew with the cluster's own authorities, one node at a time.",
+        about: "Issues new certificates from the cluster's CAs, one node at a time.",
         words: &["certs", "renew"],
         fields: &[(
             "within",
-            "Only those that end within so many days",
+            "Only certificates that expire within this many days",
             FieldKind::Days,
             false,
         )],
@@ -209,8 +204,8 @@ pub fn catalog(playbooks: &[PathBuf]) -> Vec<OperationForm> {
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         OperationForm {
             name: format!("play-{name}"),
-            title: format!("Play {name}"),
-            about: format!("The playbook {}.", path.display()),
+            title: format!("Run playbook {name}"),
+            about: format!("Runs {}.", path.display()),
             words: vec!["play".to_owned(), path.display().to_string()],
             fields: vec![FormField {
                 name: "limit",
@@ -240,14 +235,14 @@ impl OperationForm {
             return Err(format!("{} has no field '{other}'", self.name));
         }
         if plan_only && !self.plans {
-            return Err(format!("{} has no plan to look at", self.name));
+            return Err(format!("{} cannot show a plan", self.name));
         }
         let mut line = self.words.clone();
         for field in &self.fields {
             let value = values.get(field.name).map_or("", |value| value.trim());
             if value.is_empty() {
                 match field.required {
-                    true => return Err(format!("{} is needed", field.name)),
+                    true => return Err(format!("{} is required", field.name)),
                     false => continue,
                 }
             }
@@ -262,17 +257,19 @@ impl OperationForm {
                 FieldKind::Flag => match value {
                     "on" | "true" => Some(format!("--{name}")),
                     "off" | "false" => None,
-                    _ => return Err(format!("{name} is true or false, not '{value}'")),
+                    _ => return Err(format!("{name} must be true or false, not '{value}'")),
                 },
                 FieldKind::Version if is_version(value) => Some(option),
                 FieldKind::Version => {
-                    return Err(format!("'{value}' isn't a version like v1.34.2"));
+                    return Err(format!("'{value}' is not a version like v1.34.2"));
                 }
                 FieldKind::Days if value.parse::<u16>().is_ok() => Some(option),
-                FieldKind::Days => return Err(format!("'{value}' is no number of days")),
+                FieldKind::Days => return Err(format!("'{value}' is not a number of days")),
                 // A file could be named, and what is in it shown.
                 FieldKind::Limit if !value.contains('@') => Some(option),
-                FieldKind::Limit => return Err("hosts are named here, no files".to_owned()),
+                FieldKind::Limit => {
+                    return Err("limit must list hosts: @file is not allowed".to_owned());
+                }
             });
         }
         if self.plans {

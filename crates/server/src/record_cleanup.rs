@@ -19,7 +19,7 @@ pub async fn prune_records(runs: PathBuf, cancel: CancellationToken) {
             let runs = runs.clone();
             let removed = spawn_blocking(move || remove(&runs, Timestamp::now())).await;
             if let Ok(Err(why)) = removed {
-                tracing::warn!("old records of runs stay: {why}");
+                tracing::warn!("cannot delete old run records: {why}");
             }
             sleep(DAY).await;
         }

@@ -104,7 +104,7 @@ impl RunProcesses {
         let began = Timestamp::now();
         let mut process = command
             .spawn()
-            .map_err(|error| format!("kopsrun can't be started: {error}"))?;
+            .map_err(|error| format!("cannot start kopsrun: {error}"))?;
         let (told, ended) = watch::channel(None);
         let stop = self.stop.child_token();
         let child = RunProcess {

@@ -149,19 +149,22 @@ pub async fn list_remote(
 pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Result<(), String> {
     let text = store.get(&key(id)).await?;
     let told: Option<SharedRun> = text.and_then(|text| serde_json::from_str(&text).ok());
-    let told = told.ok_or_else(|| format!("there is no run {id}"))?;
+    let told = told.ok_or_else(|| format!("run {id} not found"))?;
     if told.meta.id != id || told.meta.is_repeated() || told.meta.only_plans() {
-        return Err(format!("{id} is no operation that can be gone on with"));
+        return Err(format!("run {id} is not an operation that can be resumed"));
     }
     if !told.is_lost(Timestamp::now()) {
-        return Err(format!("{} goes on on {}", told.meta.id, told.meta.host));
+        return Err(format!(
+            "run {} is still running on {}",
+            told.meta.id, told.meta.host
+        ));
     }
     // Each machine has an inventory of its own.
     let meta = RunMeta {
         inventory: Vec::new(),
         options: localize_options(&told.meta.options).map_err(|name| {
             format!(
-                "{id} was begun with a setting that holds on {} only ({name}): type its command again, there or on another machine",
+                "run {id} uses an option ({name}) that is only valid on {}: run its command again, there or on another controller",
                 told.meta.host
             )
         })?,
@@ -212,7 +215,7 @@ mod tests {
         let run = kopsrun_journal::RecordedRun::create(&one, meta, None).expect("a record");
         publish(&store, &one).await.expect("told");
         let refused = take_over(&store, &two, &id).await.expect_err("it lives");
-        assert!(refused.contains("goes on"), "{refused}");
+        assert!(refused.contains("still running"), "{refused}");
 
         drop(run);
         publish(&store, &one).await.expect("told");

@@ -143,12 +143,15 @@ impl JobSchedule {
     pub fn check(&self, now: Timestamp) -> Result<(), (&'static str, String)> {
         let fits = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_' || c == '.';
         if self.name.is_empty() || self.name.len() > 64 || !self.name.chars().all(fits) {
-            let why = "a name has up to 64 letters, digits, dashes, dots and underscores";
+            let why = "a name must have 1 to 64 letters, digits, dashes, dots or underscores";
             return Err(("name", why.to_owned()));
         }
         let verb = self.run.first().map_or("", String::as_str);
         if !VERBS.contains(&verb) {
-            let why = format!("'{verb}' can't be scheduled; {} can", VERBS.join(", "));
+            let why = format!(
+                "'{verb}' cannot be scheduled; allowed commands: {}",
+                VERBS.join(", ")
+            );
             return Err(("run", why));
         }
         self.next_time_after(now).map_err(|why| ("at", why))?;
@@ -173,7 +176,10 @@ impl JobSchedule {
         cronexpr::parse_crontab(&format!("{fields} {tz}")).map_err(|error| {
             let why = error.to_string();
             let why = why.lines().last().unwrap_or_default().trim();
-            format!("'{fields}' in {} is no time of cron: {why}", self.tz)
+            format!(
+                "'{fields}' (time zone {}) is not a valid cron expression: {why}",
+                self.tz
+            )
         })
     }
 
@@ -184,7 +190,7 @@ impl JobSchedule {
     pub fn next_time_after(&self, time: Timestamp) -> Result<Timestamp, String> {
         let zone = TimeZone::get(&self.tz).map_err(|error| error.to_string())?;
         let never =
-            |error: &dyn std::fmt::Display| format!("'{}' never comes true: {error}", self.at);
+            |error: &dyn std::fmt::Display| format!("'{}' never matches a date: {error}", self.at);
         let hours = self.fields().split_whitespace().nth(1);
         if hours.is_none_or(|hours| hours.starts_with('*')) {
             let next = self.crontab(&self.tz)?.find_next(MakeTimestamp(time));
@@ -272,9 +278,7 @@ impl JobSchedule {
                 true => begin(turn.moment, turn.tries + 1, &turn.asked),
                 false => NextRun::LetGo(
                     turn.moment,
-                    format!(
-                        "given up: it was begun {TRIES} times, and its daemon lost the lead each time"
-                    ),
+                    format!("gave up after {TRIES} attempts: the daemon lost leadership each time"),
                 ),
             });
         }
@@ -288,7 +292,7 @@ impl JobSchedule {
         let ahead = memory.ahead.filter(|ahead| *ahead <= now);
         let settled = ahead.map_or(settled, |ahead| settled.max(ahead));
         if settled.duration_since(now) > AHEAD {
-            let why = format!("the clock had been at {settled}, and was set back");
+            let why = format!("the clock was set back from {settled}");
             return Ok(NextRun::LetGo(now, why));
         }
         let Some(moment) = self.last(settled, now)? else {
@@ -315,7 +319,7 @@ impl JobSchedule {
         if late && self.missed == MissedRunPolicy::Skip && self.window.is_none() {
             return Ok(NextRun::LetGo(
                 moment,
-                "missed: no daemon could do it in time".to_owned(),
+                "missed: no daemon was available at the scheduled time".to_owned(),
             ));
         }
         Ok(begin(moment, 1, &None))

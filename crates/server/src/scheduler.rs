@@ -148,7 +148,7 @@ impl<H: JobRunner> JobScheduler<H> {
                     let left = until.duration_since(self.job_runner.now());
                     pause = pause.min(left.try_into().unwrap_or_default());
                 }
-                Err(why) => tracing::warn!("the schedule {name} has to wait: {why}"),
+                Err(why) => tracing::warn!("schedule {name} is delayed: {why}"),
             }
         }
         pause.max(Duration::from_millis(20))
@@ -189,7 +189,7 @@ impl<H: JobRunner> JobScheduler<H> {
                 memory.ahead = memory.ahead.max(ahead);
                 memory.settled = Some(moment);
                 if !why.is_empty() && why != "paused" {
-                    tracing::warn!("the schedule {}: {why}", schedule.name);
+                    tracing::warn!("schedule {}: {why}", schedule.name);
                     let done = JobResult {
                         moment,
                         began: now,
@@ -219,7 +219,7 @@ impl<H: JobRunner> JobScheduler<H> {
     async fn run_job(&self, index: usize, turn: ScheduledRun, cancel: CancellationToken) {
         let schedule = &self.schedules[index];
         tracing::info!(
-            "the schedule {} begins: kopsrun {}",
+            "schedule {} started: kopsrun {}",
             schedule.name,
             kopsrun_journal::scrub(&schedule.run).join(" ")
         );
@@ -264,9 +264,9 @@ impl<H: JobRunner> JobScheduler<H> {
             said: outcome.said,
         };
         match done.has_succeeded() {
-            true => tracing::info!("the schedule {} is done", schedule.name),
+            true => tracing::info!("schedule {} succeeded", schedule.name),
             false => tracing::error!(
-                "the schedule {} failed: {}",
+                "schedule {} failed: {}",
                 schedule.name,
                 done.said.trim_end()
             ),
@@ -306,7 +306,7 @@ impl<H: JobRunner> JobScheduler<H> {
                 Ok(()) => return,
                 Err(why) => {
                     let name = &schedule.name;
-                    tracing::warn!("the end of {name} can't be written yet: {why}");
+                    tracing::warn!("cannot save the result of schedule {name}, will retry: {why}");
                 }
             }
             tokio::time::sleep(Duration::from_secs(1)).await;

@@ -151,7 +151,7 @@ impl ClusterService {
         let wanted = id.to_owned();
         let run = self.records(move |root| Ok(kopsrun_journal::summary(root, &wanted)));
         run.await?
-            .ok_or_else(|| ApiError::not_found(format!("there is no run {id} on this controller")))
+            .ok_or_else(|| ApiError::not_found(format!("run {id} not found on this controller")))
     }
 
     pub async fn run(&self, id: &str) -> Result<RunDetails, ApiError> {
@@ -180,7 +180,7 @@ impl ClusterService {
         by: &AuthenticatedUser,
     ) -> Result<StartedRun, ApiError> {
         let offer = self.offers.iter().find(|one| one.name == offer);
-        let offer = offer.ok_or_else(|| ApiError::not_found("there is no such operation"))?;
+        let offer = offer.ok_or_else(|| ApiError::not_found("unknown operation"))?;
         let line = offer.command_line(values, plan_only, |host| self.site.inventory.has_host(host));
         self.begin(&line.map_err(ApiError::invalid_request)?, by)
             .await
@@ -219,7 +219,7 @@ impl ClusterService {
     pub async fn cancel(&self, id: &str) -> Result<(), ApiError> {
         let run = self.summary(id).await?;
         if run.state != RunState::Running {
-            return Err(ApiError::conflict(format!("the run {id} has ended")));
+            return Err(ApiError::conflict(format!("run {id} has already ended")));
         }
         let wanted = run.meta.id.clone();
         let (meta, records) = self
@@ -232,24 +232,25 @@ impl ClusterService {
         let pid = i32::try_from(pid.unwrap_or(meta.pid))
             .ok()
             .and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| ApiError::conflict("its process isn't known"))?;
-        kill_process(pid, Signal::TERM)
-            .map_err(|error| ApiError::conflict(format!("its process can't be stopped: {error}")))
+        let pid = pid.ok_or_else(|| ApiError::conflict("the process ID of the run is unknown"))?;
+        kill_process(pid, Signal::TERM).map_err(|error| {
+            ApiError::conflict(format!("cannot stop the process of the run: {error}"))
+        })
     }
 
     /// Go on with a run that was killed, got stuck, or lost its controller.
     pub async fn resume(&self, id: &str, by: &AuthenticatedUser) -> Result<StartedRun, ApiError> {
         if !kopsrun_journal::is_name(id) {
-            return Err(ApiError::not_found("this is no run"));
+            return Err(ApiError::not_found("invalid run ID"));
         }
         let line = ["resume", id, "--yes"].map(str::to_owned);
         match self.summary(id).await {
             Ok(run) if run.state == RunState::Running => {
-                return Err(ApiError::conflict(format!("the run {id} goes on already")));
+                return Err(ApiError::conflict(format!("run {id} is already running")));
             }
             Ok(run) if !run.is_unfinished() => {
                 return Err(ApiError::conflict(format!(
-                    "the run {id} has come to its end: start the operation anew"
+                    "run {id} has ended and cannot be resumed: start the operation again"
                 )));
             }
             // It is run again, with a record of its own.
@@ -320,7 +321,7 @@ impl ClusterService {
         change: impl Fn(&mut ScheduleState) + Send,
     ) -> Result<(), ApiError> {
         if !self.schedules.iter().any(|schedule| schedule.name == name) {
-            return Err(ApiError::not_found(format!("there is no schedule {name}")));
+            return Err(ApiError::not_found(format!("schedule {name} not found")));
         }
         let changed = store::update_value(self.store.as_ref(), &memory(name), change).await;
         changed.map_err(ApiError::upstream)?;
@@ -343,7 +344,7 @@ impl ClusterService {
                 .as_ref()
                 .and_then(|seen| seen.overview.kubernetes.as_ref());
             if nodes.is_some_and(|k| !k.nodes.iter().any(|one| one.name == *node)) {
-                return Err(ApiError::not_found(format!("there is no node {node}")));
+                return Err(ApiError::not_found(format!("node {node} not found")));
             }
         }
         let healing_store = self.healing().await?;

@@ -86,11 +86,11 @@ impl ServerSettings {
             found.push((at.iter().map(ToString::to_string).collect(), what));
         };
         if self.refresh < SignedDuration::from_secs(1) {
-            wrong(&["refresh"], "at least a second is needed".to_owned());
+            wrong(&["refresh"], "must be at least 1s".to_owned());
         }
         if !self.listen.ip().is_loopback() && self.tls.is_none() {
-            let what = "whoever is on the way could read tokens: write `tls: {}` for a certificate that is made here, or \
-                        listen on 127.0.0.1 behind a proxy with TLS";
+            let what = "tokens would cross the network unencrypted: set `tls: {}` for a self-signed certificate, or \
+                listen on 127.0.0.1 behind a TLS proxy";
             wrong(&["listen"], what.to_owned());
         }
         if let Some(tls) = &self.tls
@@ -98,7 +98,7 @@ impl ServerSettings {
         {
             wrong(
                 &["tls"],
-                "a certificate and its key belong together".to_owned(),
+                "`certificate` and `key` must be set together".to_owned(),
             );
         }
         let mut names = BTreeSet::new();
@@ -108,19 +108,18 @@ impl ServerSettings {
                 wrong(&["people", &index], why);
             }
             if person.certificate && self.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none()) {
-                let what = "certificates of people need `tls: {client_ca: FILE}`";
+                let what = "client certificates require `tls: {client_ca: FILE}`";
                 wrong(&["people", &index], what.to_owned());
             }
             if !names.insert(&person.name) {
-                let what = format!("another person is called {} already", person.name);
+                let what = format!("duplicate user name: {}", person.name);
                 wrong(&["people", &index, "name"], what);
             }
         }
         let mut names = BTreeSet::new();
         for (index, playbook) in self.playbooks.iter().enumerate() {
             if !names.insert(playbook.file_stem()) {
-                let what =
-                    "another playbook is called so already: it couldn't be told from this one";
+                let what = "another playbook has the same file name";
                 wrong(&["playbooks", &index.to_string()], what.to_owned());
             }
         }
@@ -131,7 +130,7 @@ impl ServerSettings {
                 wrong(&["schedules", &index, key], why);
             }
             if !names.insert(&schedule.name) {
-                let what = format!("another schedule is called {} already", schedule.name);
+                let what = format!("duplicate schedule name: {}", schedule.name);
                 wrong(&["schedules", &index, "name"], what);
             }
         }
@@ -160,7 +159,10 @@ mod tests {
         assert!(settings.listen.ip().is_loopback());
 
         let open = faults("listen: 0.0.0.0:8620\n");
-        assert!(open[0].starts_with("1:9 whoever is on the way"), "{open:?}");
+        assert!(
+            open[0].starts_with("1:9 tokens would cross the network unencrypted"),
+            "{open:?}"
+        );
         let wrong = faults(
             "schedules:\n- {name: a, run: backup create, at: 0 25 * * *}\n- {name: a, run: shutdown now, at: '@daily'}\n",
         );

@@ -222,7 +222,7 @@ fn router(cluster_service: &Arc<ClusterService>, gate: Arc<Authenticator>) -> Ro
         .route("/metrics", get(numbers))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
-        .fallback(|| async { api::error_response(StatusCode::NOT_FOUND, "there is nothing here") })
+        .fallback(|| async { api::error_response(StatusCode::NOT_FOUND, "not found") })
         .with_state(Arc::clone(cluster_service))
         .layer(middleware::from_fn_with_state(gate, auth::authorize))
 }
@@ -246,7 +246,7 @@ async fn ready(Given(cluster_service): Given<Arc<ClusterService>>) -> Response {
         Some(_) => "ok\n".into_response(),
         None => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the cluster wasn't looked at yet\n",
+            "the first check of the cluster has not finished\n",
         )
             .into_response(),
     }
@@ -277,7 +277,7 @@ async fn publish_operations(
     let telling = async {
         loop {
             if let Err(why) = run_registry::publish(store.as_ref(), &runs).await {
-                tracing::warn!("the other daemons don't know of our runs: {why}");
+                tracing::warn!("cannot share this controller's runs with the other daemons: {why}");
             }
             sleep(every).await;
         }

@@ -121,7 +121,7 @@ impl DigitalOcean {
         authorities: Option<&[u8]>,
     ) -> Result<Self, CloudError> {
         if settings.cluster.is_empty() {
-            let why = format!("{name}: `cluster` has to be the id of a cluster of DigitalOcean");
+            let why = format!("{name}: `cluster` must be set to the ID of a DigitalOcean cluster");
             return Err(CloudError::Settings(why));
         }
         let url = Url::parse(&settings.url)
@@ -187,7 +187,12 @@ impl DigitalOcean {
 
     async fn place(&self, machine: &CloudMachine) -> Result<PoolPosition, CloudError> {
         let place = self.find(machine).await?;
-        place.ok_or_else(|| unknown(machine, "no pool of the cluster has a node of this name"))
+        place.ok_or_else(|| {
+            unknown(
+                machine,
+                "no node pool of the cluster has a node with this name",
+            )
+        })
     }
 
     async fn pool(&self, pool: &str) -> Result<NodePool, CloudError> {
@@ -230,7 +235,7 @@ impl DigitalOcean {
     async fn restart(&self, machine: &CloudMachine) -> Result<(), CloudError> {
         let id = &self.place(machine).await?.droplet;
         let action = match self.droplet(id).await? {
-            None => return Err(unknown(machine, "its droplet is gone")),
+            None => return Err(unknown(machine, "its droplet no longer exists")),
             Some(status) if status == "off" => "power_on",
             Some(_) => match self.settings.reboot {
                 RestartMethod::Reboot => "reboot",
@@ -272,7 +277,7 @@ impl DigitalOcean {
         let pool = match self.pool(&ticket.pool).await {
             Err(error) if error.is_missing() => {
                 let why = format!(
-                    "the pool {} is gone, so nothing follows the node",
+                    "node pool {} no longer exists, so the node cannot be replaced",
                     ticket.pool
                 );
                 return progress(&ticket, ReplacementStage::Failed(why));
@@ -285,15 +290,16 @@ impl DigitalOcean {
         let node = pool.nodes.iter().find(|node| node.id == ticket.node);
         let state = match node.map(|node| node.status.state.as_str()) {
             None => pool_refill_stage(&pool, &ticket),
-            Some(_) if first => {
-                ReplacementStage::Going(format!("will be deleted from the pool {}", pool.name))
-            }
+            Some(_) if first => ReplacementStage::Going(format!(
+                "the node will be deleted from node pool {}",
+                pool.name
+            )),
             Some(state @ ("draining" | "deleting")) => {
                 ReplacementStage::Going(format!("the old node is {state}"))
             }
-            Some(_) if ticket.asked => {
-                ReplacementStage::Going("DigitalOcean has yet to begin".to_owned())
-            }
+            Some(_) if ticket.asked => ReplacementStage::Going(
+                "waiting for DigitalOcean to start the replacement".to_owned(),
+            ),
             Some(_) => self.delete(&mut ticket).await?,
         };
         progress(&ticket, state)
@@ -325,7 +331,7 @@ impl DigitalOcean {
             Ok(_) => ticket.asked = true,
         }
         Ok(ReplacementStage::Going(
-            "DigitalOcean replaces the node".to_owned(),
+            "DigitalOcean is replacing the node".to_owned(),
         ))
     }
 }
@@ -346,14 +352,14 @@ fn pool_refill_stage(pool: &NodePool, ticket: &DropletTicket) -> ReplacementStag
         .count();
     let name = &pool.name;
     if running >= wanted {
-        ReplacementStage::Done(format!("the pool {name} has its {wanted} nodes again"))
+        ReplacementStage::Done(format!("node pool {name} has all {wanted} nodes again"))
     } else if pool.nodes.len() < wanted {
         ReplacementStage::Going(format!(
-            "the pool {name} has {running} of {wanted} nodes and no new one begins: the account's limit of droplets may be reached"
+            "node pool {name} has {running} of {wanted} nodes and no new one is being created: the account may have reached its droplet limit"
         ))
     } else {
         ReplacementStage::Going(format!(
-            "the pool {name} has {running} of {wanted} nodes running"
+            "node pool {name} has {running} of {wanted} nodes running"
         ))
     }
 }
@@ -371,7 +377,7 @@ fn droplet_id(machine: &CloudMachine) -> Result<&str, CloudError> {
         .as_deref()
         .and_then(|id| id.strip_prefix("digitalocean://"));
     let id = id.filter(|id| !id.is_empty() && id.bytes().all(|letter| letter.is_ascii_digit()));
-    id.ok_or_else(|| unknown(machine, "its providerID names no droplet"))
+    id.ok_or_else(|| unknown(machine, "its providerID does not contain a droplet ID"))
 }
 
 impl CloudProvider for DigitalOcean {
@@ -384,7 +390,7 @@ impl CloudProvider for DigitalOcean {
             let state = self.cluster().await?.status.state;
             // Sick nodes are a reason for the second, and healing is the way out of it.
             let open = matches!(state.as_str(), "running" | "degraded");
-            Ok((!open).then(|| format!("DigitalOcean says that the cluster is {state}")))
+            Ok((!open).then(|| format!("DigitalOcean reports that the cluster is {state}")))
         })
     }
 
@@ -404,7 +410,7 @@ impl CloudProvider for DigitalOcean {
                 Some(_) if place.is_none() => {
                     return Err(unknown(
                         machine,
-                        "its droplet runs, and no pool has a node of this name",
+                        "its droplet still exists, but no node pool has a node with this name",
                     ));
                 }
                 Some("active") => PowerState::Running,

@@ -17,13 +17,13 @@ pub enum CloudError {
         status: u16,
         said: String,
     },
-    #[error("the API wants no more requests for {seconds} s")]
+    #[error("API rate limit reached: no more requests for {seconds} s")]
     Limited { seconds: u64 },
-    #[error("{request}: the answer can't be understood: {why}")]
+    #[error("{request}: unexpected response: {why}")]
     Strange { request: String, why: String },
     #[error("{program}: {why}")]
     Program { program: String, why: String },
-    #[error("the replacement's ticket can't be understood: {0}")]
+    #[error("the saved state (ticket) of the replacement is invalid: {0}")]
     Ticket(String),
 }
 

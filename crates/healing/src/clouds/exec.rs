@@ -87,7 +87,7 @@ impl CloudProgram {
         let wrong = |why: &str| CloudError::Settings(format!("{name}: {why}"));
         let mut words = settings.command.into_iter();
         let program = words.next().filter(|program| !program.is_empty());
-        let program = program.ok_or_else(|| wrong("`command` names no program"))?;
+        let program = program.ok_or_else(|| wrong("`command` is empty"))?;
         let timeout = Duration::try_from(settings.timeout);
         let timeout = timeout.map_err(|_| wrong("`timeout` is negative"))?;
         Ok(Self {
@@ -136,7 +136,7 @@ impl CloudProgram {
         let ((), output, errors) = tokio::join!(write, all(output), all(errors));
         let (output, errors) = (output.map_err(cannot)?, errors.map_err(cannot)?);
         if output.len() as u64 > LONGEST || errors.len() as u64 > LONGEST {
-            return Err(self.fault(format!("it writes more than {LONGEST} bytes")));
+            return Err(self.fault(format!("its output is larger than {LONGEST} bytes")));
         }
         let status = family.wait_end().await.map_err(cannot)?;
         if status.success() {
@@ -150,7 +150,7 @@ impl CloudProgram {
         let answer = self.run_with_timeout(question).await?;
         serde_json::from_slice(&answer).map_err(|error| {
             let text = brief(&String::from_utf8_lossy(&answer));
-            self.fault(format!("its answer can't be understood: {error}: {text}"))
+            self.fault(format!("invalid output: {error}: {text}"))
         })
     }
 }
@@ -230,7 +230,10 @@ impl CloudProvider for CloudProgram {
             let Some(kept) = read::<ExecTicket>(ticket)? else {
                 let machine = machine.clone();
                 let ticket = Value::Null;
-                let state = ReplacementStage::Going(format!("{} will be asked", self.program));
+                let state = ReplacementStage::Going(format!(
+                    "{} will be called to replace the machine",
+                    self.program
+                ));
                 return progress(&ExecTicket { machine, ticket }, state);
             };
             let question =

@@ -88,7 +88,7 @@ impl CloudHttpClient {
         let lost = |error: reqwest::Error| CloudError::Unreachable {
             request: name.clone(),
             why: if error.is_timeout() {
-                "no answer in time".to_owned()
+                "the request timed out".to_owned()
             } else {
                 chain(&error.without_url())
             },
@@ -107,7 +107,7 @@ impl CloudHttpClient {
         let mut body = Vec::new();
         while let Some(piece) = response.chunk().await.map_err(lost)? {
             if body.len() + piece.len() > LONGEST {
-                let why = format!("it has more than {LONGEST} bytes");
+                let why = format!("larger than {LONGEST} bytes");
                 return Err(CloudError::Strange { request: name, why });
             }
             body.extend_from_slice(&piece);
@@ -166,7 +166,9 @@ impl CloudResponse {
 /// A header's value that no debug output shows.
 pub(super) fn sensitive_header(value: &Secret<String>) -> Result<HeaderValue, CloudError> {
     let mut value = HeaderValue::from_str(value.expose()).map_err(|_| {
-        CloudError::Settings("a token has letters that no header may have".to_owned())
+        CloudError::Settings(
+            "the token contains characters that are not allowed in an HTTP header".to_owned(),
+        )
     })?;
     value.set_sensitive(true);
     Ok(value)
@@ -179,10 +181,10 @@ pub(super) fn join_url(base: &Url, segments: &[&str]) -> Result<Url, CloudError>
         .iter()
         .find(|segment| matches!(**segment, "" | "." | ".."))
     {
-        return Err(CloudError::Settings(format!("{empty:?} is no id")));
+        return Err(CloudError::Settings(format!("{empty:?} is not a valid ID")));
     }
     url.path_segments_mut()
-        .map_err(|()| CloudError::Settings(format!("{base} can't have a path")))?
+        .map_err(|()| CloudError::Settings(format!("{base} is not a valid base URL")))?
         .pop_if_empty()
         .extend(segments);
     Ok(url)
@@ -198,7 +200,7 @@ fn name(request: &CloudRequest) -> String {
 fn is_transient(error: &CloudError) -> bool {
     match error {
         CloudError::Refused { status, .. } => *status >= 500,
-        CloudError::Unreachable { why, .. } => why != "no answer in time",
+        CloudError::Unreachable { why, .. } => why != "the request timed out",
         _ => false,
     }
 }

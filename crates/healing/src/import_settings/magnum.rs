@@ -72,7 +72,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
             .collect();
         if checks.is_empty() {
             notes.push(format!(
-                "the {name} had no check that is known here, so there is no rule for them"
+                "no rule was created for the {name}: they have no supported check"
             ));
             continue;
         }
@@ -112,9 +112,9 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         }
     }
     settings.insert("clouds".to_owned(), json!({ "magnum": cloud }));
-    notes.push("the password isn't copied: it comes from OS_PASSWORD, OS_APPLICATION_CREDENTIAL_SECRET or `token_file`".to_owned());
-    notes.push("a node is restarted and replaced one at a time, and a control plane only while etcd keeps its majority".to_owned());
-    notes.push("certificates of endpoints are checked, by the authority of the cluster".to_owned());
+    notes.push("the password is not copied: set OS_PASSWORD, OS_APPLICATION_CREDENTIAL_SECRET or `token_file`".to_owned());
+    notes.push("nodes are rebooted and replaced one at a time, control-plane nodes only if etcd keeps its quorum".to_owned());
+    notes.push("endpoint certificates are verified with the cluster CA".to_owned());
     finish_import(
         "magnum-auto-healer",
         settings,
@@ -168,7 +168,7 @@ fn check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
         }
         other => {
             notes.push(format!(
-                "the {whose} had a check of the type {other}, which nothing here is like"
+                "a check for the {whose} was not imported: type {other} is not supported"
             ));
             Vec::new()
         }

@@ -35,10 +35,10 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     }
     settings.insert("clouds".to_owned(), json!({ "digitalocean": cloud }));
     let notes = vec![
-        "DELAY_NODE_CREATION was compared with the age of the node; here it is how long the node has been unwell".to_owned(),
-        "a kubelet that says False counts too, as the documentation promised and the program didn't do".to_owned(),
-        "one node is replaced at a time, and none while more than 30% are sick".to_owned(),
-        "the token isn't copied: it stays in DIGITAL_OCEAN_TOKEN or DIGITALOCEAN_TOKEN, or comes from `token_file`".to_owned(),
+        "Digital Mobius compared DELAY_NODE_CREATION with the node's age; kopsrun compares it with how long the node has been unhealthy".to_owned(),
+        "Ready=False also counts as unhealthy (Digital Mobius documents this but does not implement it)".to_owned(),
+        "nodes are replaced one at a time, and not while more than 30% are unhealthy".to_owned(),
+        "the token is not copied: set DIGITAL_OCEAN_TOKEN, DIGITALOCEAN_TOKEN or `token_file`".to_owned(),
     ];
     finish_import(
         "Digital Mobius",

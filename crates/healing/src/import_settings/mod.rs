@@ -126,7 +126,10 @@ fn finish_import(
     others: &[String],
 ) -> ImportedSettings {
     if !others.is_empty() {
-        notes.push(format!("nothing here is like {}", others.join(", ")));
+        notes.push(format!(
+            "not imported, because kopsrun has no equivalent: {}",
+            others.join(", ")
+        ));
     }
     ImportedSettings {
         from: whose,

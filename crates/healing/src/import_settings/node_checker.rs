@@ -97,17 +97,17 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     let mut settings = settings(&period, &[rule]);
     settings.insert("compat".to_owned(), Value::Bool(true));
     let mut notes = vec![
-        "only a cordon and a taint of our own are taken back; the checker lifted everybody's"
+        "kopsrun removes only its own cordon and taint; the checker also removed those set by others"
             .to_owned(),
-        "when the check fails on all nodes at once nothing is done: then the check is broken"
+        "if the check fails on all nodes at once, kopsrun assumes that the check is broken and does nothing"
             .to_owned(),
-        "a drain has ten minutes; after that the node goes back into service and people are told"
+        "a drain times out after ten minutes; the node then returns to service and a notification is sent"
             .to_owned(),
         "a script that hangs for 30 s counts as broken".to_owned(),
     ];
     if !from.flag("CHECKER_ENABLED", true) {
         notes.push(
-            "it was paused (CHECKER_ENABLED=false): kopsrun heal pause -m WHY does the same"
+            "the checker was paused (CHECKER_ENABLED=false); to pause healing: kopsrun heal pause -m WHY"
                 .to_owned(),
         );
     }

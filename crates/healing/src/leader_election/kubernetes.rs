@@ -135,7 +135,7 @@ impl LeaseCandidate {
     ) -> Result<T, String> {
         match timeout(self.timing.retry, request).await {
             Ok(answer) => answer.map_err(|error| error.to_string()),
-            Err(_) => Err("the API server doesn't answer in time".to_owned()),
+            Err(_) => Err("the request to the API server timed out".to_owned()),
         }
     }
 

@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 pub enum AuditError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("{0}: another process writes it")]
+    #[error("{0}: another process is writing to this audit log")]
     InUse(PathBuf),
     /// Nothing was changed in it.
-    #[error("{0} isn't a file of this kind")]
+    #[error("{0} is not a kopsrun audit log")]
     Strange(PathBuf),
     #[error("{path}, line {line}: {why}")]
     Broken {
@@ -145,13 +145,14 @@ pub fn verify(path: &Path) -> Result<IntactAuditFile, AuditError> {
     let mut text = Vec::new();
     while reader.read_until(b'\n', &mut text).map_err(io)? > 0 {
         let number = intact.lines + 1;
-        let line = read(&text).ok_or_else(|| broken(number, "it is torn or no record"))?;
+        let line = read(&text)
+            .ok_or_else(|| broken(number, "the line is truncated or is not an audit record"))?;
         if number == 1 {
             intact.after = line.after;
         } else if line.after != intact.last {
             return Err(broken(
                 number,
-                "it doesn't follow from the line before: one was changed, taken out or put in",
+                "the hash of the previous line does not match: a line was changed, removed or inserted",
             ));
         }
         intact.last = Some(hash(&text[..text.len() - 1]));

@@ -35,9 +35,9 @@ pub enum HttpLogin {
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
     /// Without the URL.
-    #[error("this isn't the URL of a receiver: {0}")]
+    #[error("invalid receiver URL: {0}")]
     Url(String),
-    #[error("its authorities can't be used: {0}")]
+    #[error("cannot use the receiver's CA certificates: {0}")]
     Authorities(String),
 }
 
@@ -65,7 +65,7 @@ impl JsonClient {
         let mut url = url.map_err(|error| TargetError::Url(error.to_string()))?;
         if !["http", "https"].contains(&url.scheme()) {
             return Err(TargetError::Url(
-                "it begins neither with http nor with https".to_owned(),
+                "it must start with http or https".to_owned(),
             ));
         }
         if let (false, Ok(mut segments)) = (path.is_empty(), url.path_segments_mut()) {
@@ -149,8 +149,8 @@ pub(super) fn note(trouble: &mut Option<String>, now: Option<String>) {
         return;
     }
     match &now {
-        Some(why) => tracing::warn!("people aren't told: {why}"),
-        None => tracing::info!("people are told again"),
+        Some(why) => tracing::warn!("cannot send notifications: {why}"),
+        None => tracing::info!("notifications work again"),
     }
     *trouble = now;
 }

@@ -151,7 +151,7 @@ fn register(registry: &mut Registry, state: &MetricsState) {
             checks.get_or_create(&labels).set(*health as i64);
         }
     }
-    registry.register("node_state", "1 for the state that a node is in", states);
+    registry.register("node_state", "1 for the current state of the node", states);
     registry.register(
         "check_status",
         "0: ok, 1: failed, 2: the check itself is broken",
@@ -164,7 +164,11 @@ fn register(registry: &mut Registry, state: &MetricsState) {
             .get_or_create(&ActionLabels { step, result })
             .inc_by(*count);
     }
-    registry.register("actions", "Steps that have ended since the start", actions);
+    registry.register(
+        "actions",
+        "Remediation steps finished since the daemon started",
+        actions,
+    );
     let blocked = Family::<GuardLabels, Gauge>::default();
     for (guard, nodes) in &fleet.blocked {
         let guard = guard.clone();
@@ -172,22 +176,30 @@ fn register(registry: &mut Registry, state: &MetricsState) {
             .get_or_create(&GuardLabels { guard })
             .set((*nodes).into());
     }
-    registry.register("blocked", "Nodes that a guard holds back", blocked);
+    registry.register(
+        "blocked",
+        "Nodes whose remediation is blocked, by guard",
+        blocked,
+    );
     for (name, help, value) in [
         (
             "storm",
-            "1 while too much is sick to heal anything",
+            "1 while healing is suspended because too many nodes are unhealthy",
             fleet.storm.into(),
         ),
-        ("leader", "1 for the daemon that acts", fleet.leader.into()),
+        (
+            "leader",
+            "1 if this daemon is the leader",
+            fleet.leader.into(),
+        ),
         (
             "needs_human",
-            "Nodes that only a person can help",
+            "Nodes that need manual action",
             fleet.needs_human.into(),
         ),
         (
             "untold",
-            "Receivers that didn't take the last message",
+            "Receivers that did not accept the last notification",
             fleet.untold.into(),
         ),
     ] {

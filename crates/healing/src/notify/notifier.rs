@@ -69,7 +69,7 @@ impl Notifier {
             *duty = OutageDuty::Announced;
         }
         if matches!(*duty, OutageDuty::Announced) {
-            let text = "no API server answers: no node is watched or healed";
+            let text = "no API server is reachable: nodes are not monitored or healed";
             self.send_alert(NotifyOccasion::NeedsHuman, CLUSTER, Some(text));
         }
     }
@@ -121,7 +121,7 @@ impl Notifier {
                 }),
                 (ReportChannel::Alertmanager(to), None) => to.resolve(&labels),
                 (ReportChannel::Webhook(to), _) => {
-                    let (firing, text) = (text.is_some(), text.unwrap_or("it is over"));
+                    let (firing, text) = (text.is_some(), text.unwrap_or("resolved"));
                     to.send_notice(WebhookNotice {
                         about: format!("{name}/{node}"),
                         text: format!("{node}: {text}"),
@@ -147,7 +147,7 @@ impl Notifier {
                     about: format!("{name}/{node}"),
                     // The same words are sent once an hour; another incident is news.
                     text: format!(
-                        "{node}: {text} (incident of {})",
+                        "{node}: {text} (incident started {})",
                         since.strftime("%F %T UTC")
                     ),
                     details: json!({ "about": name, "node": node, "text": text }),

@@ -35,10 +35,10 @@ pub enum FailureKind {
 impl fmt::Display for FailureKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Kubelet => "its kubelet doesn't work",
-            Self::Machine => "its machine is silent",
-            Self::Network => "it can't reach the API server",
-            Self::Service => "it is ready, and doesn't do its work",
+            Self::Kubelet => "the kubelet is not working",
+            Self::Machine => "the machine is unreachable",
+            Self::Network => "the node cannot reach the API server",
+            Self::Service => "the node is Ready, but a check fails",
         })
     }
 }
@@ -46,11 +46,11 @@ impl fmt::Display for FailureKind {
 impl fmt::Display for Diagnosis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Well => f.write_str("well"),
+            Self::Well => f.write_str("healthy"),
             Self::Suspect(why) => write!(f, "suspect: {why}"),
-            Self::Sick { why, fault } => write!(f, "sick ({fault}): {why}"),
-            Self::Unknown(why) => write!(f, "unknown, because a check is broken: {why}"),
-            Self::Gone => f.write_str("Kubernetes has no such node"),
+            Self::Sick { why, fault } => write!(f, "unhealthy ({fault}): {why}"),
+            Self::Unknown(why) => write!(f, "unknown (a check is broken): {why}"),
+            Self::Gone => f.write_str("not found in Kubernetes"),
         }
     }
 }

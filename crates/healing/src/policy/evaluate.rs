@@ -55,16 +55,14 @@ impl NodeDecision {
             return None;
         };
         if *fault == FailureKind::Network {
-            return Some(format!(
-                "{fault}; nothing that is done to the machine helps"
-            ));
+            return Some(format!("{fault}; remediation cannot fix a network problem"));
         }
         let blocked = self
             .blocked
             .iter()
             .find(|one| ![guards::SafetyGuard::G1, guards::SafetyGuard::G7].contains(&one.guard))?;
         Some(format!(
-            "{fault}; held back by {}: {}",
+            "{fault}; blocked by {}: {}",
             blocked.guard, blocked.why
         ))
     }

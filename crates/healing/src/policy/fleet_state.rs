@@ -85,7 +85,7 @@ impl fmt::Display for PauseScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fleet => f.write_str("all nodes"),
-            Self::Rule(name) => write!(f, "the rule {name}"),
+            Self::Rule(name) => write!(f, "the nodes of rule {name}"),
             Self::Node(name) => f.write_str(name),
         }
     }

@@ -108,8 +108,10 @@ pub(super) fn check_guards(case: &GuardInput<'_>) -> Vec<BlockedByGuard> {
 
 fn check_leadership(case: &GuardInput<'_>) -> Option<String> {
     match case.around.leads {
-        None => Some("another daemon leads".to_owned()),
-        Some(left) if left <= SignedDuration::ZERO => Some("the lease has run out".to_owned()),
+        None => Some("another daemon is the leader".to_owned()),
+        Some(left) if left <= SignedDuration::ZERO => {
+            Some("the leader lease has expired".to_owned())
+        }
         Some(_) => None,
     }
 }
@@ -125,7 +127,7 @@ fn free(case: &GuardInput<'_>) -> Option<String> {
             None => String::new(),
         };
         return Some(format!(
-            "{} has paused {}{until}: {}",
+            "{} paused healing for {}{until}: {}",
             pause.by, pause.of, pause.why
         ));
     }
@@ -144,7 +146,7 @@ fn free(case: &GuardInput<'_>) -> Option<String> {
     match window.is_open(now) {
         Ok(true) => None,
         Ok(false) => Some(format!(
-            "the window for {kind} is {} to {} {}",
+            "the maintenance window for {kind} is {} to {} {}",
             window.from, window.to, window.tz
         )),
         Err(why) => Some(why),
@@ -165,7 +167,7 @@ fn check_connectivity(case: &GuardInput<'_>) -> Option<String> {
         .count();
     (asked.len() > 1 && closed * 2 > asked.len()).then(|| {
         format!(
-            "{closed} of {} hosts can't be entered from here: this machine may be the one that is cut off",
+            "{closed} of {} hosts are unreachable over SSH: the problem may be the controller's own network",
             asked.len()
         )
     })
@@ -202,7 +204,7 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
         .collect();
     (!ripe.is_empty() && ripe.iter().all(|check| everywhere(check))).then(|| {
         format!(
-            "{} fails on all {} nodes of the rule: the check may be what is broken",
+            "{} fails on all {} nodes of the rule: the check itself may be broken",
             ripe.into_iter().collect::<Vec<_>>().join(" and "),
             observations.len()
         )
@@ -246,7 +248,7 @@ fn too_many(
         .collect();
     if sick.len() > settings.brake.sick.count_out_of(seen.len()) {
         return Some(format!(
-            "{} of {} nodes are sick, more than {}",
+            "{} of {} nodes are unhealthy (limit: {})",
             sick.len(),
             seen.len(),
             settings.brake.sick
@@ -270,7 +272,7 @@ fn too_many(
                 .count();
             (all > 2 && here > settings.brake.zone.count_out_of(all)).then(|| {
                 format!(
-                    "{here} of {all} nodes in {zone} are sick, more than {}",
+                    "{here} of {all} nodes in zone {zone} are unhealthy (limit: {})",
                     settings.brake.zone
                 )
             })
@@ -295,14 +297,14 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
             matches!(verdict, Diagnosis::Sick { .. } | Diagnosis::Suspect(_))
         })
     {
-        return Some(format!("{why}, or about to be"));
+        return Some(format!("{why}, counting suspect nodes"));
     }
     // The moment in which the count falls below the limit again isn't calm yet
     // (github.com/medik8s/node-healthcheck-operator/pull/378).
     let calm = add_saturating(case.fleet_state.storm?, case.settings.brake.cooldown);
     (case.around.now < calm).then(|| {
         format!(
-            "too much was sick at once; it has to be calm until {}",
+            "too many nodes were unhealthy at once: the cooldown lasts until {}",
             format_moment(calm)
         )
     })
@@ -321,13 +323,16 @@ fn at_once(case: &GuardInput<'_>) -> Option<String> {
             .map(|observation| observation.node.as_str())
             .collect();
         if !planes.is_empty() {
-            return Some(format!("the control plane {} is worked on", names(planes)));
+            return Some(format!(
+                "control-plane node {} is being healed",
+                names(planes)
+            ));
         }
     }
     let same = others().filter(|observation| observation.rule == case.observation.rule);
     let same: Vec<&str> = same.map(|observation| observation.node.as_str()).collect();
     (same.len() >= case.settings.brake.at_once.max(1))
-        .then(|| format!("{} is worked on: one after the other", names(same)))
+        .then(|| format!("waiting until healing of {} has finished", names(same)))
 }
 
 fn per_hour(case: &GuardInput<'_>) -> Option<String> {
@@ -345,7 +350,7 @@ fn per_hour(case: &GuardInput<'_>) -> Option<String> {
     let begun = begun.count();
     (begun >= case.settings.brake.per_hour.max(1)).then(|| {
         format!(
-            "{begun} other nodes of the rule were begun within the last hour, and no more may be"
+            "the hourly limit is reached: healing started on {begun} other nodes of this rule in the last hour"
         )
     })
 }
@@ -362,7 +367,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     let last = **recent.iter().max()?;
     if recent.len() >= limits.max {
         return Some(format!(
-            "it was tried {} times within {:#}, and didn't last",
+            "the attempt limit is reached: healing was tried {} times within {:#} without lasting success",
             recent.len(),
             limits.within
         ));
@@ -372,7 +377,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     let next = add_saturating(last, pause.min(limits.backoff_max));
     (now < next).then(|| {
         format!(
-            "it was tried at {}; the next time is at {}",
+            "healing was last tried at {}; the next attempt is allowed at {}",
             format_moment(last),
             format_moment(next)
         )
@@ -405,7 +410,7 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     let others = planes.filter(|(s, verdict)| s.node != case.observation.node && well(s, verdict));
     let others = others.count();
     if case.observation.control_plane && others == 0 {
-        return Some("it is the last control plane that could work".to_owned());
+        return Some("no other control-plane node is healthy".to_owned());
     }
     if kind == StepKind::Isolate {
         return None;
@@ -415,13 +420,13 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
         let may_be_lost = case.around.etcd.is_none() && others < quorum(all);
         return may_be_lost.then(|| {
             format!(
-                "etcd's members can't be counted, so each control plane counts as one: without it {others} of {all} would be well, and {} are needed",
+                "etcd members are unknown, so each control-plane node counts as one: without this node, {others} of {all} would be healthy, but quorum needs {}",
                 quorum(all)
             )
         });
     };
     let Some(etcd) = case.around.etcd else {
-        return Some("how etcd's members are isn't known".to_owned());
+        return Some("the health of the etcd members is unknown".to_owned());
     };
     if etcd.learners > 0 {
         return Some("etcd has a learner: a member is being replaced".to_owned());
@@ -429,7 +434,7 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     let after = etcd.healthy.saturating_sub(usize::from(member));
     if after < quorum(etcd.total) {
         return Some(format!(
-            "without it {after} of etcd's {} members would be healthy, and {} are needed",
+            "without this node, {after} of {} etcd members would be healthy, but quorum needs {}",
             etcd.total,
             quorum(etcd.total)
         ));
@@ -449,11 +454,16 @@ fn cordoned_by_others(case: &GuardInput<'_>) -> Option<String> {
         return Some(why.clone());
     }
     if let CordonStatus::Others(by) = &case.observation.cordon {
-        return Some(format!("{by} has cordoned it"));
+        return Some(format!("the node was cordoned by {by}"));
     }
     if !case.begins || case.asked {
         return None;
     }
     let grown = add_saturating(case.observation.created?, case.rule.grace);
-    (case.around.now < grown).then(|| format!("it is too young until {}", format_moment(grown)))
+    (case.around.now < grown).then(|| {
+        format!(
+            "the node is new: its grace period lasts until {}",
+            format_moment(grown)
+        )
+    })
 }

@@ -159,7 +159,11 @@ fn lesson_1_one_node_at_a_time() {
     fleet.sick("worker1");
     fleet.sick("worker2");
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
-    fleet.blocked("worker2", SafetyGuard::G7, "worker1 is worked on");
+    fleet.blocked(
+        "worker2",
+        SafetyGuard::G7,
+        "healing of worker1 has finished",
+    );
 }
 
 #[test]
@@ -189,7 +193,7 @@ fn lessons_3_and_8_the_brake_binds_every_check_and_counts_the_whole_inventory() 
         observation.api = ApiStatus::Ready;
         observation.findings[0].check = "some component".to_owned();
     }
-    fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are sick");
+    fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are unhealthy");
     // Nodes that have gone from Kubernetes still count as nodes.
     let mut fleet = TestFleet::new();
     for node in ["worker5", "worker6", "worker7"] {
@@ -209,7 +213,7 @@ fn the_first_of_many_waits_for_the_others() {
     for node in ["worker2", "worker3", "worker4"] {
         fleet.sick(node).findings[0].ripe = false;
     }
-    fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are sick");
+    fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are unhealthy");
     // What has begun goes on: a check that fails once somewhere else is no reason to leave a node half-way.
     fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
     assert!(fleet.act("worker1").is_some());
@@ -223,7 +227,7 @@ fn lesson_6_after_a_storm_it_has_to_be_calm_for_a_while() {
     fleet.blocked(
         "worker1",
         SafetyGuard::G6,
-        "it has to be calm until 2026-12-18 03:07:00 UTC",
+        "the cooldown lasts until 2026-12-18 03:07:00 UTC",
     );
     fleet.fleet_state.storm = Some(ago(11));
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
@@ -236,7 +240,7 @@ fn lesson_7_who_reaches_nobody_is_cut_off_himself() {
     for index in 0..7 {
         fleet.observations[index].ssh = SshStatus::Closed("no route".to_owned());
     }
-    fleet.blocked("worker1", SafetyGuard::G4, "7 of 13 hosts can't be entered");
+    fleet.blocked("worker1", SafetyGuard::G4, "7 of 13 hosts are unreachable");
 }
 
 #[test]
@@ -253,7 +257,7 @@ fn lesson_9_what_counts_is_the_majority_that_would_be_left() {
     fleet.blocked(
         "plane1",
         SafetyGuard::G10,
-        "1 of etcd's 3 members would be healthy",
+        "1 of 3 etcd members would be healthy",
     );
     // The other way round nothing is lost.
     let mut fleet = TestFleet::new();
@@ -290,9 +294,9 @@ fn lesson_13_nothing_is_healed_while_a_member_or_a_node_is_replaced() {
 #[test]
 fn who_cannot_see_the_lock_begins_nothing_and_still_takes_back() {
     let mut fleet = TestFleet::new();
-    fleet.around.unsure = Some("the cluster's lock can't be read".to_owned());
+    fleet.around.unsure = Some("cannot read the cluster lock".to_owned());
     fleet.sick("worker1");
-    fleet.blocked("worker1", SafetyGuard::G2, "can't be read");
+    fleet.blocked("worker1", SafetyGuard::G2, "cannot read the cluster lock");
     fleet.incident("worker2", IncidentPhase::Undoing);
     let decision = fleet.decide("worker2");
     assert_eq!(
@@ -329,7 +333,7 @@ fn lessons_14_and_15_the_sick_one_need_not_be_healthy() {
 fn lesson_17_a_persons_word_counts_more() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1").cordon = CordonStatus::Others("alice".to_owned());
-    fleet.blocked("worker1", SafetyGuard::G12, "alice has cordoned it");
+    fleet.blocked("worker1", SafetyGuard::G12, "cordoned by alice");
     // Ours, and taken back by somebody: hands off until the node was well once.
     fleet.sick("worker1").cordon = CordonStatus::None;
     fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
@@ -352,12 +356,12 @@ fn lesson_19_what_does_not_last_is_not_tried_for_ever() {
     fleet.blocked(
         "worker1",
         SafetyGuard::G9,
-        "the next time is at 2026-12-18 03:02:00 UTC",
+        "the next attempt is allowed at 2026-12-18 03:02:00 UTC",
     );
     for minutes in [300, 600] {
         fleet.fleet_state.begin("worker1", "workers", ago(minutes));
     }
-    fleet.blocked("worker1", SafetyGuard::G9, "it was tried 3 times");
+    fleet.blocked("worker1", SafetyGuard::G9, "healing was tried 3 times");
     // A person who asks for it has his reasons.
     fleet.asked("worker1", 1);
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
@@ -380,7 +384,7 @@ fn what_a_person_asks_for_is_meant_for_now() {
 fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1").cordon = CordonStatus::Ours;
-    let why = "no step is left to try".to_owned();
+    let why = "no remediation step is left to try".to_owned();
     for phase in [IncidentPhase::NeedsHuman { why }, IncidentPhase::Vetoed] {
         fleet.incident("worker1", phase);
         fleet.fleet_state = FleetState::default();
@@ -411,7 +415,11 @@ fn the_window_holds_up_nothing_that_a_person_has_asked_for() {
     fleet.settings.window = Some(serde_json::from_str(window).expect("a window"));
     fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
     fleet.sick("worker1");
-    fleet.blocked("worker1", SafetyGuard::G2, "the window for restart-service");
+    fleet.blocked(
+        "worker1",
+        SafetyGuard::G2,
+        "the maintenance window for restart-service",
+    );
     fleet.records.get_mut("worker1").expect("a record").asked = true;
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
 }
@@ -445,7 +453,7 @@ fn control_planes_count_as_members_of_an_etcd_that_nobody_knows() {
     fleet.blocked(
         "plane0",
         SafetyGuard::G10,
-        "1 of 3 would be well, and 2 are needed",
+        "1 of 3 would be healthy, but quorum needs 2",
     );
 }
 
@@ -508,7 +516,11 @@ fn lesson_25_the_last_control_plane_stays() {
     fleet.sick("plane0");
     fleet.sick("plane1");
     fleet.sick("plane2");
-    fleet.blocked("plane0", SafetyGuard::G10, "the last control plane");
+    fleet.blocked(
+        "plane0",
+        SafetyGuard::G10,
+        "no other control-plane node is healthy",
+    );
 }
 
 #[test]
@@ -517,7 +529,11 @@ fn lesson_29_the_next_node_waits_until_the_last_one_is_well() {
     fleet.sick("worker2");
     let until = now() + SignedDuration::from_mins(1);
     fleet.incident("worker1", IncidentPhase::Verifying { step: 1, until });
-    fleet.blocked("worker2", SafetyGuard::G7, "worker1 is worked on");
+    fleet.blocked(
+        "worker2",
+        SafetyGuard::G7,
+        "healing of worker1 has finished",
+    );
 }
 
 #[test]
@@ -533,7 +549,7 @@ fn others_who_act_are_respected() {
     fleet.blocked(
         "worker3",
         SafetyGuard::G12,
-        "too young until 2026-12-18 03:06:00 UTC",
+        "grace period lasts until 2026-12-18 03:06:00 UTC",
     );
 }
 

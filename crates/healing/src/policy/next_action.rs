@@ -66,7 +66,7 @@ pub fn next_action(
                 _,
             ) => return NextAction::Rest,
             (Diagnosis::Sick { why, fault }, _) => (why.clone(), *fault),
-            (_, Some(wish)) => (format!("{} asked for it", wish.by), FailureKind::Kubelet),
+            (_, Some(wish)) => (format!("requested by {}", wish.by), FailureKind::Kubelet),
             (_, None) => return NextAction::Rest,
         };
         let new = NodeIncident {
@@ -240,8 +240,8 @@ fn escalate_remediation(
         return do_action(record, HealingAction::Step(step));
     }
     let why = match rule.steps.is_empty() {
-        true => "the rule has no steps",
-        false => "no step is left to try",
+        true => "the rule has no remediation steps",
+        false => "no remediation step is left to try",
     };
     record.phase = IncidentPhase::NeedsHuman {
         why: why.to_owned(),

@@ -67,7 +67,7 @@ impl HttpProber {
                 }
                 match request.send().await {
                     Ok(answer) if ok.contains(&answer.status().as_u16()) => CheckResult::Fine,
-                    Ok(answer) => CheckResult::Bad(format!("it answers {}", answer.status())),
+                    Ok(answer) => CheckResult::Bad(format!("HTTP status {}", answer.status())),
                     Err(error) if error.is_builder() => {
                         CheckResult::Broken(innermost_reason(&error))
                     }
@@ -140,7 +140,7 @@ impl PrometheusResults {
         let series = match answer {
             Some(Ok(series)) => series,
             Some(Err(why)) => return CheckResult::Broken(why.clone()),
-            None => return CheckResult::Broken("Prometheus wasn't asked".to_owned()),
+            None => return CheckResult::Broken("Prometheus was not queried".to_owned()),
         };
         let names = names(watched);
         let named = |text: &String| {
@@ -156,7 +156,7 @@ impl PrometheusResults {
             labels.into_iter().any(named)
         };
         match series.iter().any(labels) {
-            true => CheckResult::Bad(format!("Prometheus has a series for it: {query}")),
+            true => CheckResult::Bad(format!("the Prometheus query matches this node: {query}")),
             false => CheckResult::Fine,
         }
     }

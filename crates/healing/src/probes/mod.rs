@@ -367,13 +367,13 @@ fn left_to(node: &Node) -> Option<String> {
         .chain(labels)
         .any(|(key, value)| key == IGNORE && value != "false");
     if ignored {
-        return Some(format!("people have written {IGNORE} on it"));
+        return Some(format!("the node has the label or annotation {IGNORE}"));
     }
     let taint = taints(node)
         .into_iter()
         .find(|t| LEAVING.contains(&t.key.as_str()))?;
     Some(format!(
-        "its taint says that it is about to go: {}",
+        "the node is being removed or shut down (taint {})",
         taint.key
     ))
 }
@@ -390,7 +390,7 @@ fn of_condition(
         // A node problem detector that isn't installed says nothing. The kubelet's own conditions come with the node.
         return match node {
             Some(_) if kind == "Ready" => (
-                CheckResult::Bad("there is no condition Ready yet".to_owned()),
+                CheckResult::Bad("the node has no Ready condition yet".to_owned()),
                 None,
             ),
             _ => (CheckResult::Fine, None),
@@ -418,7 +418,7 @@ fn of_member(member: Option<&Member>) -> CheckResult {
             kopsrun_cluster::MemberHealth::Sick { reason } => CheckResult::Bad(reason.clone()),
             other => CheckResult::Bad(format!("{other:?}").to_lowercase()),
         },
-        None => CheckResult::Broken("etcd knows no member on this host".to_owned()),
+        None => CheckResult::Broken("no etcd member was found for this host".to_owned()),
     }
 }
 
@@ -428,18 +428,18 @@ async fn certificate(
     within: SignedDuration,
 ) -> CheckResult {
     let Some(remote) = remote else {
-        return CheckResult::Broken("the host can't be entered".to_owned());
+        return CheckResult::Broken("the host is unreachable".to_owned());
     };
     let Some(shown) = port_certificate::server_certificate(remote, "127.0.0.1", port).await else {
-        return CheckResult::Broken(format!("nobody shows a certificate at port {port}"));
+        return CheckResult::Broken(format!("no certificate is served on port {port}"));
     };
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&shown) else {
-        return CheckResult::Broken(format!("what port {port} shows is no certificate"));
+        return CheckResult::Broken(format!("port {port} serves an invalid certificate"));
     };
     let end = Timestamp::from_second(certificate.validity().not_after.timestamp());
     match end {
         Ok(end) if end.duration_since(Timestamp::now()) < within => CheckResult::Bad(format!(
-            "its certificate ends at {}",
+            "the certificate expires at {}",
             end.strftime("%F %T UTC")
         )),
         Ok(_) => CheckResult::Fine,

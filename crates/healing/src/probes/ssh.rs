@@ -72,7 +72,7 @@ pub(super) async fn probe_host(
         Ok(Ok(said)) => said,
         Ok(Err(error)) => return (SshStatus::Closed(error.message), HostReadings::default()),
         Err(_) => {
-            let why = format!("it says nothing within {} s", GLANCE.as_secs());
+            let why = format!("no answer within {} s", GLANCE.as_secs());
             return (SshStatus::Closed(why), HostReadings::default());
         }
     };
@@ -119,7 +119,7 @@ impl HostReadings {
     /// What a check finds in them.
     pub(super) fn evaluate_check(&self, ssh: &SshStatus, check: &HealthCheck) -> CheckResult {
         if !matches!(ssh, SshStatus::Open { .. }) {
-            return CheckResult::Broken("the host can't be entered".to_owned());
+            return CheckResult::Broken("the host is unreachable".to_owned());
         }
         let low = |share: Option<f64>, what: &str, limit: u8| match share
             .map(|share| (share * 100.0).floor())
@@ -128,13 +128,13 @@ impl HostReadings {
                 CheckResult::Bad(format!("{free} % of {what} is free"))
             }
             Some(_) => CheckResult::Fine,
-            None => CheckResult::Broken(format!("nobody says how much of {what} is free")),
+            None => CheckResult::Broken(format!("cannot read how much of {what} is free")),
         };
         match &check.probe {
             ProbeKind::Unit { unit } => match self.values.get(&format!("unit:{unit}")) {
                 Some(state) if state == "active" => CheckResult::Fine,
                 Some(state) if !state.is_empty() => CheckResult::Bad(format!("{unit} is {state}")),
-                _ => CheckResult::Broken(format!("systemd says nothing of {unit}")),
+                _ => CheckResult::Broken(format!("systemd reports no state for {unit}")),
             },
             ProbeKind::Disk { path, free_below } => low(
                 self.disks.get(path).map(|disk| disk.space),
@@ -147,7 +147,7 @@ impl HostReadings {
                 *free_below,
             ),
             ProbeKind::Clock { off_by } if self.off_by.abs() > *off_by => CheckResult::Bad(
-                format!("its clock is off by {:.1} s", self.off_by.as_secs_f64()),
+                format!("the clock is off by {:.1} s", self.off_by.as_secs_f64()),
             ),
             _ => CheckResult::Fine,
         }
@@ -165,7 +165,7 @@ pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> 
         return CheckResult::Fine;
     };
     let Some(remote) = remote else {
-        return CheckResult::Broken("the host can't be entered".to_owned());
+        return CheckResult::Broken("the host is unreachable".to_owned());
     };
     let seconds = check.timeout.as_secs_f64().max(0.1);
     let script = format!(
@@ -177,7 +177,7 @@ pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> 
     let outcome = match timeout(limit, remote.link.run(task, ())).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(error)) => return CheckResult::Broken(error.to_string()),
-        Err(_) => return CheckResult::Broken(format!("it didn't end within {seconds} s")),
+        Err(_) => return CheckResult::Broken(format!("the script timed out after {seconds} s")),
     };
     let said = outcome.data.get("stdout").and_then(Value::as_str);
     read_check_output(said.unwrap_or_default(), ok_codes, *stderr, seconds)
@@ -193,12 +193,14 @@ fn read_check_output(
     let (code, words) = said.split_once('\n').unwrap_or((said, ""));
     let words = words.trim();
     match code.trim().parse::<i64>() {
-        Err(_) => CheckResult::Broken("it couldn't be run".to_owned()),
-        Ok(124 | 137) => CheckResult::Broken(format!("it didn't end within {seconds} s")),
+        Err(_) => CheckResult::Broken("the script could not be run".to_owned()),
+        Ok(124 | 137) => CheckResult::Broken(format!("the script timed out after {seconds} s")),
         Ok(_) if !words.is_empty() && stderr == StderrMeaning::Broken => {
-            CheckResult::Broken(format!("it said on standard error: {words}"))
+            CheckResult::Broken(format!("the script wrote to stderr: {words}"))
         }
-        Ok(126 | 127) => CheckResult::Broken("there is no such program on the host".to_owned()),
+        Ok(126 | 127) => {
+            CheckResult::Broken("the script is missing on the host or is not executable".to_owned())
+        }
         Ok(code) if ok_codes.contains(&code) => CheckResult::Fine,
         Ok(code) => CheckResult::Bad(format!("exit code {code}")),
     }

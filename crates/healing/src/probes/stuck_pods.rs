@@ -41,7 +41,7 @@ pub(super) async fn probe(kube: &KubeClient, node: &str, limit: SignedDuration) 
         .collect();
     match owners.len() {
         0 | 1 => CheckResult::Fine,
-        _ => CheckResult::Bad(format!("new pods haven't started for {limit:#}")),
+        _ => CheckResult::Bad(format!("new pods have not started for {limit:#}")),
     }
 }
 

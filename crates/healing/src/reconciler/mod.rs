@@ -384,8 +384,8 @@ impl<W: Environment> Reconciler<W> {
             return Ok(());
         };
         match self.world.reread_node(&decision.node).await {
-            Err(_) => Err(blocked("it couldn't be looked at once more")),
-            Ok(None) => Err(blocked("it has gone in the meantime")),
+            Err(_) => Err(blocked("the second check of the node could not be run")),
+            Ok(None) => Err(blocked("the node no longer exists")),
             Ok(Some(seen)) => {
                 let observation = self.observe_node(&seen, self.world.now());
                 let chosen = self.chosen_step(decision, before);
@@ -393,14 +393,16 @@ impl<W: Environment> Reconciler<W> {
                     Diagnosis::Sick {
                         fault: FailureKind::Network,
                         ..
-                    } => Err(blocked("it can't reach the API server now")),
+                    } => Err(blocked(
+                        "a second check shows that the node cannot reach the API server",
+                    )),
                     Diagnosis::Sick { fault, .. }
                         if chosen.is_some_and(|step| !can_help(step, &observation, fault)) =>
                     {
-                        Err(blocked("something else is wrong with it now"))
+                        Err(blocked("a second check shows a different failure"))
                     }
                     Diagnosis::Sick { .. } => Ok(()),
-                    _ => Err(blocked("it isn't surely sick any more")),
+                    _ => Err(blocked("a second check no longer confirms the failure")),
                 }
             }
         }

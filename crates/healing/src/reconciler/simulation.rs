@@ -19,11 +19,11 @@ const PLANES: usize = 3;
 const DAEMONS: usize = 2;
 const SETTINGS: &str = r#"{
   "mode": "act", "every": "15s",
-  "brake": {"sick": "30%", "cooldown": "3m", "per_hour": 6},
+  "brake": {"cooldown": "3m", "per_hour": 6},
   "rules": [
     {"name": "workers", "nodes": "worker", "grace": "1m", "healthy_for": "1m",
      "checks": [{"kind": "condition", "for": "1m"}, {"kind": "script", "run": "check", "fail_after": 2}],
-     "isolate": {"taint": "sick=true:NoSchedule", "drain": {}},
+     "isolate": {"taint": "unhealthy=true:NoSchedule", "drain": {}},
      "steps": [{"restart-service": "kubelet", "wait": "1m"}, {"reboot": {"cloud": "c"}, "wait": "3m"}, {"replace": "c", "wait": "5m"}],
      "attempts": {"max": 5, "within": "1h", "backoff": "1m", "backoff_max": "5m"}},
     {"name": "planes", "nodes": "plane", "grace": "1m", "healthy_for": "1m",

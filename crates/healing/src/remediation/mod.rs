@@ -79,14 +79,14 @@ impl Remediator {
                 }
                 HealingAction::Step(step) => match sick_node.rule.steps.get(step) {
                     Some(step) => self.step(sick_node, step).await,
-                    None => Err(StepFailure::new("the rule has no such step any more")),
+                    None => Err(StepFailure::new("the rule no longer has this step")),
                 },
             }
         };
         let limit = limit(sick_node.rule, act);
         match timeout(limit, done).await {
             Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(words(&why))),
-            Err(_) => ActionResult::Failed(format!("it didn't end within {} s", limit.as_secs())),
+            Err(_) => ActionResult::Failed(format!("timed out after {} s", limit.as_secs())),
         }
     }
 
@@ -100,7 +100,7 @@ impl Remediator {
 
     async fn node(&self, name: &str) -> Result<Node, StepFailure> {
         let node = self.healing_store.kube.node(name).await?;
-        node.ok_or_else(|| StepFailure::new(format!("the node {name} has gone")))
+        node.ok_or_else(|| StepFailure::new(format!("node {name} no longer exists")))
     }
 
     async fn isolate(
@@ -332,7 +332,7 @@ impl Remediator {
         self.move_etcd_leader(sick_node).await;
         let Ok(remote) = self.enter(sick_node).await else {
             let Some(cloud) = cloud else {
-                return Ok(ActionResult::Failed("the host can't be entered".to_owned()));
+                return Ok(ActionResult::Failed("the host is unreachable".to_owned()));
             };
             let node = self.node(sick_node.name).await?;
             let cloud = self.cloud(cloud)?;
@@ -364,7 +364,7 @@ impl Remediator {
             }
         }
         Ok(ActionResult::Failed(format!(
-            "it was told to restart, and hasn't within {} s",
+            "the machine did not reboot within {} s of the reboot command",
             DOWN.as_secs()
         )))
     }
@@ -391,7 +391,7 @@ impl Remediator {
         if let Some(other) = other
             && let Err(error) = etcd.move_leader(other.member.id).await
         {
-            tracing::warn!("the leader of etcd couldn't be moved off {host}: {error}");
+            tracing::warn!("cannot move etcd leadership away from {host}: {error}");
         }
     }
 
@@ -407,7 +407,7 @@ impl Remediator {
         tokio::spawn(async move {
             for cloud in clouds {
                 if let Err(error) = cloud.report(unhealthy.clone()).await {
-                    tracing::warn!("{} wasn't told what is unhealthy: {error}", cloud.name());
+                    tracing::warn!("cannot report node health to {}: {error}", cloud.name());
                     return;
                 }
             }
@@ -417,7 +417,7 @@ impl Remediator {
 
     fn cloud(&self, name: &str) -> Result<&Arc<dyn CloudProvider>, StepFailure> {
         let cloud = self.clouds.get(name);
-        cloud.ok_or_else(|| StepFailure::new(format!("there is no cloud {name} in the settings")))
+        cloud.ok_or_else(|| StepFailure::new(format!("cloud {name} is not defined in `clouds`")))
     }
 }
 
@@ -444,7 +444,7 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
 }
 
 fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
-    let why = || StepFailure::new(format!("the inventory doesn't know {}", sick_node.name));
+    let why = || StepFailure::new(format!("{} is not in the inventory", sick_node.name));
     sick_node.host.ok_or_else(why)
 }
 

@@ -100,7 +100,7 @@ impl Remediator {
             }
             if Timestamp::now().duration_since(begin) > limit {
                 let (name, waits_for) = (cloud.name(), &order.waits_for);
-                let why = format!("{name} hasn't replaced it within {limit:#}{waits_for}");
+                let why = format!("{name} did not replace the machine within {limit:#}{waits_for}");
                 return Ok(ActionResult::Failed(why));
             }
             // Often at first: some clouds are quick, and programs that stand for one are quicker.
@@ -149,7 +149,9 @@ impl Remediator {
         };
         match self.healing_store.update(change).await {
             Ok(()) => order.is_kept = true,
-            Err(why) => tracing::warn!("a ticket can't be kept yet: {why}"),
+            Err(why) => {
+                tracing::warn!("cannot save the state of the replacement, will retry: {why}")
+            }
         }
     }
 }
@@ -161,7 +163,7 @@ pub(super) async fn retry_until_stored<T, E: Display, F: Future<Output = Result<
     loop {
         match ask().await {
             Ok(answer) => return answer,
-            Err(error) => tracing::warn!("a replacement has to wait: {error}"),
+            Err(error) => tracing::warn!("the replacement is waiting for the API server: {error}"),
         }
         sleep(CLOUD).await;
     }

@@ -56,7 +56,7 @@ impl<'de> Deserialize<'de> for CountOrPercent {
             Nodes(usize),
             Text(String),
         }
-        let wrong = || de::Error::custom("a share like `30%` or a number of nodes is expected");
+        let wrong = || de::Error::custom("expected a percentage like `30%` or a number of nodes");
         match CountOrPercentText::deserialize(deserializer).map_err(|_| wrong())? {
             CountOrPercentText::Nodes(nodes) => Ok(Self::Nodes(nodes)),
             CountOrPercentText::Text(text) => {

@@ -330,10 +330,10 @@ impl HealSettings {
             found.push((at.iter().map(ToString::to_string).collect(), what));
         };
         if self.rules.is_empty() {
-            wrong(&["rules"], "without a rule no node is watched".to_owned());
+            wrong(&["rules"], "at least one rule is required".to_owned());
         }
         if self.every < SignedDuration::from_secs(1) {
-            wrong(&["every"], "at least a second is needed".to_owned());
+            wrong(&["every"], "must be at least 1s".to_owned());
         }
         if let Some(window) = &self.window
             && let Err(why) = window.is_open(jiff::Timestamp::UNIX_EPOCH)
@@ -344,16 +344,15 @@ impl HealSettings {
         for (index, rule) in self.rules.iter().enumerate() {
             let index = index.to_string();
             if !names.insert(&rule.name) {
-                let what = format!("another rule is called {} already", rule.name);
+                let what = format!("duplicate rule name: {}", rule.name);
                 wrong(&["rules", &index, "name"], what);
             }
             if rule.hosts.is_some() == rule.nodes.is_some() {
-                let what =
-                    "a rule has either `hosts` (a pattern of the inventory) or `nodes` (labels)";
+                let what = "a rule needs exactly one of `hosts` (an inventory pattern) and `nodes` (a label selector)";
                 wrong(&["rules", &index], what.to_owned());
             }
             if rule.checks.is_empty() {
-                let what = "without a check its nodes are never sick".to_owned();
+                let what = "a rule needs at least one check".to_owned();
                 wrong(&["rules", &index, "checks"], what);
             }
             if let Some(taint) = rule.isolate.as_ref().and_then(|i| i.taint.as_ref())
@@ -362,14 +361,16 @@ impl HealSettings {
                         || !["NoSchedule", "PreferNoSchedule", "NoExecute"].contains(&effect)
                 })
             {
-                let what = format!("{taint} isn't a taint like key=value:NoSchedule");
+                let what = format!(
+                    "{taint} is not a valid taint: expected a value like key=value:NoSchedule"
+                );
                 wrong(&["rules", &index, "isolate", "taint"], what);
             }
             for (step, one) in rule.steps.iter().enumerate() {
                 if let RemedyKind::Replace(cloud) | RemedyKind::Reboot(Some(cloud)) = &one.remedy
                     && !self.clouds.contains_key(cloud)
                 {
-                    let what = format!("`clouds` has nothing that is called {cloud}");
+                    let what = format!("cloud {cloud} is not defined in `clouds`");
                     wrong(&["rules", &index, "steps", &step.to_string()], what);
                 }
             }

@@ -38,7 +38,7 @@ mod tests {
         assert_eq!(all.len(), 3, "{all:?}");
         assert!(
             all.iter()
-                .any(|f| f.starts_with("4:9 another rule is called a"))
+                .any(|f| f.starts_with("4:9 duplicate rule name: a"))
         );
     }
 

@@ -81,9 +81,9 @@ impl fmt::Display for RemedyKind {
             Self::RestartService(unit) => write!(f, "restart {unit}"),
             Self::Playbook(path) => write!(f, "run {}", path.display()),
             Self::Reboot(_) => f.write_str("reboot the machine"),
-            Self::Reprovision => f.write_str("set up the node anew"),
-            Self::Replace(cloud) => write!(f, "have {cloud} replace the machine"),
-            Self::Notify => f.write_str("tell people"),
+            Self::Reprovision => f.write_str("reprovision the node"),
+            Self::Replace(cloud) => write!(f, "replace the machine through {cloud}"),
+            Self::Notify => f.write_str("notify operators"),
         }
     }
 }
@@ -154,7 +154,7 @@ impl TryFrom<RemedyStepText> for RemedyStep {
                 ready_too: written.ready_too,
             }),
             _ => Err(
-                "a step has exactly one of restart-service, playbook, reboot, reprovision, replace and notify"
+                "a step needs exactly one of restart-service, playbook, reboot, reprovision, replace and notify"
                     .to_owned(),
             ),
         }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use std::sync::Arc;
 
 fn latest_snapshot(cluster_service: &ClusterService) -> Result<Arc<ClusterSnapshot>, ApiError> {
-    let why = "the cluster is being looked at for the first time: ask again in some seconds";
+    let why = "the first check of the cluster is still running: try again in a few seconds";
     cluster_service
         .cluster_cache
         .latest()

@@ -58,7 +58,7 @@ pub fn router() -> Router<Arc<ClusterService>> {
         .route("/healing", get(healing::show))
         .route("/healing/pause", post(healing::pause))
         .route("/healing/resume", post(healing::resume))
-        .fallback(|| async { error_response(StatusCode::NOT_FOUND, "there is nothing here") })
+        .fallback(|| async { error_response(StatusCode::NOT_FOUND, "not found") })
 }
 
 /// JSON that was made before.
@@ -98,7 +98,7 @@ fn parse_body<T: DeserializeOwned>(body: &Bytes) -> Result<T, ApiError> {
     // Serde would take a list for an object too.
     let value = object.and_then(|object| serde_json::from_value(object.into()));
     value.map_err(|error| {
-        let why = format!("what was sent isn't understood: {error}");
+        let why = format!("invalid request body: {error}");
         ApiError(StatusCode::BAD_REQUEST, why)
     })
 }

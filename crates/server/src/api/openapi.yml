@@ -3,7 +3,7 @@ openapi: 3.1.0
 info:
   title: kopsrun
   version: '1'
-  description: The cluster as it was seen last, its backups, schedules and runs. Who looks needs the role viewer, who changes anything operator.
+  description: Cluster status, backups, schedules and runs. Reading requires the viewer role. Changes require the operator role.
 security:
 - token: []
 components:
@@ -22,17 +22,17 @@ components:
       schema: {type: string, pattern: '^[A-Za-z0-9._-]{1,64}$'}
   responses:
     error:
-      description: Why it can't be done
+      description: The request failed
       content:
         application/json:
           schema: {$ref: '#/components/schemas/error'}
     started:
-      description: It has begun
+      description: The command was started
       content:
         application/json:
           schema: {$ref: '#/components/schemas/started'}
-    told:
-      description: It is written down
+    accepted:
+      description: The request was accepted
       content:
         application/json:
           schema: {type: object}
@@ -47,8 +47,8 @@ components:
       type: object
       required: [run]
       properties:
-        run: {type: [string, 'null'], description: 'The run, once it has a record'}
-        exit_code: {type: [integer, 'null'], description: Where it ended without one}
+        run: {type: [string, 'null'], description: 'The run ID, once the run has a record'}
+        exit_code: {type: [integer, 'null'], description: Set if the command has already ended}
         said: {type: [string, 'null']}
     node:
       type: object
@@ -79,18 +79,18 @@ components:
             members: {type: array, items: {type: object}}
             leader: {type: [integer, 'null']}
             alarms: {type: array, items: {type: string}}
-            stale: {type: boolean, description: No majority confirmed the list of members}
+            stale: {type: boolean, description: The member list was not confirmed by a quorum}
     line:
       type: object
       required: [id, line, by, started, seconds, state]
       properties:
         id: {type: string}
-        line: {type: string, description: 'What was typed, secrets replaced'}
+        line: {type: string, description: 'The command line, with secrets redacted'}
         by: {type: string}
         started: {$ref: '#/components/schemas/time'}
         seconds: {type: number}
         state: {type: string, enum: [running, killed, lost, done, refused, unwound, stuck, failed, interrupted]}
-        elsewhere: {type: boolean, description: On another controller}
+        elsewhere: {type: boolean, description: The run is on another controller}
     backup:
       type: object
       required: [set, taken, verified, places]
@@ -98,7 +98,7 @@ components:
         set: {type: string}
         taken: {$ref: '#/components/schemas/time'}
         revision: {type: [integer, 'null']}
-        verified: {type: [object, 'null'], description: The proof of a drill}
+        verified: {type: [object, 'null'], description: The result of the restore drill that verified the backup}
         places: {type: array, items: {type: string}}
     schedule:
       type: object
@@ -124,13 +124,13 @@ components:
 paths:
   /api/v1/openapi.json:
     get:
-      summary: This description
+      summary: Get this API description
       responses:
         '200': {description: OpenAPI, content: {application/json: {schema: {type: object}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/status:
     get:
-      summary: The whole cluster as it was seen last
+      summary: Get the latest cluster status
       responses:
         '200':
           description: Nodes, etcd, certificates, backups, runs and problems
@@ -147,19 +147,19 @@ paths:
         default: {$ref: '#/components/responses/error'}
   /api/v1/nodes:
     get:
-      summary: Kubernetes and its nodes
+      summary: Get the Kubernetes version and the nodes
       responses:
         '200': {description: Nodes, content: {application/json: {schema: {$ref: '#/components/schemas/kubernetes'}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/etcd:
     get:
-      summary: etcd's members
+      summary: List the etcd members
       responses:
         '200': {description: Members, content: {application/json: {schema: {$ref: '#/components/schemas/etcd'}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/certificates:
     get:
-      summary: Certificates of the control plane and of etcd, the first to end first
+      summary: List control-plane and etcd certificates, earliest expiry first
       responses:
         '200':
           description: Certificates
@@ -174,26 +174,26 @@ paths:
         default: {$ref: '#/components/responses/error'}
   /api/v1/backups:
     get:
-      summary: Backup sets, the latest first
+      summary: List backup sets, newest first
       responses:
-        '200': {description: Sets, content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/backup'}}}}}
+        '200': {description: Backup sets, content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/backup'}}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/operations:
     get:
-      summary: What may be started
+      summary: List the operations that can be started
       responses:
         '200': {description: Operations with their fields, content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/operation'}}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/runs:
     get:
-      summary: Runs, the latest first
+      summary: List runs, newest first
       parameters:
       - {name: limit, in: query, required: false, schema: {type: integer, minimum: 0, maximum: 65535}}
       responses:
         '200': {description: Runs, content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/line'}}}}}
         default: {$ref: '#/components/responses/error'}
     post:
-      summary: Start an operation, or look at its plan
+      summary: Start an operation or show its plan
       requestBody:
         required: true
         content:
@@ -203,8 +203,8 @@ paths:
               required: [operation]
               additionalProperties: false
               properties:
-                operation: {type: string, description: One of /operations}
-                values: {type: object, additionalProperties: {type: string}, description: By the names of its fields}
+                operation: {type: string, description: A name from /operations}
+                values: {type: object, additionalProperties: {type: string}, description: Values by field name}
                 plan: {type: boolean, description: Only show what would be done}
       responses:
         '202': {$ref: '#/components/responses/started'}
@@ -213,7 +213,7 @@ paths:
     parameters:
     - {$ref: '#/components/parameters/run'}
     get:
-      summary: 'One run: its plan, its tasks, how it ended'
+      summary: 'Get a run with its plan, tasks and result'
       responses:
         '200':
           description: The run
@@ -232,29 +232,29 @@ paths:
     parameters:
     - {$ref: '#/components/parameters/run'}
     get:
-      summary: Its events as they come, until it ends
+      summary: Stream the events of a run until it ends
       responses:
-        '200': {description: 'Server-sent events; data is one event as JSON, the last one is called end', content: {text/event-stream: {schema: {type: object, properties: {id: {type: string}, event: {type: string}, data: {type: string}}}}}}
+        '200': {description: 'Server-sent events. Each data field is one event as JSON. The last event is named end', content: {text/event-stream: {schema: {type: object, properties: {id: {type: string}, event: {type: string}, data: {type: string}}}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/runs/{id}/cancel:
     parameters:
     - {$ref: '#/components/parameters/run'}
     post:
-      summary: Have it end after the step that it is in
+      summary: Stop a run after its current step
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/runs/{id}/resume:
     parameters:
     - {$ref: '#/components/parameters/run'}
     post:
-      summary: Go on with it, also where another controller has lost it
+      summary: Resume a run, even one that was interrupted on another controller
       responses:
         '202': {$ref: '#/components/responses/started'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/schedules:
     get:
-      summary: Schedules with their history
+      summary: List schedules with their history
       responses:
         '200': {description: Schedules, content: {application/json: {schema: {type: array, items: {$ref: '#/components/schemas/schedule'}}}}}
         default: {$ref: '#/components/responses/error'}
@@ -262,40 +262,40 @@ paths:
     parameters:
     - {$ref: '#/components/parameters/schedule'}
     post:
-      summary: Once more, now
+      summary: Run a schedule now
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/schedules/{name}/pause:
     parameters:
     - {$ref: '#/components/parameters/schedule'}
     post:
-      summary: Not until somebody resumes it
+      summary: Pause a schedule until it is resumed
       requestBody:
         required: false
         content:
           application/json:
             schema: {type: object, additionalProperties: false, properties: {why: {type: string}}}
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/schedules/{name}/resume:
     parameters:
     - {$ref: '#/components/parameters/schedule'}
     post:
-      summary: Again at its times
+      summary: Resume a paused schedule
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/healing:
     get:
-      summary: Incidents, pauses and who leads; null where nothing heals
+      summary: Get incidents, pauses and the leader (null if the healing status is not available)
       responses:
         '200': {description: Healing, content: {application/json: {schema: {type: [object, 'null']}}}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/healing/pause:
     post:
-      summary: Nothing more is done to all nodes, or to one
+      summary: Pause healing for all nodes or one node
       requestBody:
         required: false
         content:
@@ -308,16 +308,16 @@ paths:
                 minutes: {type: [integer, 'null'], minimum: 0, maximum: 4294967295}
                 why: {type: string}
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}
   /api/v1/healing/resume:
     post:
-      summary: Healing goes on
+      summary: Resume healing for all nodes or one node
       requestBody:
         required: false
         content:
           application/json:
             schema: {type: object, additionalProperties: false, properties: {node: {type: [string, 'null']}}}
       responses:
-        '202': {$ref: '#/components/responses/told'}
+        '202': {$ref: '#/components/responses/accepted'}
         default: {$ref: '#/components/responses/error'}

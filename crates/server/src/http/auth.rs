@@ -74,7 +74,7 @@ impl Authenticator {
         let word = |key: &str| event[key].as_str().unwrap_or_default();
         let (who, from, what) = (word("who"), word("from"), word("what"));
         match event["refused"].as_str() {
-            Some(why) => tracing::warn!("{who} ({from}) is refused {what}: {why}"),
+            Some(why) => tracing::warn!("{who} ({from}): {what}: refused: {why}"),
             None => tracing::info!("{who} ({from}): {what}"),
         }
         let Some(audit) = &self.audit else {
@@ -84,7 +84,7 @@ impl Authenticator {
         audit.append(event).map_err(|error| {
             AccessRefusal(
                 StatusCode::INTERNAL_SERVER_ERROR,
-                format!("nothing is done that can't be written down: {error}"),
+                format!("request refused: the audit log cannot be written: {error}"),
             )
         })
     }
@@ -140,7 +140,7 @@ impl Authenticator {
             true => AccessRefusal(StatusCode::UNAUTHORIZED, why),
             false => AccessRefusal(
                 StatusCode::TOO_MANY_REQUESTS,
-                "too many wrong tokens: wait a minute".to_owned(),
+                "too many failed sign-in attempts: wait a minute".to_owned(),
             ),
         })
     }
@@ -190,7 +190,9 @@ impl Authenticator {
                 self.throttle_failures(self.people.by_certificate(name, now), peer, what)
             }
             (Some(Err(why)), None) => refused(why),
-            (None, None) => refused("sign in, or send a token".to_owned()),
+            (None, None) => {
+                refused("authentication required: sign in or send a bearer token".to_owned())
+            }
         }
     }
 
@@ -215,9 +217,9 @@ impl Authenticator {
             return Ok(Some(guest));
         }
         let why = if guest.by == AuthMethod::Browser && !is_same_origin(request.headers()) {
-            "another site has sent this request".to_owned()
+            "cross-site request refused".to_owned()
         } else if guest.role < UserRole::Operator && request.uri().path() != "/logout" {
-            format!("{} may look, and not change anything", guest.name)
+            format!("{} has read-only access", guest.name)
         } else {
             return Ok(Some(guest));
         };
@@ -291,11 +293,11 @@ async fn read_body(body: Body) -> Result<Bytes, AccessRefusal> {
         Ok(Ok(sent)) => Ok(sent),
         Ok(Err(_)) => Err(AccessRefusal(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("at most {} KiB can be sent", LONGEST >> 10),
+            format!("the request body is larger than {} KiB", LONGEST >> 10),
         )),
         Err(_) => Err(AccessRefusal(
             StatusCode::REQUEST_TIMEOUT,
-            "what was sent took too long".to_owned(),
+            "timed out while reading the request body".to_owned(),
         )),
     }
 }

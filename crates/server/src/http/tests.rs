@@ -158,9 +158,9 @@ async fn people_come_in_by_certificate_or_token_and_do_what_they_may() {
         .filter(|line| line.contains("\"refused\""))
         .collect();
     let said = [
-        "alice may look, and not change anything",
-        "another site has sent this request",
-        "nobody has this token",
+        "alice has read-only access",
+        "cross-site request refused",
+        "unknown token",
     ];
     assert_eq!(refused.len(), said.len(), "{written}");
     for (line, said) in refused.iter().zip(said) {

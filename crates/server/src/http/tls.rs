@@ -47,7 +47,7 @@ pub fn config(
     let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| file_error(&key, &error))?;
     let first = chain
         .first()
-        .ok_or_else(|| file_error(&certificate, &"it holds no certificate"))?;
+        .ok_or_else(|| file_error(&certificate, &"the file contains no certificate"))?;
     let sha256 = hex::encode(Sha256::digest(first));
     let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()

@@ -53,7 +53,7 @@ fn end<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, 
         Some(next.to_zoned(TimeZone::UTC).ok()?.timestamp())
     };
     let time = text.parse().ok().or_else(day);
-    let wrong = || serde::de::Error::custom(format!("'{text}' isn't a date like 2027-01-31"));
+    let wrong = || serde::de::Error::custom(format!("'{text}' is not a date like 2027-01-31"));
     time.map(Some).ok_or_else(wrong)
 }
 
@@ -63,10 +63,10 @@ impl ConfiguredUser {
         let name = &self.name;
         match &self.token {
             None if !self.certificate => Some(format!(
-                "{name} can't show who he is: give him a token (kopsrun serve token) or `certificate: true`"
+                "{name} has no credentials: set `certificate: true`, or create a token with kopsrun serve token"
             )),
             Some(hash) if !is_hash(hash) => Some(format!(
-                "the token of {name} isn't a hash like {HASH}…; kopsrun serve token makes one"
+                "the token of {name} must be a hash like {HASH}…; create one with kopsrun serve token"
             )),
             _ => None,
         }
@@ -127,7 +127,7 @@ impl UserDirectory {
     ) -> Result<AuthenticatedUser, String> {
         match person.expires {
             Some(end) if end <= now => Err(format!(
-                "the access of {} ended at {}",
+                "access for {} expired at {}",
                 person.name,
                 end.strftime("%F %T UTC")
             )),
@@ -153,14 +153,14 @@ impl UserDirectory {
                 found = Some(person);
             }
         }
-        let person = found.ok_or_else(|| "nobody has this token".to_owned())?;
+        let person = found.ok_or_else(|| "unknown token".to_owned())?;
         Self::check_expiry(person, AuthMethod::Token, now)
     }
 
     fn find_user(&self, name: &str) -> Result<&ConfiguredUser, String> {
         let mut all = self.all.iter();
         let person = all.find(|person| person.name == name);
-        person.ok_or_else(|| format!("{name} isn't known any more"))
+        person.ok_or_else(|| format!("unknown user {name}"))
     }
 
     /// By the name in a certificate that was checked.
@@ -168,13 +168,16 @@ impl UserDirectory {
         let person = self.find_user(name)?;
         match person.certificate {
             true => Self::check_expiry(person, AuthMethod::Browser, now),
-            false => Err(format!("{name} may not come in by a certificate")),
+            false => Err(format!(
+                "{name} is not allowed to sign in with a certificate"
+            )),
         }
     }
 
     pub fn by_session(&self, session: &str, now: Timestamp) -> Result<AuthenticatedUser, String> {
         let name = self.sessions.name(session, now);
-        let name = name.ok_or_else(|| "sign in again".to_owned())?;
+        let name =
+            name.ok_or_else(|| "the session is no longer valid: sign in again".to_owned())?;
         Self::check_expiry(self.find_user(&name)?, AuthMethod::Browser, now)
     }
 
@@ -216,7 +219,7 @@ mod tests {
             people
                 .by_token(&token, later)
                 .expect_err("over")
-                .contains("ended")
+                .contains("expired")
         );
         assert!(people.by_token("kops_other", then).is_err());
         assert!(people.by_token("", then).is_err());

@@ -15,10 +15,7 @@ use std::sync::Arc;
 type FormFields = Form<BTreeMap<String, String>>;
 
 fn unknown() -> ApiError {
-    ApiError(
-        StatusCode::NOT_FOUND,
-        "there is no such thing to do".to_owned(),
-    )
+    ApiError(StatusCode::NOT_FOUND, "unknown action".to_owned())
 }
 
 fn show_result(
@@ -33,10 +30,12 @@ fn show_result(
         None if started.exit_code == Some(0) => Redirect::to("/").into_response(),
         None => {
             let why = match started.exit_code {
-                Some(code) => format!("It ended with exit code {code}."),
-                None => "Nothing is known of it yet: the list of runs will have it.".to_owned(),
+                Some(code) => format!("The command failed with exit code {code}."),
+                None => {
+                    "The command has no run record yet. Check the Runs page in a moment.".to_owned()
+                }
             };
-            let more = context! { status => "Not done", why => why, said => started.said };
+            let more = context! { status => "Not completed", why => why, said => started.said };
             show("trouble.html", uri, guest, more)
         }
     }
@@ -144,7 +143,7 @@ pub(super) async fn healing(
                 }
                 Err(_) => Err(ApiError(
                     StatusCode::UNPROCESSABLE_ENTITY,
-                    "minutes are a number".to_owned(),
+                    "minutes must be a number".to_owned(),
                 )),
             }
         }

@@ -132,7 +132,7 @@ pub(super) fn axis(certificates: &[CertificateLine]) -> CertificateAxis {
                 _ => "",
             },
             text: format!(
-                "{}: {} ends in {} days",
+                "{}: {} expires in {} days",
                 line.node, line.found.place, line.days
             ),
         });
@@ -143,9 +143,9 @@ pub(super) fn axis(certificates: &[CertificateLine]) -> CertificateAxis {
         height: 30 + i64::try_from(nodes.len()).unwrap_or(0) * ROW,
         marks: [
             (0, "now"),
-            (30, "a month"),
+            (30, "1 month"),
             (90, "3 months"),
-            (365, "a year"),
+            (365, "1 year"),
             (1825, "5 years"),
             (3650, "10 years"),
         ]

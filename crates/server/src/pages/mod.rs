@@ -98,10 +98,10 @@ fn draw(name: &str, values: Value) -> Response {
     match drawn {
         Ok(text) => Html(text).into_response(),
         Err(error) => {
-            tracing::error!("the page {name} can't be drawn: {error:#}");
+            tracing::error!("cannot render page {name}: {error:#}");
             (
                 StatusCode::INTERNAL_SERVER_ERROR,
-                "this page can't be drawn; the daemon's log says why\n",
+                "cannot render this page: see the daemon's log\n",
             )
                 .into_response()
         }
@@ -155,7 +155,7 @@ async fn sign_in(
         true => gate.sign_in(&proof.token, &peer),
         false => Err((
             StatusCode::FORBIDDEN,
-            "another site has sent this".to_owned(),
+            "cross-site request refused".to_owned(),
         )),
     };
     match signed {
@@ -176,7 +176,7 @@ async fn file(Path(name): Path<String>) -> Response {
         "style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
         "live.js" => ("text/javascript; charset=utf-8", include_str!("live.js")),
         "icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
-        _ => return super::api::error_response(StatusCode::NOT_FOUND, "there is nothing here"),
+        _ => return super::api::error_response(StatusCode::NOT_FOUND, "not found"),
     };
     (
         [

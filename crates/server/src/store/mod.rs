@@ -60,5 +60,5 @@ where
             return Ok(result);
         }
     }
-    Err(format!("{key} changes too fast to be written"))
+    Err(format!("cannot update {key}: too many write conflicts"))
 }

@@ -65,7 +65,7 @@ pub(super) async fn stack(keystone: &KeystoneClient, id: &str) -> Result<HeatSta
         .and_then(|place| place.to_str().ok());
     let (name, id) = place
         .and_then(identity)
-        .ok_or_else(|| answer.unexpected_answer("it points to no stack"))?;
+        .ok_or_else(|| answer.unexpected_answer("the redirect does not point to a stack"))?;
     let answer = keystone
         .get(ServiceType::Orchestration, &["stacks", name, id], &[])
         .await?;
@@ -96,14 +96,14 @@ pub(super) async fn mark(
     let link = resource.links.iter().find(|link| link.rel == "stack");
     let (name, id) = link.and_then(|link| identity(&link.href)).ok_or_else(|| {
         CloudError::Settings(format!(
-            "Heat doesn't say in which stack {} is",
+            "Heat does not report which stack contains {}",
             resource.name
         ))
     })?;
     let path = ["stacks", name, id, "resources", &resource.name];
     let body = json!({
         "mark_unhealthy": true,
-        "resource_status_reason": "kopsrun replaces the machine",
+        "resource_status_reason": "kopsrun is replacing this machine",
     });
     keystone
         .send(ServiceType::Orchestration, Method::PATCH, &path, Some(body))

@@ -199,7 +199,8 @@ impl KeystoneClient {
         let answer = self.http.send(&request).await?;
         let token = answer.headers.get("x-subject-token");
         let token = token.and_then(|token| token.to_str().ok());
-        let token = token.ok_or_else(|| answer.unexpected_answer("it has no X-Subject-Token"))?;
+        let token = token
+            .ok_or_else(|| answer.unexpected_answer("the X-Subject-Token header is missing"))?;
         Ok(KeystoneSession {
             token: sensitive_header(&Secret::new(token.to_owned()))?,
             catalog: answer.read::<TokenBody>()?.token.catalog,
@@ -218,7 +219,7 @@ impl KeystoneClient {
         let found = service.names().iter().find_map(named).ok_or_else(|| {
             let region = self.region.as_deref().unwrap_or("any region");
             CloudError::Settings(format!(
-                "the catalog has no {} for {} in {region}",
+                "the Keystone catalog has no {} endpoint for the {} interface in {region}",
                 service.names()[0],
                 self.interface
             ))

@@ -86,7 +86,7 @@ impl MagnumCloud {
             Some(server) if !server.is_of(&machine.node) => Err(CloudError::Unknown {
                 node: machine.node.clone(),
                 why: format!(
-                    "it says that it is on the server {}, whose name is {}",
+                    "the node reports server ID {}, but that server is named {}",
                     server.id, server.name
                 ),
             }),
@@ -104,7 +104,7 @@ fn server_id(machine: &CloudMachine) -> Result<String, CloudError> {
         .or_else(|| uuid(machine.machine_id.as_deref()?));
     id.ok_or_else(|| CloudError::Unknown {
         node: machine.node.clone(),
-        why: "neither its providerID nor its machineID names a server".to_owned(),
+        why: "neither its providerID nor its machineID contains a server ID".to_owned(),
     })
 }
 
@@ -148,13 +148,13 @@ impl CloudProvider for MagnumCloud {
         Box::pin(async {
             let cluster = magnum::cluster(&self.keystone, &self.cluster).await?;
             if !cluster.status.ends_with("_COMPLETE") {
-                return Ok(Some(format!("Magnum says {}", cluster.status)));
+                return Ok(Some(format!("Magnum reports {}", cluster.status)));
             }
             if let Some(label) = &self.obey_label
                 && !is_true(cluster.labels.get(label))
             {
                 return Ok(Some(format!(
-                    "the label {label} of the cluster in Magnum isn't true"
+                    "the Magnum cluster label {label} is not set to true"
                 )));
             }
             let stack = heat::stack(&self.keystone, &cluster.stack_id).await?;
@@ -162,7 +162,7 @@ impl CloudProvider for MagnumCloud {
                 stack.status.as_str(),
                 "UPDATE_IN_PROGRESS" | "UPDATE_FAILED"
             );
-            Ok(closed.then(|| format!("Heat says {}", stack.status)))
+            Ok(closed.then(|| format!("Heat reports {}", stack.status)))
         })
     }
 
@@ -180,7 +180,7 @@ impl CloudProvider for MagnumCloud {
                 .await?
                 .ok_or_else(|| CloudError::Unknown {
                     node: machine.node.clone(),
-                    why: "its server is gone".to_owned(),
+                    why: "its server no longer exists".to_owned(),
                 })?;
             nova::reboot(&self.keystone, &server).await
         })

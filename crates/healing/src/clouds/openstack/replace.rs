@@ -39,8 +39,7 @@ pub(super) async fn replace(
     let cluster = magnum::cluster(keystone, cluster).await?;
     let Some(mut ticket) = read::<MagnumTicket>(ticket)? else {
         let ticket = find(keystone, &cluster, server?, control_plane).await?;
-        let state =
-            ReplacementStage::Going(format!("the server {} will be replaced", ticket.server));
+        let state = ReplacementStage::Going(format!("server {} will be replaced", ticket.server));
         return progress(&ticket, state);
     };
     let stack = heat::stack(keystone, &ticket.stack).await?;
@@ -86,7 +85,7 @@ async fn find(
     }
     Err(CloudError::Unknown {
         node: server,
-        why: "no stack of the cluster has this server".to_owned(),
+        why: "no Heat stack of the cluster contains this server".to_owned(),
     })
 }
 
@@ -109,9 +108,10 @@ fn busy(cluster: &MagnumCluster, stack: &HeatStack) -> Option<ReplacementStage> 
         .iter()
         .find(|(_, status, _)| status.ends_with("_IN_PROGRESS"));
     let going =
-        going.map(|(who, status, _)| ReplacementStage::Going(format!("{who} says {status}")));
-    let failed = failed
-        .map(|(who, status, why)| ReplacementStage::Failed(format!("{who} says {status}: {why}")));
+        going.map(|(who, status, _)| ReplacementStage::Going(format!("{who} reports {status}")));
+    let failed = failed.map(|(who, status, why)| {
+        ReplacementStage::Failed(format!("{who} reports {status}: {why}"))
+    });
     going.or(failed)
 }
 
@@ -127,13 +127,13 @@ async fn advance(
         .find(|resource| is_server(resource, &ticket.server))
     else {
         return Ok(ReplacementStage::Done(format!(
-            "another server took the place of {}",
+            "server {} was replaced",
             ticket.server
         )));
     };
     if ticket.asked {
         return Ok(ReplacementStage::Going(
-            "it was accepted and has yet to begin".to_owned(),
+            "the replacement was accepted but has not started yet".to_owned(),
         ));
     }
     // Any update builds all that is marked, and two machines of a control plane at once cost its quorum.
@@ -141,7 +141,7 @@ async fn advance(
         |one: &&HeatResource| one.is_marked() && one.kind == SERVER && one.id != resource.id;
     if let Some(other) = resources.iter().find(other) {
         let id = other.id.as_deref().unwrap_or(&other.name);
-        let why = format!("Heat would also rebuild the server {id}, which is marked as unhealthy");
+        let why = format!("Heat would also rebuild server {id}, which is marked as unhealthy");
         return Ok(ReplacementStage::Failed(why));
     }
     if ticket.looks < LOOKS
@@ -195,7 +195,7 @@ async fn stop_and_detach(
         if volume.status == "in-use" {
             nova::detach(keystone, &server, &attached.id).await?;
         }
-        freed = Some(format!("the volume {} is being detached", attached.id));
+        freed = Some(format!("volume {} is being detached", attached.id));
     }
     Ok(freed)
 }
@@ -216,12 +216,12 @@ async fn resize(
     let groups = magnum::workers(keystone, &cluster.uuid).await?;
     let Some(group) = groups.into_iter().find(|one| one.uuid == group) else {
         return Ok(ReplaceRequest::Not(format!(
-            "the group of nodes {group} is gone"
+            "node group {group} no longer exists"
         )));
     };
     magnum::replace(keystone, &cluster.uuid, &group, server).await?;
     Ok(ReplaceRequest::Whole(format!(
-        "Magnum replaces it in {}",
+        "Magnum is replacing the server in node group {}",
         group.name
     )))
 }
@@ -245,7 +245,7 @@ async fn rebuild(
     }
     heat::update(keystone, stack).await?;
     Ok(ReplaceRequest::Whole(
-        "Heat builds another server".to_owned(),
+        "Heat is building a new server".to_owned(),
     ))
 }
 
