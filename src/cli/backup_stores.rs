@@ -76,9 +76,9 @@ impl OperationArgs {
         let nobody = |host: &str| {
             Err(CliFailure::new(
                 ExitKind::Input,
-                format!("no inventory says how {host} is reached"),
+                format!("an inventory is needed to connect to {host}"),
             )
-            .hint("name one: -i inventory.yml"))
+            .hint("specify an inventory: -i inventory.yml"))
         };
         Ok(BackupLocations {
             here: self.backups(context),
@@ -103,7 +103,7 @@ fn aws(named: &BTreeMap<String, String>, context: &CommandContext) -> Result<Aws
     let files = profile_of(asked.unwrap_or("default"), context)?;
     if let (Some(name), true) = (asked, files.is_empty()) {
         return Err(format!(
-            "there is no profile '{name}' in the files of ~/.aws"
+            "there is no profile '{name}' in the AWS config or credentials file"
         ));
     }
     if profile.is_some() || !settings.contains_key("aws_access_key_id") {

@@ -44,7 +44,7 @@ pub(crate) fn pool(
     let program = std::env::current_exe().map_err(|error| {
         CliFailure::new(
             ExitKind::Broken,
-            format!("kopsrun can't find its own program: {error}"),
+            format!("kopsrun can't find its own executable: {error}"),
         )
     })?;
     settings.agents = agents(&program);
@@ -120,11 +120,11 @@ struct TerminalPrompt;
 impl SshPrompt for TerminalPrompt {
     fn passphrase(&self, key: &Path, wrong_before: bool) -> Option<Secret<String>> {
         let again = if wrong_before {
-            "That was not it. "
+            "Wrong passphrase. "
         } else {
             ""
         };
-        rpassword::prompt_password(format!("{again}Passphrase of {}: ", key.display()))
+        rpassword::prompt_password(format!("{again}Passphrase for {}: ", key.display()))
             .ok()
             .map(Secret::new)
     }

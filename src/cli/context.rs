@@ -246,10 +246,10 @@ impl CommandContext {
         if sources.is_empty() {
             return Err(CliFailure::new(
                 ExitKind::Input,
-                "no inventory: kopsrun doesn't know which hosts there are",
+                "no inventory was found",
             )
-            .hint("name one: -i inventory.yml (a file, a directory, or \"host1,host2,\"), or set KOPSRUN_INVENTORY")
-            .hint("inventory.example/ in the source holds one to start from"));
+            .hint("specify one: -i inventory.yml (a file, a directory, or \"host1,host2,\"), or set KOPSRUN_INVENTORY")
+            .hint("see inventory.example/ in the kopsrun source for a template"));
         }
         Ok(sources)
     }
@@ -316,9 +316,9 @@ impl CommandContext {
         if !self.interactive {
             return Err(CliFailure::new(
                 ExitKind::Input,
-                format!("{prompt} can't be asked for: there is no terminal"),
+                format!("can't prompt for {prompt}: there is no terminal"),
             )
-            .hint("give it as a variable from a protected file: -e @secrets.yml"));
+            .hint("pass it as a variable in a protected file: -e @secrets.yml"));
         }
         rpassword::prompt_password(format!("{prompt}: "))
             .map(Secret::new)
@@ -436,7 +436,7 @@ pub(crate) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
             cancel.cancel();
             let _closed = writeln!(
                 io::stderr(),
-                "\nstopping: tasks are ended on their hosts, a step of an operation is finished first; Ctrl-C again ends at once"
+                "\nstopping: running tasks are cancelled, an operation finishes its current step first\npress Ctrl-C again to exit immediately"
             );
         }
     });

@@ -82,7 +82,8 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
     match opened.await {
         Ok(shared) => Ok(Some(shared)),
         Err(why) => {
-            let text = format!("facts are those of the last time: {why}");
+            let text =
+                format!("the shared fact cache can't be read, using locally cached facts: {why}");
             warnings::show(&text, context);
             Ok(None)
         }
@@ -93,7 +94,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
 enum SharedFactError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    #[error("the cache of facts: {0}")]
+    #[error("fact cache: {0}")]
     Files(#[from] io::Error),
 }
 
@@ -151,7 +152,9 @@ impl SharedFactCache {
     /// Sends what this run has found out, or has forgotten.
     pub(crate) async fn send(mut self, context: &CommandContext) {
         if let Err(why) = self.try_to_send().await {
-            let text = format!("facts are sent with the next run: {why}");
+            let text = format!(
+                "the shared fact cache can't be updated, the next run will try again: {why}"
+            );
             warnings::show(&text, context);
         }
     }

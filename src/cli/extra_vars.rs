@@ -62,7 +62,7 @@ fn mapping(text: &str, file: &Path) -> Result<IndexMap<String, Value>, CliFailur
         };
         for (key, value) in entries {
             let name = key.as_str().ok_or_else(|| {
-                Diagnostic::new("the name of a variable must be text").at(&key.place)
+                Diagnostic::new("a variable name must be a string").at(&key.place)
             })?;
             vars.insert(name.to_owned(), value.value()?);
         }

@@ -41,7 +41,9 @@ use std::future::Future;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Keeps Kubernetes clusters alive over SSH: replaces etcd members, backs up and restores, runs Ansible playbooks.
+/// Repair Kubernetes clusters over SSH and run playbooks
+///
+/// kopsrun replaces nodes and etcd members, takes and restores backups, and runs Ansible playbooks.
 #[derive(Debug, Parser)]
 #[command(
     name = "kopsrun",
@@ -128,14 +130,14 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
     let cli = parse(line()).map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
-            format!("what was typed then isn't understood now: {error}"),
+            format!("the recorded command line is not valid for this kopsrun version: {error}"),
         )
     })?;
     std::env::set_current_dir(directory).map_err(|error| {
         let dir = directory.display();
         CliFailure::new(
             ExitKind::Input,
-            format!("the directory where it was started can't be entered: {dir}: {error}"),
+            format!("can't change to the original working directory {dir}: {error}"),
         )
     })?;
     let context = CommandContext::new(&cli.output, arguments_after_verb(words.iter().cloned()))?;
@@ -154,14 +156,14 @@ pub(crate) fn block_on<T>(
         .map_err(|error| {
             CliFailure::new(
                 ExitKind::Broken,
-                format!("no threads can be started: {error}"),
+                format!("threads can't be started: {error}"),
             )
         })?;
     let result = runtime.block_on(async {
         context::watch_signals(context.cancel.clone()).map_err(|error| {
             CliFailure::new(
                 ExitKind::Broken,
-                format!("signals can't be watched: {error}"),
+                format!("signal handlers can't be installed: {error}"),
             )
         })?;
         if self_exec::is_supervised(context) {

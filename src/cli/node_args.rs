@@ -9,39 +9,39 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Guards")]
+#[command(next_help_heading = "Safety checks and hooks")]
 pub(crate) struct SafetyArgs {
-    /// How old the newest VERIFIED backup may be
+    /// Maximum age of the newest verified backup
     #[arg(long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
     backup_age: Duration,
-    /// Go on without a backup
+    /// Do not require a verified backup
     #[arg(long = "without-backup", conflicts_with = "backup_age")]
     without_backup: bool,
-    /// Tasks to run on each node before it is worked on: any task file of Ansible
+    /// Ansible task file to run on each node before it is changed
     #[arg(long = "before-node", value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Tasks to run on each node when it is done, before it takes pods again
+    /// Ansible task file to run on each node before it is uncordoned
     #[arg(long = "after-node", value_name = "FILE")]
     after: Option<PathBuf>,
 }
 
 /// How pods are moved; the names are kubectl's.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Pods")]
+#[command(next_help_heading = "Drain")]
 pub(crate) struct DrainFlags {
-    /// Data in emptyDir volumes may be lost
+    /// Also evict pods with emptyDir volumes (their data will be lost)
     #[arg(long = "delete-emptydir-data")]
     emptydir: bool,
-    /// Pods that no controller makes anew may be lost
+    /// Also evict unmanaged pods (they will not be recreated)
     #[arg(long)]
     force: bool,
-    /// Seconds that each pod has to end, instead of its own
+    /// Override the termination grace period of each pod
     #[arg(long = "grace-period", value_name = "SECONDS")]
     grace: Option<u32>,
-    /// Seconds until it is given up and the node takes pods again
+    /// Give up the drain after this time and uncordon the node
     #[arg(long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
     drain_timeout: u64,
-    /// Only pods with these labels
+    /// Evict only pods that match this label selector
     #[arg(
         long = "pod-selector",
         value_name = "SELECTOR",
@@ -49,7 +49,9 @@ pub(crate) struct DrainFlags {
         hide_default_value = true
     )]
     selector: String,
-    /// Go on although others are at work on the nodes: kured, system-upgrade-controller, Cluster API, whoever cordoned one
+    /// Continue even if other tools or people are working on the nodes
+    ///
+    /// This applies to kured, system-upgrade-controller, Cluster API, and nodes that someone else has cordoned.
     #[arg(long = "despite-others", alias = "despite-cordoned")]
     pub despite_others: bool,
 }
@@ -69,7 +71,7 @@ impl DrainFlags {
 /// How long it is waited for nodes that start.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ReadyTimeoutArg {
-    /// How long a node may take until it is fit for work
+    /// How long to wait for a node to become Ready and pass its checks
     #[arg(long = "ready-timeout", value_name = "TIME", default_value = "10m", value_parser = duration)]
     ready_timeout: Duration,
 }
@@ -106,7 +108,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
     let read: Option<jiff::SignedDuration> = text.parse().ok();
     read.and_then(|read| Duration::try_from(read).ok())
-        .ok_or_else(|| "a time like 30s, 10m or 2h".to_owned())
+        .ok_or_else(|| "expected a duration such as 30s, 10m or 2h".to_owned())
 }
 
 #[cfg(test)]

@@ -38,20 +38,21 @@ pub(crate) struct OperationArgs {
     pub connection: ConnectionArgs,
     #[command(flatten)]
     pub records: RecordArgs,
-    /// Where archives of certificates are kept
+    /// Directory for backup sets on the controller
     #[arg(long = "backups-dir", value_name = "DIR", env = "KOPSRUN_BACKUPS")]
     pub backups_dir: Option<PathBuf>,
-    /// Where copies of backup sets lie: a directory, sftp://HOST/PATH, s3://BUCKET/PREFIX; may be given several times.
-    /// Otherwise those of the inventory's variable kopsrun_stores
+    /// Backup store: a directory, sftp://HOST/PATH or s3://BUCKET/PREFIX
+    ///
+    /// A store keeps copies of backup sets. Can be repeated. The default is the inventory variable kopsrun_stores.
     #[arg(long = "store", value_name = "STORE")]
     pub stores: Vec<String>,
-    /// Reach Kubernetes with this kubeconfig, not through the hosts of its control plane
+    /// Use this kubeconfig instead of SSH to a control-plane node
     #[arg(long, value_name = "FILE", env = "KOPSRUN_KUBECONFIG")]
     pub kubeconfig: Option<PathBuf>,
-    /// Identity file of age that opens encrypted backup sets; may be given several times
+    /// age identity file to decrypt backup sets (can be repeated)
     #[arg(long = "identity", value_name = "FILE")]
     pub identities: Vec<PathBuf>,
-    /// File that holds the passphrase of backup sets, in its first line
+    /// Read the backup passphrase from the first line of this file
     #[arg(
         long = "passphrase-file",
         value_name = "FILE",
@@ -202,7 +203,7 @@ impl OperationArgs {
             if !inventory.has_host(host) {
                 return Err(CliFailure::new(
                     ExitKind::Input,
-                    format!("a store is on {host}, which isn't in the inventory"),
+                    format!("the store's host {host} is not in the inventory"),
                 ));
             }
             Ok(pool.lazy_link(&variables.resolve_target(host, &pool)?))
@@ -338,7 +339,7 @@ impl RenderedVariables {
             engine::StepFailure::new(format!(
                 "{host}: the variable {name} can't be rendered: {why}"
             ))
-            .hint("correct it in the inventory; facts and variables of playbooks aren't known here")
+            .hint("fix it in the inventory (this command can't use facts or playbook variables)")
         })
     }
 
@@ -411,7 +412,7 @@ impl ConfirmPlan for TerminalConfirm {
     fn confirm(&self, question: &str, details: &[String]) -> bool {
         let details: String = details.iter().map(|line| format!("  {line}\n")).collect();
         let mut answer = String::new();
-        let asked = format!("{details}{question} Type yes to go on: ");
+        let asked = format!("{details}{question} Type yes to confirm: ");
         write!(io::stderr(), "{}", escape_control(&asked))
             .and_then(|()| io::stdin().read_line(&mut answer))
             .is_ok()

@@ -92,7 +92,7 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
         }
         other if FOREIGN.contains(&other.rsplit('.').next().unwrap_or(other)) => warnings::show(
             &format!(
-                "the callback {other} is written in Python; the default one is used instead, which tells the same"
+                "the callback {other} is a Python plugin and is not supported, using the default callback"
             ),
             context,
         ),
@@ -102,7 +102,7 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
                 format!("Invalid callback for stdout specified: {other}"),
             )
             .hint(format!(
-                "Callbacks are programs in Python; kopsrun brings {KNOWN}."
+                "Python callback plugins are not supported. Built-in callbacks: {KNOWN}."
             )));
         }
     }
@@ -145,7 +145,7 @@ fn add_callback(settings: &mut CallbackSettings, name: &str, context: &CommandCo
         }
         other => warnings::show(
             &format!(
-                "the callback {other} is a program in Python and isn't run; kopsrun brings profile_tasks, timer and junit"
+                "the callback {other} is a Python plugin and is ignored (built-in callbacks: profile_tasks, timer, junit)"
             ),
             context,
         ),

@@ -76,7 +76,7 @@ fn text(sums: &ProfileSums) -> String {
         ("connecting and logging in", sums.connect),
         ("starting agents", sums.agent),
         ("modules on hosts", sums.modules),
-        ("network, sshd and queues of agents", sums.transfer),
+        ("network, sshd and agent queues", sums.transfer),
         ("templates and results on the controller", sums.controller),
         ("waiting for a turn (forks, controller)", sums.queue),
         ("waiting for slower hosts", sums.others),
@@ -88,7 +88,7 @@ fn text(sums: &ProfileSums) -> String {
         sums.hosts.len(),
         sums.tasks.len()
     );
-    let mut table = TextTable::new(["HOSTS WERE", "SECONDS OF HOSTS", "SHARE"]);
+    let mut table = TextTable::new(["ACTIVITY", "HOST SECONDS", "SHARE"]);
     for (what, seconds) in rows {
         let share = if all > 0.0 {
             100.0 * seconds / all
@@ -180,14 +180,14 @@ mod tests {
         insta::assert_snapshot!(text(&sums), @"
         PROFILE: 1.500 s for 2 hosts and 2 tasks
 
-        HOSTS WERE                               SECONDS OF HOSTS  SHARE
-        connecting and logging in                0.400             20.0 %
-        starting agents                          0.100             5.0 %
-        modules on hosts                         0.600             30.0 %
-        network, sshd and queues of agents       0.200             10.0 %
-        templates and results on the controller  0.200             10.0 %
-        waiting for a turn (forks, controller)   0.000             0.0 %
-        waiting for slower hosts                 0.500             25.0 %
+        ACTIVITY                                 HOST SECONDS  SHARE
+        connecting and logging in                0.400         20.0 %
+        starting agents                          0.100         5.0 %
+        modules on hosts                         0.600         30.0 %
+        network, sshd and agent queues           0.200         10.0 %
+        templates and results on the controller  0.200         10.0 %
+        waiting for a turn (forks, controller)   0.000         0.0 %
+        waiting for slower hosts                 0.500         25.0 %
 
         SLOWEST TASKS  WALL   MODULE (MEAN)  HOSTS  LAST HOST
         wait           1.100  0.100          2      b 1.100

@@ -16,34 +16,40 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct RollingArgs {
-    /// Show the plan; change nothing
+    /// Show the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// How many workers may be out of service at once: a number, or a share of them (10%)
+    /// How many worker nodes may be unavailable at once, such as 2 or 10%
     #[arg(long = "max-unavailable", value_name = "N|P%", default_value = "1")]
     max_unavailable: BudgetShare,
-    /// How many of them in one zone (label topology.kubernetes.io/zone)
+    /// How many worker nodes may be unavailable at once in one zone
+    ///
+    /// The zone is the node label topology.kubernetes.io/zone.
     #[arg(long = "max-per-zone", value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     max_per_zone: Option<u16>,
-    /// How long a node is watched at work before the next one
+    /// How long to watch a finished node before starting the next one
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     soak: Duration,
     /// How long to wait between nodes
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration)]
     pause: Duration,
-    /// Begin nodes only in these hours, like 'sat-sun 01:00-05:00 Europe/Berlin'
+    /// Start work on a node only during this maintenance window
+    ///
+    /// Example: 'sat-sun 01:00-05:00 Europe/Berlin'.
     #[arg(long, value_name = "HOURS")]
     window: Option<WeeklyHours>,
-    /// Begin no node while this Prometheus has a result for --gate-query
+    /// Prometheus server to check before each node
+    ///
+    /// No work on a node is started while --gate-query returns a result.
     #[arg(long, value_name = "URL")]
     gate: Option<String>,
-    /// What --gate is asked
+    /// PromQL query for --gate
     #[arg(long, value_name = "PROMQL", requires = "gate", default_value = CRITICAL_ALERTS)]
     gate_query: String,
-    /// Ask before each node
+    /// Ask for confirmation before each node
     #[arg(long = "confirm-each")]
     confirm_each: bool,
     #[command(flatten)]

@@ -105,7 +105,7 @@ fn extensions(context: &CommandContext) -> Result<(), CliFailure> {
             ExitKind::Usage,
             format!("jinja2_extensions: {name} isn't supported"),
         )
-        .hint("jinja2.ext.do and jinja2.ext.loopcontrols are always on; there are no others.")),
+        .hint("only jinja2.ext.do and jinja2.ext.loopcontrols are supported, and they are always enabled")),
     }
 }
 
@@ -205,7 +205,7 @@ pub(crate) fn facts(context: &CommandContext) -> FactSettings {
     let (kept, shared) = (cache.ends_with("jsonfile"), cache == ETCD);
     if !kept && !shared && !cache.ends_with("memory") {
         let text = format!(
-            "the fact cache {cache} is written in Python; facts are kept for this run only (fact_caching = jsonfile or etcd keeps them)"
+            "the fact cache {cache} is a Python plugin, so facts are kept for this run only (use fact_caching = jsonfile or etcd)"
         );
         warnings::show(&text, context);
     }

@@ -20,8 +20,7 @@ pub(crate) fn runner(context: &CommandContext) -> RunProgram {
             let said = String::from_utf8_lossy(&output.stderr);
             return Err(format!("{}: {}", output.status, said.trim()));
         }
-        String::from_utf8(output.stdout)
-            .map_err(|_| "it printed other things than UTF-8 text".to_owned())
+        String::from_utf8(output.stdout).map_err(|_| "its output is not valid UTF-8".to_owned())
     })
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
 pub(crate) fn unwritable(error: io::Error) -> CliFailure {
     CliFailure::new(
         ExitKind::Broken,
-        format!("the record of the run can't be written: {error}"),
+        format!("the run record can't be written: {error}"),
     )
 }
 
@@ -102,9 +102,9 @@ impl From<RunError> for CliFailure {
     fn from(error: RunError) -> Self {
         match &error {
             RunError::Running { id } => CliFailure::new(ExitKind::Locked, error.to_string())
-                .hint(format!("see what it does: kopsrun runs show {id}")),
+                .hint(format!("show its progress: kopsrun runs show {id}")),
             RunError::Io { .. } => CliFailure::new(ExitKind::Broken, error.to_string()).hint(
-                "records of runs go to --runs-dir, KOPSRUN_RUNS, or ~/.local/state/kopsrun/runs",
+                "run records are stored in --runs-dir, KOPSRUN_RUNS, or ~/.local/state/kopsrun/runs",
             ),
             _ => CliFailure::new(ExitKind::Input, error.to_string())
                 .hint("list the runs: kopsrun runs"),

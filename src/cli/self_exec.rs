@@ -18,8 +18,12 @@ pub(crate) fn commands(
     operation: &OperationArgs,
     context: &CommandContext,
 ) -> Result<Arc<SpawnKopsrun>, CliFailure> {
-    let program = std::env::current_exe()
-        .map_err(|error| CliFailure::new(ExitKind::Broken, format!("who am I? {error}")))?;
+    let program = std::env::current_exe().map_err(|error| {
+        CliFailure::new(
+            ExitKind::Broken,
+            format!("kopsrun can't find its own executable: {error}"),
+        )
+    })?;
     let (shared, directory) = (operation.words(context), context.directory.clone());
     let runs = super::run_record::root(&operation.records, context);
     Ok(Arc::new(move |words: &[String]| {

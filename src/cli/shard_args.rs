@@ -11,12 +11,16 @@ use std::path::Path;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Many processes")]
+#[command(next_help_heading = "Sharding")]
 pub(crate) struct ShardArgs {
-    /// Only part I of the hosts in N parts, from 0; N processes with the same command are one run (docs/scale.md)
+    /// Run only shard I of N (counted from 0)
+    ///
+    /// The hosts are split into N shards. N processes with the same command form one run. See docs/scale.md.
     #[arg(long, value_name = "I/N", value_parser = parse_shard, requires = "shard_etcd")]
     shard: Option<(u32, u32)>,
-    /// The etcd in which they meet; certificates as for etcdctl, in ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY
+    /// etcd endpoints that coordinate the shards
+    ///
+    /// Certificates are read from ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY, as for etcdctl.
     #[arg(
         long = "shard-etcd",
         value_name = "URL",
@@ -24,7 +28,7 @@ pub(crate) struct ShardArgs {
         env = "ETCDCTL_ENDPOINTS"
     )]
     shard_etcd: Vec<String>,
-    /// How long the others wait for a process that isn't there or has died
+    /// How long to wait for a missing or crashed shard
     #[arg(
         long = "shard-wait",
         value_name = "SECONDS",
@@ -41,10 +45,10 @@ fn parse_shard(typed: &str) -> Result<(u32, u32), String> {
     match numbers {
         Some((index, count)) if index < count => Ok((index, count)),
         Some((index, count)) if count > 0 => Err(format!(
-            "parts count from 0, so with {count} of them {index} is none: 0/{count} to {}/{count}",
+            "there is no shard {index}: shards are numbered from 0, use 0/{count} to {}/{count}",
             count - 1
         )),
-        _ => Err("a part and the number of parts, as 0/3".to_owned()),
+        _ => Err("expected a shard and the number of shards, such as 0/3".to_owned()),
     }
 }
 

@@ -6,21 +6,23 @@ use std::path::PathBuf;
 
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done, or nothing to do
-  1  an error: a name or a file that isn't there, a password that doesn't fit, a full disk
-  2  a host failed, or an operation was undone after a failure
-  3  an operation is stuck half-way and needs a decision; it says which
-  4  a host is unreachable, or what you wrote is wrong and nothing was started
-  5  refused: a precondition does not hold, or options don't go together; nothing was changed
-  6  another run holds the lock of this cluster
-  99 interrupted
-  250 a defect of kopsrun itself: please report it
-`kopsrun explain CODE` says more, also about messages.";
+  0   success, or nothing to do
+  1   error, such as a missing file, a wrong password or a full disk
+  2   a host failed, or an operation failed and was rolled back
+  3   an operation is stuck half-way and needs your decision
+  4   a host is unreachable, or the input is invalid and nothing was started
+  5   refused (failed precondition or conflicting options), nothing was changed
+  6   another run holds the cluster lock
+  99  interrupted
+  250 a bug in kopsrun: please report it
+`kopsrun explain CODE` explains an exit code or a message.";
 
 /// How results are shown.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct OutputArgs {
-    /// For people or for machines (one object a line for runs, one document for lists)
+    /// Output format
+    ///
+    /// With json or yaml, runs print one object per line and lists print one document.
     #[arg(long, global = true, value_enum, default_value_t = OutputStyle::Text, env = "KOPSRUN_OUTPUT")]
     pub output: OutputStyle,
     /// When to use colours
@@ -29,7 +31,7 @@ pub(crate) struct OutputArgs {
     /// Show more: results (-v), connections (-vvv), everything (-vvvv)
     #[arg(short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
-    /// Runs tell only what fails and how they end
+    /// Show only failures and the final result of a run
     #[arg(long, global = true, conflicts_with = "verbose")]
     pub quiet: bool,
 }
@@ -61,7 +63,9 @@ pub(crate) enum ColorWhen {
 /// Which hosts there are, and which of them are meant.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HostArgs {
-    /// Inventory: a file (YAML or INI), a directory, or "host1,host2,"; may be given several times
+    /// Inventory: a YAML or INI file, a directory, or "host1,host2,"
+    ///
+    /// Can be repeated.
     #[arg(
         short,
         long = "inventory",
@@ -71,7 +75,7 @@ pub(crate) struct HostArgs {
         value_delimiter = None
     )]
     pub inventory: Vec<PathBuf>,
-    /// Only these hosts: a pattern, or @FILE with one a line
+    /// Limit to these hosts: a pattern, or @FILE with one host per line
     #[arg(short, long, value_name = "PATTERN")]
     pub limit: Option<String>,
     #[command(flatten)]
@@ -82,27 +86,27 @@ pub(crate) struct HostArgs {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct ConnectionArgs {
-    /// Log in as this user where the inventory names none
+    /// SSH user, unless the inventory sets one
     #[arg(short, long = "user", value_name = "USER")]
     pub user: Option<String>,
-    /// Log in with this key
+    /// SSH private key
     #[arg(long = "private-key", visible_alias = "key-file", value_name = "FILE")]
     pub private_key: Option<PathBuf>,
-    /// Options of ssh for all connections
+    /// Additional ssh options for all connections
     #[arg(
         long = "ssh-common-args",
         value_name = "ARGS",
         allow_hyphen_values = true
     )]
     pub ssh_common_args: Option<String>,
-    /// Options of ssh for its own connections
+    /// Additional options for ssh only, as in ansible-playbook
     #[arg(
         long = "ssh-extra-args",
         value_name = "ARGS",
         allow_hyphen_values = true
     )]
     pub ssh_extra_args: Option<String>,
-    /// Accepted as ansible-playbook does; files travel over the connection itself, so it has no effect
+    /// Ignored: accepted for compatibility with ansible-playbook
     #[arg(
         long = "sftp-extra-args",
         value_name = "ARGS",
@@ -110,7 +114,7 @@ pub(crate) struct ConnectionArgs {
         hide = true
     )]
     pub sftp_extra_args: Option<String>,
-    /// Accepted as ansible-playbook does; files travel over the connection itself, so it has no effect
+    /// Ignored: accepted for compatibility with ansible-playbook
     #[arg(
         long = "scp-extra-args",
         value_name = "ARGS",
@@ -118,55 +122,57 @@ pub(crate) struct ConnectionArgs {
         hide = true
     )]
     pub scp_extra_args: Option<String>,
-    /// Kind of connection where the inventory names none: ssh, local
+    /// Connection type (ssh or local), unless the inventory sets one
     #[arg(short, long = "connection", value_name = "KIND")]
     pub connection: Option<String>,
-    /// Seconds that connecting may take [default: 10]
+    /// Connection timeout [default: 10]
     #[arg(short = 'T', long = "timeout", value_name = "SECONDS")]
     pub timeout: Option<u64>,
-    /// Ask for the login password
+    /// Ask for the SSH password
     #[arg(
         short = 'k',
         long = "ask-pass",
         conflicts_with = "connection_password_file"
     )]
     pub ask_pass: bool,
-    /// File that holds the login password, or a script that prints it
+    /// File with the SSH password, or a script that prints it
     #[arg(
         long = "connection-password-file",
         visible_alias = "conn-pass-file",
         value_name = "FILE"
     )]
     pub connection_password_file: Option<PathBuf>,
-    /// How many hosts work at once [default: 64 for each processor]
+    /// Number of hosts to work on in parallel [default: 64 per CPU]
     #[arg(short, long, value_name = "N")]
     pub forks: Option<usize>,
-    /// Accept this host's changed or new key (it was replaced); may be given several times
+    /// Accept the new or changed SSH host key of this host
+    ///
+    /// Use this after the machine was replaced. Can be repeated.
     #[arg(long = "accept-new-host-key", value_name = "HOST")]
     pub accept_new_host_key: Vec<String>,
 }
 
 /// As whom tasks run.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Privileges")]
+#[command(next_help_heading = "Privilege escalation")]
 pub(crate) struct BecomeArgs {
-    /// Become another user on the hosts
+    /// Run tasks with privilege escalation
     #[arg(short = 'b', long = "become")]
     pub escalate: bool,
-    /// The user to become
+    /// Run tasks as this user
     #[arg(long = "become-user", value_name = "USER")]
     pub become_user: Option<String>,
-    /// How: sudo or su
+    /// Privilege escalation method: sudo or su
     #[arg(long = "become-method", value_name = "METHOD")]
     pub become_method: Option<String>,
-    /// Ask for the password of become
+    /// Ask for the privilege escalation password
     #[arg(
         short = 'K',
         long = "ask-become-pass",
         conflicts_with = "become_password_file"
     )]
     pub ask_become_pass: bool,
-    /// File that holds the password of become, or a script that prints it
+    /// File with the become password, or a script that prints it
     #[arg(
         long = "become-password-file",
         visible_alias = "become-pass-file",
@@ -178,13 +184,15 @@ pub(crate) struct BecomeArgs {
 /// Variables and modes of a run.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RunArgs {
-    /// Variables above all others: k=v, JSON, YAML, or @FILE; may be given several times
+    /// Set extra variables: k=v, JSON, YAML or @FILE
+    ///
+    /// They override all other variables. Can be repeated.
     #[arg(short = 'e', long = "extra-vars", value_name = "VARS")]
     pub extra_vars: Vec<String>,
-    /// Report what would change and change nothing
+    /// Show what would change without changing anything
     #[arg(short = 'C', long)]
     pub check: bool,
-    /// Show the differences in files that change
+    /// Show a diff of each changed file
     #[arg(short = 'D', long)]
     pub diff: bool,
 }
@@ -192,7 +200,7 @@ pub(crate) struct RunArgs {
 /// Where the records of runs are kept.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecordArgs {
-    /// Where the records of runs are kept
+    /// Directory for run records
     #[arg(long = "runs-dir", value_name = "DIR", env = "KOPSRUN_RUNS")]
     pub runs_dir: Option<PathBuf>,
 }

@@ -15,10 +15,14 @@ use zeroize::Zeroizing;
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Vault")]
 pub(crate) struct VaultSecretArgs {
-    /// A vault id and where its password comes from: LABEL@FILE, LABEL@SCRIPT or LABEL@prompt; may be given several times
+    /// Vault id and password source: LABEL@FILE, LABEL@SCRIPT or LABEL@prompt
+    ///
+    /// Can be repeated.
     #[arg(long = "vault-id", value_name = "ID")]
     pub vault_ids: Vec<String>,
-    /// File that holds the password, or an executable that prints it; may be given several times
+    /// File with the vault password, or a script that prints it
+    ///
+    /// Can be repeated.
     #[arg(
         long = "vault-password-file",
         visible_alias = "vault-pass-file",
@@ -149,7 +153,7 @@ pub(crate) fn password_file(path: &Path) -> Result<Secret<String>, CliFailure> {
     let text = std::str::from_utf8(&bytes).map_err(|_| {
         CliFailure::new(
             ExitKind::Error,
-            format!("{} doesn't hold text", path.display()),
+            format!("{} is not valid UTF-8 text", path.display()),
         )
     })?;
     Ok(Secret::new(text.to_owned()))
@@ -271,7 +275,7 @@ fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliF
         .map_err(|error| failed(error.to_string()))?;
     match output.status.code() {
         Some(0) => Ok(Zeroizing::new(output.stdout)),
-        Some(2) if client => Err(failed(format!("it knows no secret for vault-id={id}"))),
+        Some(2) if client => Err(failed(format!("it has no secret for vault-id={id}"))),
         _ => Err(failed(output.status.to_string())),
     }
 }

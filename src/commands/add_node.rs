@@ -10,23 +10,27 @@ use clap::Args;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun add-node node7 -i inventory.yml --plan
-  kopsrun add-node node7 node8 node9 -i inventory.yml       workers: one joins and shows that it works, then the others
-  kopsrun add-node cp4 -i inventory.yml                     a control plane, with its member of etcd
+  kopsrun add-node node7 node8 node9 -i inventory.yml  # worker nodes
+  kopsrun add-node cp4 -i inventory.yml  # control-plane node and etcd member
 
-Put the hosts into the inventory first: kube_node for workers, kube_control_plane (and etcd) for control planes. A new node is made
-as the healthy ones are: their programs, services and settings, with its own names. `provisioner: kubeadm` has kubeadm join it.";
+Add the hosts to the inventory first: worker nodes to the group kube_node,
+control-plane nodes to kube_control_plane (and etcd).
 
-/// Make machines nodes of the cluster, as the healthy ones are
+A new node gets the binaries, services and settings of the healthy nodes, with
+its own names. With `provisioner: kubeadm`, kubeadm joins it. Of several worker
+nodes, one joins and is tested before the others.";
+
+/// Add worker or control-plane nodes to the cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AddNode {
-    /// Hosts of the inventory
+    /// Inventory names of the new nodes
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
-    /// Show the plan; change nothing
+    /// Show the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

@@ -6,7 +6,7 @@ use std::io;
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
-    /// Frames on standard input and output
+    /// Communicate over standard input and output
     #[arg(long, required = true)]
     stdio: bool,
 }

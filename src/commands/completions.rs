@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::Args;
 
-/// Print what a shell needs to complete kopsrun's verbs and options
+/// Print a shell completion script
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun completions bash >/etc/bash_completion.d/kopsrun\n  kopsrun completions zsh >/usr/local/share/zsh/site-functions/_kopsrun\n  kopsrun completions fish >~/.config/fish/completions/kopsrun.fish"

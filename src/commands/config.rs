@@ -18,7 +18,9 @@ Examples:
 /// Said of what isn't a setting of ansible-core 2.18.
 const UNKNOWN: &str = "ansible-core has no such setting.";
 
-/// Show the settings of ansible.cfg and ANSIBLE_* variables that hold, and those that are ignored
+/// Show the effective and the ignored Ansible settings
+///
+/// Settings come from ansible.cfg and from ANSIBLE_* environment variables.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ConfigArgs {
@@ -28,9 +30,11 @@ pub(crate) struct ConfigArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum ConfigView {
-    /// Every setting that kopsrun honours, with its value and origin; then those that were set and are ignored
+    /// Show each setting with its value and origin
+    ///
+    /// Settings that are set but ignored are listed at the end.
     Dump {
-        /// Only settings that differ from their default
+        /// Show only settings that differ from their default
         #[arg(long = "only-changed", visible_alias = "changed-only")]
         only_changed: bool,
     },

@@ -11,15 +11,16 @@ use clap::Args;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun dashboard -i inventory.yml
-  kopsrun dashboard -i inventory.yml --role cluster-admin      may change things, too
+  kopsrun dashboard -i inventory.yml --role cluster-admin  # with write access
 
-It has to be installed in the cluster. The token is good for an hour and ends with this command.";
+The dashboard must already be installed in the cluster. The token expires after
+one hour, or when this command exits.";
 
-/// Open the Kubernetes dashboard here, with a token that ends with this command
+/// Open the Kubernetes dashboard with a temporary token
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DashboardArgs {
-    /// The port on this machine; otherwise a free one
+    /// Local port to listen on [default: a free port]
     #[arg(
         long,
         value_name = "PORT",
@@ -27,7 +28,7 @@ pub(crate) struct DashboardArgs {
         hide_default_value = true
     )]
     port: u16,
-    /// What the token allows: a ClusterRole
+    /// ClusterRole to grant to the token
     #[arg(long, value_name = "ROLE", default_value = "view")]
     role: String,
     #[command(flatten)]
@@ -40,7 +41,7 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
         let (listener, port) = listen(args.port).await?;
         let open = dashboard::open(&site, &args.role).await?;
         context.print(&format!(
-            "https://127.0.0.1:{port}/   (Ctrl-C ends it)\ntoken: {}\n",
+            "https://127.0.0.1:{port}/   (press Ctrl-C to stop)\ntoken: {}\n",
             open.temporary_account.token.expose()
         ))?;
         tunnel::forward_connections(listener, open.dialer.clone(), &context.cancel).await;

@@ -15,14 +15,14 @@ Examples:
   kopsrun doc copy ansible.posix.sysctl
   kopsrun --output json doc uri";
 
-/// Show which modules there are, and what they take
+/// Show the documentation of modules
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct DocArgs {
-    /// All modules and actions, one a line
+    /// List all modules and actions
     #[arg(short, long, conflicts_with = "modules")]
     list: bool,
-    /// Names, with or without their collection
+    /// Module names, with or without their collection
     #[arg(value_name = "MODULE", required_unless_present = "list")]
     modules: Vec<String>,
 }
@@ -59,7 +59,7 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
         )?;
         return Ok(0);
     }
-    let mut table = TextTable::new(["MODULE", "WHAT IT DOES"]);
+    let mut table = TextTable::new(["MODULE", "DESCRIPTION"]);
     for spec in specs {
         table.row([spec.name.to_owned(), spec.doc.to_owned()]);
     }
@@ -71,7 +71,9 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
 pub(super) fn page() -> String {
     let mut specs = documented_specs();
     specs.sort_by_key(|spec| spec.name);
-    let mut page = "# Modules and actions\n\nWhat `kopsrun doc MODULE` says.\n".to_owned();
+    let mut page =
+        "# Modules and actions\n\nThe output of `kopsrun doc MODULE` for every module.\n"
+            .to_owned();
     for spec in specs {
         page += &format!("\n## {}\n\n```text\n{}```\n", spec.name, text_of(spec));
     }
@@ -86,7 +88,7 @@ fn find(name: &str) -> Result<&'static ModuleSpec, CliFailure> {
         .ok_or_else(|| {
             let near = near_modules(short);
             let hint = if near.is_empty() {
-                "`kopsrun doc -l` lists all".to_owned()
+                "list all modules: kopsrun doc -l".to_owned()
             } else {
                 format!("did you mean {}?", near.join(" or "))
             };
@@ -103,7 +105,7 @@ fn text_of(spec: &ModuleSpec) -> String {
         text.push_str(&format!("  Also called {}.\n", spec.aliases.join(", ")));
     }
     if spec.free_form {
-        text.push_str("  Takes a line of free form as well.\n");
+        text.push_str("  Also accepts a free-form argument.\n");
     }
     if !spec.check_mode {
         text.push_str("  Skipped in check mode.\n");
@@ -188,13 +190,13 @@ fn kind_of(arg: &ArgSpec) -> String {
 
 fn sentence(rule: &ArgRule) -> String {
     match rule {
-        ArgRule::OneOf(names) => format!("One of these is needed: {}.", names.join(", ")),
+        ArgRule::OneOf(names) => format!("One of these is required: {}.", names.join(", ")),
         ArgRule::Exclusive(names) => {
             format!("Only one of these can be given: {}.", names.join(", "))
         }
-        ArgRule::Together(names) => format!("These belong together: {}.", names.join(", ")),
+        ArgRule::Together(names) => format!("These must be given together: {}.", names.join(", ")),
         ArgRule::If(name, value, needed) => {
-            format!("{name}: {value} needs {}.", needed.join(" and "))
+            format!("{name}: {value} requires {}.", needed.join(" and "))
         }
     }
 }

@@ -10,10 +10,13 @@ use crate::output::table::TextTable;
 use clap::Args;
 use std::collections::BTreeSet;
 
-/// Look for what will get in the way: SSH, sudo, clocks, disks, etcd, Kubernetes, certificates, backups; exit code 2 when something is bad
+/// Check hosts and the cluster for problems
+///
+/// Checks SSH, sudo, clocks, disks, etcd, Kubernetes, certificates and backups. The exit code is 2 if a check is
+/// BAD.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun doctor -i inventory.yml        what is wrong, the worst first, and what to do\n  kopsrun doctor -i inventory.yml -v     also what is fine"
+    after_help = "Examples:\n  kopsrun doctor -i inventory.yml  # problems, worst first, with advice\n  kopsrun doctor -i inventory.yml -v  # also the checks that passed"
 )]
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
@@ -47,10 +50,10 @@ fn text(findings: &[DoctorFinding], all: bool) -> String {
         .collect();
     let mut text = String::new();
     if !shown.is_empty() {
-        let mut table = TextTable::new(["", "WHERE", "WHAT", "HOW IT STANDS"]);
+        let mut table = TextTable::new(["", "WHERE", "CHECK", "RESULT"]);
         for finding in &shown {
             let state = match finding.state {
-                FindingState::Fine => "fine",
+                FindingState::Fine => "ok",
                 FindingState::Warning => "warning",
                 FindingState::Bad => "BAD",
             };
@@ -76,7 +79,7 @@ fn text(findings: &[DoctorFinding], all: bool) -> String {
     let looked_at: BTreeSet<&str> = findings.iter().map(|f| f.about.as_str()).collect();
     let hosts = looked_at.iter().filter(|about| **about != doctor::CLUSTER);
     text + &format!(
-        "{} hosts and the cluster: {} bad, {} warnings, {} fine\n",
+        "{} hosts and the cluster: {} bad, {} warnings, {} ok\n",
         hosts.count(),
         count(FindingState::Bad),
         count(FindingState::Warning),
@@ -122,7 +125,7 @@ mod tests {
             finding("node1", "disk", FindingState::Fine, "there is space", ""),
         ];
         insta::assert_snapshot!(text(&findings, false), @r"
-                 WHERE    WHAT    HOW IT STANDS
+                 WHERE    CHECK   RESULT
         BAD      node2    ssh     10.0.0.2:22 refused the connection
         BAD      node3    ssh     10.0.0.3:22 refused the connection
         warning  cluster  backup  none was ever proven
@@ -131,7 +134,7 @@ mod tests {
           ssh: is sshd running?
           backup: kopsrun backup drill
 
-        3 hosts and the cluster: 2 bad, 1 warnings, 1 fine
+        3 hosts and the cluster: 2 bad, 1 warnings, 1 ok
         ");
     }
 }

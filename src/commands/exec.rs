@@ -16,11 +16,11 @@ Examples:
   kopsrun exec 'kube_node:!node5' -i inventory.yml -m service -a 'name=containerd state=restarted' -b
   kopsrun exec all -i inventory.yml -m setup -a 'filter=ansible_distribution*' -v";
 
-/// Run one module on the hosts of a pattern
+/// Run one module on the selected hosts
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ExecArgs {
-    /// The hosts: all, a group, a host, or a pattern such as 'etcd:!node3'
+    /// Host pattern: all, a group, a host, or for example 'etcd:!node3'
     pattern: String,
     /// The module to run
     #[arg(
@@ -31,7 +31,7 @@ pub(crate) struct ExecArgs {
         default_value = "command"
     )]
     module: String,
-    /// Its arguments: k=v, JSON, or a command line
+    /// Module arguments: k=v, JSON or a command line
     #[arg(
         short,
         long,
@@ -40,7 +40,7 @@ pub(crate) struct ExecArgs {
         allow_hyphen_values = true
     )]
     args: String,
-    /// List the hosts that are meant, and do nothing else
+    /// Only list the matching hosts
     #[arg(long = "list-hosts")]
     list_hosts: bool,
     #[command(flatten)]

@@ -7,13 +7,13 @@ use clap::Args;
 
 const PAGE: &str = include_str!("../../docs/troubleshooting.md");
 
-/// Explain an exit code or a message of kopsrun's, and what to do about it
+/// Explain an exit code or a message, and what to do
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun explain 3\n  kopsrun explain stuck\n  kopsrun explain 'node4: 10.0.0.14:22 refused the connection'"
 )]
 pub(crate) struct ExplainArgs {
-    /// An exit code, a word, or the message itself; without one, all that can be explained
+    /// Exit code, keyword or message text [default: list all topics]
     #[arg(value_name = "CODE")]
     words: Vec<String>,
 }
@@ -33,10 +33,11 @@ pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, Cl
         return Ok(0);
     }
     let Some(section) = find(&asked) else {
-        return Err(
-            CliFailure::new(ExitKind::Input, format!("nothing is known about '{asked}'"))
-                .hint("`kopsrun explain` lists what can be explained"),
-        );
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            format!("there is no explanation for '{asked}'"),
+        )
+        .hint("list all topics: kopsrun explain"));
     };
     let text = paragraphs(section.text, context.columns().min(WIDEST));
     context.print(&format!("{}\n\n{text}\n", section.names))?;

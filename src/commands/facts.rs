@@ -21,25 +21,27 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun facts -i inventory.yml              what is cached, with its age
+  kopsrun facts -i inventory.yml  # list cached facts with their age
   kopsrun facts -i inventory.yml --gather all
   kopsrun facts -i inventory.yml --show node1
   kopsrun facts -i inventory.yml --clear node3
 
-Plays use them, also for hosts that are down or outside of --limit, with fact_caching = jsonfile in ansible.cfg or with
-ANSIBLE_CACHE_PLUGIN=jsonfile. With fact_caching = etcd all who use that etcd share them (docs/facts.md).";
+Plays use cached facts if you set fact_caching = jsonfile in ansible.cfg, or
+ANSIBLE_CACHE_PLUGIN=jsonfile. This also works for hosts that are down or
+excluded by --limit. With fact_caching = etcd, all users of that etcd share the
+facts (see docs/facts.md).";
 
-/// Gather facts of hosts, show them with their age, clear them
+/// Gather, show or clear cached host facts
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct FactsArgs {
-    /// Gather the facts of the hosts of a pattern now
+    /// Gather facts from the matching hosts now
     #[arg(long, value_name = "PATTERN", num_args = 0..=1, default_missing_value = "all", conflicts_with_all = ["show", "clear"])]
     gather: Option<String>,
-    /// The cached facts of one host, as JSON
+    /// Show the cached facts of one host as JSON
     #[arg(long, value_name = "HOST", conflicts_with = "clear")]
     show: Option<String>,
-    /// Forget the facts of the hosts of a pattern
+    /// Clear the cached facts of the matching hosts
     #[arg(long, value_name = "PATTERN")]
     clear: Option<String>,
     #[command(flatten)]
@@ -101,11 +103,7 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
                 .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
             context.print(&format!(
                 "{host}: {}\n",
-                if known {
-                    "forgotten"
-                } else {
-                    "nothing was known"
-                }
+                if known { "cleared" } else { "no cached facts" }
             ))?;
         }
         return Ok(0);

@@ -19,7 +19,7 @@ Examples:
   kopsrun inventory -i inventory.ini --list --yaml --export --output inventory.yml
   kopsrun inventory -i inventory.yml --host node1";
 
-/// Show the hosts, groups and variables that an inventory means
+/// Show the hosts, groups and variables of an inventory
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct InventoryArgs {
@@ -29,10 +29,10 @@ pub(crate) struct InventoryArgs {
     what: InventoryView,
     #[command(flatten)]
     form: InventoryFormat,
-    /// Read group_vars/ and host_vars/ beside the playbooks in this directory too
+    /// Also read group_vars/ and host_vars/ from this playbook directory
     #[arg(long, value_name = "DIR")]
     playbook_dir: Option<PathBuf>,
-    /// Variables of every host: name=value, JSON, YAML or @FILE
+    /// Set extra variables for all hosts: k=v, JSON, YAML or @FILE
     #[arg(short, long = "extra-vars", value_name = "VARS")]
     extra_vars: Vec<String>,
 }
@@ -40,32 +40,34 @@ pub(crate) struct InventoryArgs {
 /// One of these.
 #[derive(Debug, Args)]
 struct InventoryView {
-    /// All groups and all variables of all hosts, as JSON
+    /// Show all groups, hosts and variables as JSON
     #[arg(long)]
     list: bool,
-    /// The groups as a tree, from all or from GROUP
+    /// Show the groups as a tree, starting at all or at GROUP
     #[arg(long, value_name = "GROUP", num_args = 0..=1, default_missing_value = "all")]
     graph: Option<String>,
-    /// The variables of one host, as JSON
+    /// Show the variables of one host as JSON
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
-    /// The names of the hosts that a pattern means, one a line
+    /// List the hosts that match a pattern, one per line
     #[arg(long, value_name = "PATTERN")]
     hosts_of: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct InventoryFormat {
-    /// With --list or --host: YAML instead of JSON
+    /// With --list or --host: print YAML instead of JSON
     #[arg(short, long)]
     yaml: bool,
-    /// With --list: variables stand with the group or host that they are written for
+    /// With --list: show variables at the group or host that defines them
     #[arg(long)]
     export: bool,
-    /// With --list: write into this file; `--output FILE` means the same, unless FILE is text, json or yaml
+    /// With --list: write to this file
+    ///
+    /// `--output FILE` does the same, unless FILE is text, json or yaml.
     #[arg(long, value_name = "FILE")]
     output_file: Option<PathBuf>,
-    /// With --graph: the variables of hosts and groups too
+    /// With --graph: also show host and group variables
     #[arg(long)]
     vars: bool,
 }

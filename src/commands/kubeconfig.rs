@@ -17,16 +17,18 @@ Examples:
   kopsrun kubeconfig -i inventory.yml --to ~/.kube/config
   kopsrun kubeconfig -i inventory.yml --server https://api.example.com:6443
 
-It is an administrator's: keep it as you keep passwords. Without --server it names the first API server that answers.";
+The kubeconfig grants administrator access. Protect it like a password.";
 
-/// Write an administrator's kubeconfig, as it lies on the control plane, with an address that works from here
+/// Export the admin kubeconfig for use on the controller
+///
+/// The file comes from a control-plane node. Its server address is replaced with one that the controller can reach.
 #[derive(Debug, Args)]
 #[command(after_help = KUBECONFIG)]
 pub(crate) struct KubeconfigArgs {
-    /// The API server's address; otherwise that of the first host of the control plane that answers
+    /// API server URL [default: the first control-plane node that answers]
     #[arg(long, value_name = "URL")]
     server: Option<String>,
-    /// The file, readable for you alone; otherwise standard output
+    /// Write to this file, readable only by you [default: standard output]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]
@@ -45,7 +47,7 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
             Some(file) => {
                 let file = context.path(file);
                 write(&file, &text, context)?;
-                context.print(&format!("{} opens {server}\n", file.display()))?;
+                context.print(&format!("wrote {} for {server}\n", file.display()))?;
             }
             None => context.print(text.expose())?,
         }

@@ -17,14 +17,16 @@ type EmbeddedFile = (&'static str, &'static [u8], bool);
 /// Name below the lab's directory, content, whether it is a program.
 const FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/lab.rs"));
 
-/// Make real machines on this one to try things on: a cluster to break (Debian 12 or newer, as root)
+/// Run a local test cluster for practice
+///
+/// Creates the machines on this computer. Requires root and Debian 12 or newer.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
     after_help = "Examples:\n  kopsrun lab help\n  kopsrun lab up node1 node2 node3 && kopsrun lab etcd 35 node1 node2 node3\n  kopsrun lab inventory >inventory.yml\n  kopsrun lab in kopsrun etcd status -i inventory.yml\n  kopsrun lab down"
 )]
 pub(crate) struct LabArgs {
-    /// As `kopsrun lab help` tells
+    /// Lab command (see `kopsrun lab help`)
     #[arg(
         value_name = "VERB",
         trailing_var_arg = true,
@@ -39,7 +41,7 @@ pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFai
         let dir = dir.display();
         CliFailure::new(
             ExitKind::Broken,
-            format!("the lab's scripts in {dir}: {error}"),
+            format!("the lab scripts can't be unpacked to {dir}: {error}"),
         )
     })?;
     let mut lab = Command::new(dir.join("lab"));

@@ -20,14 +20,18 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun lint site.yml
   kopsrun lint site.yml upgrade.yml -x 'name[missing],no-handler'
-  kopsrun lint site.yml --sarif lint.sarif     for GitHub and others that show findings beside the code
+  kopsrun lint site.yml --sarif lint.sarif  # for GitHub code scanning
   kopsrun lint --rules
 
-Rules have the names of ansible-lint. `# noqa: RULE` on a line of a task silences one there, `skip_list` in .ansible-lint
-everywhere.
-Exit codes: 0 nothing found, or notes only; 2 warnings or errors.";
+Rules have the same names as in ansible-lint. To silence a rule for one task,
+add `# noqa: RULE` to one of its lines. To silence it everywhere, add it to
+`skip_list` in .ansible-lint.
 
-/// Look for mistakes and risks in playbooks, their roles and what they include; connects to nothing
+Exit code 0: no findings, or only notes. Exit code 2: warnings or errors.";
+
+/// Check playbooks for mistakes and risks
+///
+/// Also checks their roles and included files. Does not connect to any host.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LintArgs {
@@ -36,7 +40,7 @@ pub(crate) struct LintArgs {
     /// List the rules
     #[arg(long)]
     rules: bool,
-    /// Leave these rules out
+    /// Skip these rules
     #[arg(
         short = 'x',
         long = "skip-list",
@@ -44,10 +48,12 @@ pub(crate) struct LintArgs {
         value_delimiter = ','
     )]
     skip: Vec<String>,
-    /// Write the findings into this file too, as SARIF 2.1.0
+    /// Also write the findings to this file as SARIF 2.1.0
     #[arg(long, value_name = "FILE")]
     sarif: Option<PathBuf>,
-    /// Variables above all others: k=v, JSON, YAML, or @FILE; may be given several times
+    /// Set extra variables: k=v, JSON, YAML or @FILE
+    ///
+    /// They override all other variables. Can be repeated.
     #[arg(short = 'e', long = "extra-vars", value_name = "VARS")]
     extra_vars: Vec<String>,
     #[command(flatten)]
@@ -104,7 +110,7 @@ fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
         None => Ok(()),
         Some(name) => Err(
             CliFailure::new(ExitKind::Usage, format!("there is no rule {name}"))
-                .hint("`kopsrun lint --rules` lists all"),
+                .hint("list all rules: kopsrun lint --rules"),
         ),
     }
 }

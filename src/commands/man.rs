@@ -6,16 +6,16 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use clap::Args;
 use std::path::PathBuf;
 
-/// Write manual pages, one for each verb
+/// Write a manual page for each command
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun man --to /usr/local/share/man/man1 && man kopsrun-replace-node\n  kopsrun man --markdown --to docs/reference"
 )]
 pub(crate) struct ManArgs {
-    /// An existing directory
+    /// Target directory (must exist)
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Two pages of a book instead: commands.md and modules.md
+    /// Write Markdown instead: commands.md and modules.md
     #[arg(long)]
     markdown: bool,
 }
@@ -36,7 +36,8 @@ pub(super) fn run(args: &ManArgs, context: &CommandContext) -> Result<u8, CliFai
 
 /// What `--help` says of every command.
 fn commands() -> String {
-    let mut text = "# Commands\n\nWhat `kopsrun COMMAND --help` says.\n".to_owned();
+    let mut text =
+        "# Commands\n\nThe output of `kopsrun COMMAND --help` for every command.\n".to_owned();
     let mut grammar = crate::cli::grammar().term_width(100);
     grammar.build();
     add_commands(&mut grammar, 1, &mut text);

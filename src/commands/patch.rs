@@ -13,24 +13,30 @@ Examples:
   kopsrun patch -i inventory.yml --security --advisory trivy.json
   kopsrun patch -i inventory.yml --packages libssl3,openssl --limit node4
 
-Packages are downloaded on all hosts first (apt or dnf). Then each node is drained, updated, rebooted if it needs that, and
-takes pods again when it works. The first node that doesn't come back ends the run; the same command goes on there.
-Held packages, kubelet, kubeadm, kubectl and etcd stay as they are unless --packages names them.";
+Packages are first downloaded on all hosts (apt or dnf). Then each node is
+drained, updated, rebooted if needed, and uncordoned once it is healthy. The
+run stops at the first node that does not come back. Run the same command again
+to continue from that node.
 
-/// Install updates of the operating system, node by node, while workloads go on
+Held packages, kubelet, kubeadm, kubectl and etcd are updated only if you list
+them in --packages.";
+
+/// Install operating system updates, node by node
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PatchArgs {
-    /// Only packages that have a security update
+    /// Install only security updates
     #[arg(long)]
     security: bool,
-    /// Only these packages, also when they are held
+    /// Update only these packages, even if they are held
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     packages: Vec<String>,
-    /// When a node is rebooted
+    /// When to reboot a node
     #[arg(long, value_name = "WHEN", default_value = "if-needed", value_parser = ["if-needed", "always", "never"])]
     reboot: String,
-    /// Report for each node which of these findings are fixed: Trivy's JSON, OVAL results, or one CVE id a line
+    /// Report for each node which vulnerabilities in this file are fixed
+    ///
+    /// The file contains Trivy JSON, OVAL results, or one CVE id per line.
     #[arg(long, value_name = "FILE")]
     advisory: Option<PathBuf>,
     #[command(flatten)]

@@ -27,35 +27,37 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlayArgs {
-    /// Playbooks, run one after the other
+    /// Playbooks to run, in order
     #[arg(required = true, value_name = "PLAYBOOK")]
     playbooks: Vec<PathBuf>,
     #[command(flatten)]
     hosts: HostArgs,
     #[command(flatten)]
     run: RunArgs,
-    /// Only plays, roles, blocks and tasks with one of these tags
+    /// Run only plays, roles, blocks and tasks with one of these tags
     #[arg(short, long, value_name = "TAGS", value_delimiter = ',')]
     tags: Vec<String>,
-    /// Not those with one of these tags
+    /// Skip plays, roles, blocks and tasks with one of these tags
     #[arg(long = "skip-tags", value_name = "TAGS", value_delimiter = ',')]
     skip_tags: Vec<String>,
-    /// Start at the task of this name
+    /// Start at the task with this name
     #[arg(long = "start-at-task", value_name = "NAME")]
     start_at: Option<String>,
-    /// Ask before every task whether it is run
+    /// Ask for confirmation before each task
     #[arg(long)]
     step: bool,
-    /// Look for Python modules in these directories (between colons); may be given several times
+    /// Colon-separated directories with Python modules (can be repeated)
     #[arg(short = 'M', long = "module-path", value_name = "PATH")]
     module_path: Vec<String>,
-    /// Run notified handlers also on hosts that failed
+    /// Run notified handlers even on failed hosts
     #[arg(long = "force-handlers")]
     force_handlers: bool,
-    /// Forget the cached facts of the hosts first
+    /// Clear the cached facts of the hosts first
     #[arg(long = "flush-cache")]
     flush_cache: bool,
-    /// Show afterwards where the time went; a trace for chrome://tracing goes into FILE, else into the record of the run
+    /// Show a timing profile after the run
+    ///
+    /// A trace for chrome://tracing is written to FILE, or by default to the run record.
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     profile: Option<String>,
     #[command(flatten)]
@@ -71,10 +73,10 @@ pub(crate) struct PlayArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Look, don't run")]
+#[command(next_help_heading = "Inspect without running")]
 #[group(multiple = true)]
 struct OnlyArgs {
-    /// Load everything, report every mistake, connect to nothing
+    /// Check the playbooks for errors without connecting to any host
     #[arg(long = "syntax-check")]
     syntax_check: bool,
     /// List the tasks that would run
@@ -167,7 +169,7 @@ impl PromptAnswerer for StepPrompter {
         out.flush()?;
         let mut answer = String::new();
         if io::stdin().read_line(&mut answer)? == 0 {
-            return Err(io::Error::other("standard input has ended"));
+            return Err(io::Error::other("standard input is closed"));
         }
         Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
     }

@@ -16,27 +16,35 @@ use std::path::PathBuf;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun recover -i inventory.yml --plan
-  kopsrun recover -i inventory.yml --accept-new-host-key node2    node2 is a new, empty machine
-  kopsrun recover -i inventory.yml --fenced node3                 node3 is off for certain
+  kopsrun recover -i inventory.yml --accept-new-host-key node2  # node2 is a new, empty machine
+  kopsrun recover -i inventory.yml --fenced node3  # node3 is confirmed to be powered off
 
-It reads every etcd disk that can be reached and takes what loses least: it starts the members, or recovers from a
-survivor, or restores the newest verified backup. Then empty machines become members and nodes again. Each part
-shows its plan and asks. After an interruption, run the same command again.";
+This command reads the etcd data on every reachable host and chooses the method
+that loses the least data. It starts the members, recovers from a surviving
+member, or restores the newest verified backup. Then empty machines rejoin as
+etcd members and nodes.
 
-/// Bring etcd and the control plane back, in the way that loses least
+Each operation shows its plan and asks for confirmation. After an interruption,
+run the same command again.";
+
+/// Recover etcd and the control plane with the least data loss
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RecoverClusterArgs {
-    /// Show what is left and what will be done; change nothing
+    /// Show the surviving data and the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before changes
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// This host, which can't be reached, is off for certain and stays out; may be given several times
+    /// Confirm that this unreachable host is powered off
+    ///
+    /// The host is left out. It must not come back with its old etcd data. Can be repeated.
     #[arg(long, value_name = "NODE")]
     fenced: Vec<String>,
-    /// Directory of this machine with etcd and etcdutl (before 3.5: etcdctl), for machines that lack them
+    /// Directory on the controller with etcd and etcdutl
+    ///
+    /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
     #[command(flatten)]
@@ -66,9 +74,9 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
         if done.contains(action) || replaces_data && !done.is_empty() {
             return Err(CliFailure::new(
                 ExitKind::Failed,
-                "the cluster doesn't stay as the last part has left it",
+                "the cluster is still failing, or has failed again, after the last recovery operation",
             )
-            .hint("see what is wrong: kopsrun doctor"));
+            .hint("find the cause: kopsrun doctor"));
         }
         let code = carry_out(action, args, context)?;
         if code != 0 || args.plan {

@@ -12,24 +12,27 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun remove-node node4 -i inventory.yml --plan
   kopsrun remove-node node4 -i inventory.yml
-  kopsrun remove-node node5 -i inventory.yml --fenced       its machine is dead
+  kopsrun remove-node node5 -i inventory.yml --fenced  # its machine is powered off
 
-No new pods; the old ones move as their budgets allow; volumes are free; the kubelet is stopped and can't come back; only then
-the node is deleted. Until then a failure leaves the node as it was. Nothing is needed of a machine that is dead.";
+The node is cordoned and drained, respecting PodDisruptionBudgets. When its
+volumes are detached, its kubelet is stopped and disabled. Only then is the
+node deleted. A failure before that is rolled back.
 
-/// Take a node out of the cluster, a worker or a control plane, also one whose machine is dead
+With --fenced, no access to the machine is needed.";
+
+/// Remove a worker or control-plane node from the cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RemoveNode {
-    /// The node, as the inventory names it
+    /// Inventory name of the node
     node: String,
-    /// Show the plan; change nothing
+    /// Show the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// The machine, which can't be entered, is off
+    /// Confirm that the unreachable machine is powered off
     #[arg(long)]
     fenced: bool,
     #[command(flatten)]

@@ -12,35 +12,43 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun replace-node node3 -i inventory.yml --plan
   kopsrun replace-node node3 -i inventory.yml --accept-new-host-key node3
-  kopsrun replace-node node3 -i inventory.yml --with node6      a healthy node moves to another machine
-  kopsrun replace-node node5 -i inventory.yml --in-place        a healthy worker is set up anew
+  kopsrun replace-node node3 -i inventory.yml --with node6  # move to another machine
+  kopsrun replace-node node5 -i inventory.yml --in-place  # rebuild a healthy worker node
 
-Workers, control planes and members of etcd, whatever the node is. Its machine is dead or was replaced: the old member is removed
-by its id, the machine is prepared, joins as a learner and is promoted when it has caught up; the node joins with the labels and
-taints that it had. Certificates come from the newest backup (kopsrun backup certs), or are signed anew.";
+Works for worker nodes, control-plane nodes and etcd members whose machine has
+failed or was replaced.
 
-/// Replace a node, its member of etcd included, in the safe order
+The old etcd member is removed by its id, and the machine is prepared. It joins
+as a learner and is promoted when it has caught up. The node rejoins with its
+previous labels and taints. Certificates come from the newest backup
+(`kopsrun backup certs`), or new ones are signed.";
+
+/// Replace a node, including its etcd member
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ReplaceNode {
-    /// The node, as the inventory names it
+    /// Inventory name of the node
     node: String,
-    /// Another node of the inventory takes its place
+    /// Replace the node with this other inventory host
     #[arg(long, value_name = "NODE")]
     with: Option<String>,
-    /// Show the plan and what the cluster can lose after each step; change nothing
+    /// Show the plan without changing anything
+    ///
+    /// The plan includes etcd's failure tolerance after each step.
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Replace a healthy member on its own machine: it leaves before it comes back
+    /// Rebuild a healthy node on the same machine
+    ///
+    /// The node leaves the cluster before it rejoins. If it is an etcd member, etcd has one member fewer meanwhile.
     #[arg(long = "in-place")]
     in_place: bool,
-    /// The data of the dead member on the machine may be moved aside
+    /// Allow moving aside the failed member's data on the machine
     #[arg(long = "discard-data")]
     discard_data: bool,
-    /// The old machine, which can't be entered, is off
+    /// Confirm that the unreachable old machine is powered off
     #[arg(long)]
     fenced: bool,
     #[command(flatten)]

@@ -11,16 +11,16 @@ use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Go on with what was interrupted; what is already true is skipped
+/// Resume an interrupted run
 ///
-/// An operation (replace-node) goes on with the step that isn't true yet. A play is run again as it was typed, in the
-/// directory where it was typed: tasks whose goal is reached change nothing.
+/// An operation such as replace-node continues with the first step that is not done yet. A play is run again with
+/// the same command line, in the same directory. Tasks that are already done change nothing.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun resume last --yes\n  kopsrun resume 4f2a")]
 pub(crate) struct ResumeArgs {
-    /// The run: its id, the end of its id, or `last`
+    /// Run id, the last characters of it, or `last`
     id: String,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -35,15 +35,15 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         return repeat(&root, &meta, context);
     }
     if meta.only_plans() {
-        let why = format!("the run {id} only showed its plan: there is nothing to go on with");
+        let why = format!("the run {id} only showed its plan: nothing to resume");
         return Err(CliFailure::new(ExitKind::Refused, why)
-            .hint("to carry it out, type its command again without --plan"));
+            .hint("to apply the plan, run the command again without --plan"));
     }
     let ended = journal::summary(&root, &id).map(|run| run.state);
     if ended == Some(RunState::Ended(RunEnd::Done)) {
         if context.format == OutputFormat::Text {
             context.print(&format!(
-                "the run {id} went to its end: there is nothing to go on with\n"
+                "the run {id} has already completed: nothing to resume\n"
             ))?;
         }
         return Ok(0);
@@ -87,15 +87,12 @@ fn is_its_cluster(
     Err(CliFailure::new(
         ExitKind::Refused,
         format!(
-            "the run {} is of another inventory: {}",
+            "the run {} used another inventory: {}",
             meta.id,
             own.join(", ")
         ),
     )
-    .hint(format!(
-        "without -i it goes on there: kopsrun resume {}",
-        meta.id
-    )))
+    .hint(format!("resume it without -i: kopsrun resume {}", meta.id)))
 }
 
 /// One that was begun on another controller has none: each has its own inventory of the cluster.
@@ -114,21 +111,21 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
             return Err(CliFailure::new(
                 ExitKind::Locked,
                 format!(
-                    "the run {} is still going on (process {})",
+                    "the run {} is still running (process {})",
                     meta.id, meta.pid
                 ),
             )
-            .hint(format!("see what it does: kopsrun runs show {}", meta.id)));
+            .hint(format!("show its progress: kopsrun runs show {}", meta.id)));
         }
         Some(RunState::Ended(RunEnd::Done)) => {
             return Err(CliFailure::new(
                 ExitKind::Refused,
                 format!(
-                    "the run {} went to its end: there is nothing to go on with",
+                    "the run {} has already completed: nothing to resume",
                     meta.id
                 ),
             )
-            .hint(format!("to run it once more: {typed}")));
+            .hint(format!("to run it again: {typed}")));
         }
         _ => {}
     }
@@ -139,14 +136,19 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
     {
         return Err(CliFailure::new(
             ExitKind::Refused,
-            "its command line held secrets, which the record doesn't keep",
+            "the run can't be resumed: its command line contained secrets, which are not recorded",
         )
-        .hint(format!("type it again, with them in place of ***: {typed}")));
+        .hint(format!(
+            "run it again with the secrets in place of ***: {typed}"
+        )));
     }
     let directory = meta.options.get("directory").and_then(|dir| dir.as_str());
     let directory = directory.map_or_else(|| context.directory.clone(), PathBuf::from);
     if context.format == OutputFormat::Text {
-        context.print(&format!("again, in {}: {typed}\n", directory.display()))?;
+        context.print(&format!(
+            "running again in {}: {typed}\n",
+            directory.display()
+        ))?;
     }
     let words: Vec<String> = std::iter::once(meta.command.clone())
         .chain(meta.arguments.iter().cloned())

@@ -14,7 +14,7 @@ Examples:
   kopsrun schema playbook >~/.config/kopsrun/playbook.json
   # then, in the first line of a playbook: # yaml-language-server: $schema=~/.config/kopsrun/playbook.json";
 
-/// Print a JSON Schema for editors, which then complete and check what you write
+/// Print a JSON Schema for editor completion and validation
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SchemaArgs {
@@ -25,9 +25,9 @@ pub(crate) struct SchemaArgs {
 /// Files that people write.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum SchemaKind {
-    /// Playbooks and files of tasks, with the arguments of all modules
+    /// Playbooks and task files, with the arguments of all modules
     Playbook,
-    /// Inventories in YAML
+    /// YAML inventories
     Inventory,
     /// heal.yml, the settings of `kopsrun heal`
     Heal,

@@ -17,22 +17,22 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun serve -i inventory.yml                   the page at http://127.0.0.1:8620, for whoever can read the token's file
-  kopsrun serve -c serve.yml -i inventory.yml      with schedules, people, TLS
+  kopsrun serve -i inventory.yml                   web UI at http://127.0.0.1:8620; sign in with the generated token
+  kopsrun serve -c serve.yml -i inventory.yml      with schedules, users and TLS
   kopsrun serve token alice --role viewer
 
-docs/serve.md tells of the settings, the API and several daemons that share the work.";
+See docs/serve.md for the settings, the API and how to run several daemons.";
 
 /// Between two tries to begin with healing.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// Show the cluster, its backups and its runs on a page, and keep schedules
+/// Serve the web UI and API, and run scheduled jobs
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(crate) struct ServeArgs {
     #[command(subcommand)]
     verb: Option<ServeCommand>,
-    /// The settings: people, schedules, where it listens
+    /// Settings file with users, schedules and the listen address
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -44,10 +44,10 @@ enum ServeCommand {
     Token(TokenArgs),
 }
 
-/// Make a token for a person or a program, and what the settings say of him
+/// Create an access token for a user or a program
 #[derive(Debug, Args)]
 struct TokenArgs {
-    /// Who it is for
+    /// Name of the user or program
     name: String,
     #[arg(long, value_enum, default_value_t = TokenRole::Viewer)]
     role: TokenRole,
@@ -92,9 +92,9 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
     block_on(context, async {
         let served = server::start(settings, parts, context.cancel.clone()).await;
         let served = served.map_err(|why| CliFailure::new(ExitKind::Broken, why))?;
-        tracing::info!("the page is at {scheme}://{}", served.address);
+        tracing::info!("the web UI is at {scheme}://{}", served.address);
         if let Some(print) = &served.fingerprint {
-            tracing::info!("its certificate has the SHA-256 {print}");
+            tracing::info!("SHA-256 fingerprint of the TLS certificate: {print}");
         }
         if let Some(file) = &served.token {
             tracing::info!("sign in with the token in {}", file.display());
@@ -106,7 +106,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
             {
                 let why = why.faults.first().map(|fault| fault.message.clone());
                 let why = why.unwrap_or_default();
-                tracing::error!("nothing is healed, which is tried again soon: {why}");
+                tracing::error!("cannot start healing, will retry: {why}");
                 let pause = tokio::time::sleep(AGAIN);
                 if context.cancel.run_until_cancelled(pause).await.is_none() {
                     return;
@@ -137,8 +137,8 @@ fn token(args: &TokenArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     };
     let name = &args.name;
     context.print(&format!(
-        "The token, which is shown once and kept nowhere:\n  {token}\n\n\
-         For the settings of kopsrun serve:\n  people:\n  - {{name: {name}, role: {role}, token: '{hash}'}}\n"
+        "Token (it is shown once and is not stored):\n  {token}\n\n\
+         Add this to the settings of kopsrun serve:\n  people:\n  - {{name: {name}, role: {role}, token: '{hash}'}}\n"
     ))?;
     Ok(0)
 }

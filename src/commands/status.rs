@@ -15,7 +15,9 @@ use crate::output::table::TextTable;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
-/// Show the cluster on one screen: nodes, etcd, certificates, backups, who works on it; exit code 2 when something is unwell
+/// Show an overview of the cluster
+///
+/// Shows nodes, etcd, certificates, backups and running operations. The exit code is 2 if there is a problem.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun status -i inventory.yml\n  kopsrun status -i inventory.yml --output json"
@@ -61,12 +63,12 @@ pub(super) fn text(overview: &ClusterOverview, now: Timestamp) -> String {
     if let Some(first) = &overview.certificate {
         let soon = match overview.certificates_soon {
             0 => String::new(),
-            count => format!("{count} END WITHIN 30 DAYS; "),
+            count => format!("{count} EXPIRE WITHIN 30 DAYS; "),
         };
         let ExpiringCertificate { days, place, node } = first;
         line(
             "certificates",
-            format!("{soon}the first ends in {days} days: {place} of {node}"),
+            format!("{soon}the first expires in {days} days: {place} on {node}"),
         );
     }
     line("backup", backup(overview.backup.as_ref(), now));
@@ -77,12 +79,12 @@ pub(super) fn text(overview: &ClusterOverview, now: Timestamp) -> String {
     for run in &overview.runs {
         match run.waits {
             true => line(
-                "waits",
+                "unfinished",
                 format!("kopsrun {}: kopsrun resume {}", run.command, run.id),
             ),
             false => line(
                 "running",
-                format!("kopsrun {} of {}, run {}", run.command, run.by, run.id),
+                format!("kopsrun {} by {}, run {}", run.command, run.by, run.id),
             ),
         }
     }
@@ -127,9 +129,9 @@ fn nodes(kubernetes: &KubernetesOverview) -> String {
 
 fn state(node: &NodeLine) -> String {
     let ready = match node.ready.as_str() {
-        "True" => "ready",
-        "False" => "NOT READY",
-        _ => "SILENT",
+        "True" => "Ready",
+        "False" => "NotReady",
+        _ => "NotReady (no heartbeat)",
     };
     match &node.cordoned {
         None => ready.to_owned(),
@@ -144,11 +146,11 @@ fn members(etcd: &Etcd) -> String {
         .and_then(|l| l.status.as_ref())
         .map(|s| s.version.as_str());
     let led = leader.map_or_else(
-        || "NOBODY LEADS".to_owned(),
-        |leader| format!("{} leads", leader.member.label()),
+        || "NO LEADER".to_owned(),
+        |leader| format!("leader {}", leader.member.label()),
     );
     format!(
-        "{} {} of {} voters healthy, {} more can be lost, {led}",
+        "{} {} of {} voters healthy, failure tolerance {}, {led}",
         version.unwrap_or_default(),
         voters.healthy,
         voters.total,
@@ -158,13 +160,13 @@ fn members(etcd: &Etcd) -> String {
 
 fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> String {
     let Some(backup) = backup else {
-        return "NONE HERE; take one: kopsrun backup create".to_owned();
+        return "NONE on this controller; create one: kopsrun backup create".to_owned();
     };
     let old = if backup.is_old(now) { ", OLD" } else { "" };
     let proven = match (&backup.verified, backup.verified_taken) {
         (Some(set), _) if *set == backup.newest => ", VERIFIED".to_owned(),
         (Some(_), Some(taken)) => format!(", the last VERIFIED one {} ago", ago(taken, now)),
-        _ => ", none VERIFIED; prove it: kopsrun backup drill".to_owned(),
+        _ => ", none VERIFIED; verify it: kopsrun backup drill".to_owned(),
     };
     format!(
         "{} taken {} ago{old}{proven}",

@@ -11,20 +11,20 @@ use tokio::net::TcpListener;
 
 const TUNNEL: &str = "\
 Examples:
-  kopsrun tunnel api -i inventory.yml            then, as it says: export KUBECONFIG=...; kubectl get nodes
+  kopsrun tunnel api -i inventory.yml  # prints the KUBECONFIG to use with kubectl
   kopsrun tunnel etcd -i inventory.yml --port 2379
   kopsrun tunnel node4:10250 -i inventory.yml
 
-Every connection goes through a host of the control plane that lives at that moment, so it may lose some of them. Ctrl-C ends
-it.";
+Each connection goes through a control-plane node that is reachable at that
+time, so the tunnel survives the failure of some of them. Press Ctrl-C to stop.";
 
-/// Open a port of this machine that leads to the API server, to etcd, or to an address in the cluster
+/// Forward a local port to the API server, etcd or an address
 #[derive(Debug, Args)]
 #[command(after_help = TUNNEL)]
 pub(crate) struct TunnelArgs {
-    /// api, etcd, or HOST:PORT as the control plane's hosts see it
+    /// Target: api, etcd, or HOST:PORT as seen from the control-plane nodes
     end: TunnelTarget,
-    /// The port on this machine; otherwise a free one
+    /// Local port to listen on [default: a free port]
     #[arg(
         long,
         value_name = "PORT",
@@ -42,7 +42,7 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
         let (listener, port) = listen(args.port).await?;
         let dialer = tunnel::open(&site, &args.end).await?;
         context.print(&format!(
-            "127.0.0.1:{port} leads there, now through {}\n",
+            "forwarding 127.0.0.1:{port}, currently through {}\n",
             dialer.host()
         ))?;
         let mut access = None;

@@ -13,33 +13,44 @@ Examples:
   kopsrun upgrade --to v1.34.2 -i inventory.yml --max-unavailable 10% --max-per-zone 2
   kopsrun upgrade --to v1.34.2 -i inventory.yml --limit node4 --before-node drain-balancer.yml
   kopsrun upgrade --to v1.36.7 -i inventory.yml --via v1.35.11 --etcd-image registry.k8s.io/etcd:3.6.8-0
-  kopsrun upgrade --to v1.33.6 -i inventory.yml --back --limit node4       to what it had before
+  kopsrun upgrade --to v1.33.6 -i inventory.yml --back --limit node4  # roll back
 
-The new software goes to all machines first. Then control planes one at a time, the one with etcd's leader last; one worker, to
-see how it goes; then the others as the budgets allow. Each is drained, gets its software and takes pods again only when it is fit
-for work. The first failure ends it, and the same command, or kopsrun resume, goes on there. Over several minor versions, control
-planes go through each; workers stop only where they would get too old.
+The new version is first staged on all machines. Control-plane nodes are
+upgraded one at a time, the etcd leader last. One worker node follows as a
+test, then the others within --max-unavailable and --max-per-zone. Each node is
+drained, upgraded, and uncordoned only when it is Ready and passes its checks.
 
-What installs the software is the variable `provisioner` of the hosts: binaries (from the controller's directory
-kubernetes_programs), kubeadm (packages), kubespray (kubespray_dir), or the path of a playbook.";
+The run stops at the first failure. To continue, run the same command again or
+use `kopsrun resume`.
 
-/// Upgrade Kubernetes node by node, while what runs on it goes on
+Control-plane nodes go through every minor version. Worker nodes get an
+intermediate version only where the version skew policy requires it.
+
+The host variable `provisioner` selects how the software is installed:
+- binaries: from the directory kubernetes_programs on the controller
+- kubeadm: from packages
+- kubespray: with the checkout in kubespray_dir
+- the path of your own playbook";
+
+/// Upgrade Kubernetes node by node while workloads keep running
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UpgradeArgs {
-    /// The version that the nodes get
+    /// Target Kubernetes version
     #[arg(long, value_name = "VERSION")]
     to: String,
-    /// A release of a minor version on the way; one for each
+    /// Release to use for an intermediate minor version (one for each)
     #[arg(long, value_name = "VERSION", value_delimiter = ',')]
     via: Vec<String>,
-    /// Upgrade etcd first, as `etcd upgrade` does: a directory with the programs of one release; may be given several times
+    /// Upgrade etcd first, with the binaries in this directory
+    ///
+    /// Works like `kopsrun etcd upgrade`. The directory contains one etcd release. Can be repeated.
     #[arg(long, value_name = "DIR")]
     etcd_programs: Vec<PathBuf>,
-    /// The same for static pods
+    /// Upgrade etcd static pods first, with this image (can be repeated)
     #[arg(long = "etcd-image", value_name = "IMAGE")]
     etcd_images: Vec<String>,
-    /// Go back to programs that the nodes had before
+    /// Roll back to the binaries that the nodes had before
     #[arg(long, conflicts_with_all = ["via", "etcd_programs", "etcd_images"])]
     back: bool,
     #[command(flatten)]

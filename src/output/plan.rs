@@ -19,7 +19,7 @@ pub fn draw(title: &str, notes: &[String], steps: &[PlannedStep], paint: AnsiPai
         .iter()
         .any(|step| step.point_of_no_return && !step.done)
     {
-        text.push_str("  !  after this step there is only forward\n");
+        text.push_str("  !  point of no return: this step cannot be undone\n");
     }
     text.push('\n');
     text
@@ -48,7 +48,15 @@ fn table_without_quorum(steps: &[PlannedStep]) -> String {
 }
 
 fn with_tolerance(steps: &[PlannedStep]) -> String {
-    let mut table = TextTable::new(["  #", "", "STEP", "VOTERS", "HEALTHY", "QUORUM", "CAN LOSE"]);
+    let mut table = TextTable::new([
+        "  #",
+        "",
+        "STEP",
+        "VOTERS",
+        "HEALTHY",
+        "QUORUM",
+        "TOLERANCE",
+    ]);
     for (index, step) in steps.iter().enumerate() {
         let (voters, healthy, quorum, spare) = match &step.tolerance {
             Some(t) => (
@@ -120,12 +128,12 @@ mod tests {
         Replace node3
           - node3 does not answer
 
-          #     STEP           VOTERS  HEALTHY  QUORUM  CAN LOSE
+          #     STEP           VOTERS  HEALTHY  QUORUM  TOLERANCE
           1  !  remove node3   2       2        2       0
           2     shape node3
           3     learn node3    2+1     2        2       0
           4     promote node3  3       3        2       1
-          !  after this step there is only forward
+          !  point of no return: this step cannot be undone
         ");
     }
 }

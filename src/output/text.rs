@@ -224,7 +224,7 @@ impl<W: Write> TextRenderer<W> {
             ),
             StepOutcome::AlreadyTrue => self.line(
                 LineTone::Skipped,
-                &format!("      already true{}", tail(message)),
+                &format!("      already done{}", tail(message)),
             ),
         }
     }
@@ -290,8 +290,8 @@ impl<W: Write> TextRenderer<W> {
         let (word, tone) = match end {
             RunEnd::Done => ("done", LineTone::Good),
             RunEnd::Refused => ("refused, nothing was changed", LineTone::Bad),
-            RunEnd::Unwound => ("failed, and what had been done was undone", LineTone::Bad),
-            RunEnd::Stuck => ("STUCK half-way: a decision is needed", LineTone::Bad),
+            RunEnd::Unwound => ("failed and rolled back", LineTone::Bad),
+            RunEnd::Stuck => ("STUCK half-way, your decision is needed", LineTone::Bad),
             RunEnd::Failed => ("failed", LineTone::Bad),
             RunEnd::Interrupted => ("interrupted", LineTone::Warning),
         };
@@ -303,7 +303,7 @@ impl<W: Write> TextRenderer<W> {
             }
         }
         if !next.is_empty() {
-            self.line(LineTone::Plain, "How to go on:")?;
+            self.line(LineTone::Plain, "Next steps:")?;
             for step in next {
                 self.line(LineTone::Plain, &format!("  - {step}"))?;
             }
@@ -427,8 +427,8 @@ mod tests {
             next: vec!["kopsrun resume 7".into()],
         }]);
         insta::assert_snapshot!(text, @r"
-        STUCK half-way: a decision is needed: the new member does not catch up
-        How to go on:
+        STUCK half-way, your decision is needed: the new member does not catch up
+        Next steps:
           - kopsrun resume 7
         ");
     }

@@ -77,7 +77,9 @@ async fn a_dead_member_is_replaced_by_a_learner() {
         .await
         .expect_err("refused");
     assert!(
-        taken.to_string().contains("belongs to member node1"),
+        taken
+            .to_string()
+            .contains("is already used by member node1"),
         "{taken}"
     );
 
@@ -165,6 +167,6 @@ async fn no_way_in_names_every_host_and_why() {
         .expect("no way in");
     assert_eq!(
         error.to_string(),
-        "no host gives access to etcd: node1 (no etcd is set up there)"
+        "can't reach etcd through any host: node1 (etcd is not configured)"
     );
 }

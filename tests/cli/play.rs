@@ -177,7 +177,7 @@ async fn a_circular_include_fails_with_its_chain() {
     assert_eq!(
         failures,
         [
-            "loop.yml:1:3: circular include: loop.yml -> loop.yml [It was inside itself 64 times; a condition has to end the circle.]"
+            "loop.yml:1:3: circular include: loop.yml -> loop.yml [It included itself 64 times. Add a condition that ends the recursion.]"
         ]
     );
     assert_eq!(ran.outcome.expect("ran").exit_code, 2);
@@ -217,7 +217,7 @@ async fn an_include_that_is_not_there_says_where_it_was_looked_for() {
     let ran = case.run().await;
     let failures = case.failures(&ran);
     assert!(
-        failures[0].starts_with("site.yml:4:22: the file `mian.yml` is not there [Did you mean `main.yml`? | It was looked for as "),
+        failures[0].starts_with("site.yml:4:22: the file `mian.yml` was not found [Did you mean `main.yml`? | Paths tried: "),
         "{failures:?}"
     );
 }

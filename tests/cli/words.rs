@@ -1,6 +1,6 @@
 //! Help, messages and docs use the terms of docs/glossary.md. The words that its last column has in backticks are refused.
 
-use regex::Regex;
+use fancy_regex::Regex;
 use std::fs;
 use std::path::Path;
 
@@ -19,7 +19,8 @@ struct WordCheck {
 
 impl WordCheck {
     fn new() -> Self {
-        let glossary = fs::read_to_string(Path::new(ROOT).join("docs/glossary.md")).expect("a page");
+        let glossary =
+            fs::read_to_string(Path::new(ROOT).join("docs/glossary.md")).expect("a page");
         let replaced = glossary.lines().filter_map(|row| row.split('|').nth(3));
         let words = replaced.flat_map(|cell| cell.split('`').skip(1).step_by(2));
         let words: Vec<String> = words.map(|word| word.replace(' ', r"\s+")).collect();
@@ -35,15 +36,24 @@ impl WordCheck {
     }
 
     fn find_in_text<'a>(&self, text: &'a str) -> Vec<&'a str> {
-        let matches = self.refused.captures_iter(text);
-        matches.filter_map(|one| Some(one.get(1)?.as_str())).collect()
+        let matches = self
+            .refused
+            .captures_iter(text)
+            .map(|one| one.expect("a match"));
+        matches
+            .filter_map(|one| Some(one.get(1)?.as_str()))
+            .collect()
     }
 
     /// In strings of several words. A single word may be a key that is stored.
     fn find_in_rust<'a>(&self, source: &'a str) -> Vec<&'a str> {
         let code = source.split("#[cfg(test)]\nmod tests {").next();
-        let tokens = self.rust_token.captures_iter(code.unwrap_or_default());
-        let strings = tokens.filter_map(|token| Some(token.iter().skip(1).flatten().next()?.as_str()));
+        let tokens = self
+            .rust_token
+            .captures_iter(code.unwrap_or_default())
+            .map(|token| token.expect("a match"));
+        let strings =
+            tokens.filter_map(|token| Some(token.iter().skip(1).flatten().next()?.as_str()));
         let sentences = strings.filter(|text| text.contains(' '));
         sentences.flat_map(|text| self.find_in_text(text)).collect()
     }
@@ -75,7 +85,11 @@ fn texts_use_the_terms_of_the_glossary() {
         assert!(place.exists(), "{}", place.display());
         check.find_below(&place, &mut wrong);
     }
-    assert!(wrong.is_empty(), "see docs/glossary.md:\n{}", wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "see docs/glossary.md:\n{}",
+        wrong.join("\n")
+    );
 }
 
 #[test]
@@ -84,5 +98,8 @@ fn only_prose_is_refused() {
         let told = ('"', "certificate-authority-data: {told}", "a certificate authority", "sick");
         fail("it is made out to a member of etcd; the authority is Unwell");"#;
     let words = WordCheck::new().find_in_rust(source);
-    assert_eq!(words, ["made out to", "member of etcd", "authority", "Unwell"]);
+    assert_eq!(
+        words,
+        ["made out to", "member of etcd", "authority", "Unwell"]
+    );
 }

@@ -158,10 +158,10 @@ fn hosts_and_nodes_that_are_not_there() {
     let case = tasks("    - ping:\n");
     case.kopsrun(&["exec", "a:nodes", "-a", "true"]).refused(&[
         "`nodes` is neither a host nor a group",
-        "the inventory knows all, ungrouped, etcd, a, b",
+        "the inventory has all, ungrouped, etcd, a, b",
     ]);
     case.kopsrun(&["play", "site.yml", "-l", "ect*:nodes"])
-        .says(1, &["leaves us with no hosts", "the inventory knows"]);
+        .says(1, &["leaves us with no hosts", "the inventory has"]);
     case.kopsrun(&["play", "site.yml", "-l", "@limits"])
         .refused(&["limits"]);
     case.kopsrun(&["restore", "certs", "node9"])
@@ -209,7 +209,7 @@ fn modules_and_arguments() {
             "site.yml:5:7",
             "the module `mine` can't be run: it is written in Python",
             "library/mine.py",
-            "ansible-core is installed on this machine",
+            "ansible-core is installed on the controller",
         ]);
     let case = tasks("");
     case.kopsrun(&["exec", "a", "-m", "pingg"])
@@ -288,7 +288,11 @@ fn templates() {
         .play()
         .says(
             2,
-            &["`cnf.j2` is not there", "site.yml:5:23", "templates/cnf.j2"],
+            &[
+                "`cnf.j2` was not found",
+                "site.yml:5:23",
+                "templates/cnf.j2",
+            ],
         );
 }
 
@@ -313,7 +317,7 @@ fn circles() {
             &[
                 "circular include",
                 "two.yml:1:",
-                "a condition has to end the circle",
+                "a condition that ends the recursion",
             ],
         );
     case(&[("site.yml", "- import_playbook: site.yml\n")])

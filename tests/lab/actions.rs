@@ -167,5 +167,5 @@ fn scripts_run_as_whom_they_should_and_leave_nothing() {
     play(&lab, tasks).says(0, &["failed=0"]);
     assert!(lab.sh(&host, "cat /tmp/place").starts_with("/tmp/"));
     play(&lab, "    - script: nowhere.sh\n")
-        .says(2, &["`nowhere.sh` is not there", "files/nowhere.sh"]);
+        .says(2, &["`nowhere.sh` was not found", "files/nowhere.sh"]);
 }

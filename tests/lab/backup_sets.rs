@@ -112,8 +112,8 @@ fn sets_are_looked_into(lab: &TestLab, plain: &str) {
     lost.says(
         2,
         &[
-            "configmaps  1     0    0",
-            "pods        0     1    1",
+            "configmaps  1        0      0",
+            "pods        0        1      1",
             "- /registry/configmaps/default/settings",
             "+ /registry/pods/default/pod1",
             "~ /registry/pods/default/pod2",
@@ -147,7 +147,7 @@ fn sets_are_looked_into(lab: &TestLab, plain: &str) {
     lab.kopsrun(&["backup", "cat", plain, "configmaps/default/settings"])
         .says(5, &["has no key"]);
     lab.kopsrun(&["backup", "cat", plain, "pods/default/pod"])
-        .says(5, &["there is /registry/pods/default/pod1"]);
+        .says(5, &["similar key: /registry/pods/default/pod1"]);
 
     let back = format!(
         "{ETCDCTL} del /registry/configmaps/default/settings; {ETCDCTL} put /registry/pods/default/pod1 'second 1'"
@@ -199,7 +199,7 @@ fn a_set_is_complete(lab: &TestLab, set: &str) {
         .says(0, &[set, "unverified"]);
     lab.succeed(&["backup", "show", set])
         .says(0, &[UID, "29 pods", "v1.31.4", "unverified", "node3"]);
-    lab.succeed(&["backup", "verify"]).says(0, &["sound"]);
+    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
     lab.kopsrun(&["backup", "show", "cluster-nope"])
         .says(4, &["there is no backup set cluster-nope"]);
 
@@ -241,7 +241,7 @@ fn encrypted_sets_open_with_their_key_only(lab: &TestLab) {
     );
     let recipient = "age1t7rxyev2z3rw82stdlrrepyc39nvn86l5078zqkf5uasdy86jp6svpy7pa";
     lab.kopsrun(&["backup", "create", "--recipient", "age1nonsense"])
-        .says(4, &["'age1nonsense' is not a public key of age"]);
+        .says(4, &["'age1nonsense' is not an age public key"]);
     let set = create(lab, &["--recipient", recipient]);
     assert!(sealed(&backups(lab).join(&set)));
     lab.kopsrun(&["backup", "verify", &set]).says(
@@ -249,18 +249,18 @@ fn encrypted_sets_open_with_their_key_only(lab: &TestLab) {
         &["NOT READ", "encrypted and no key was given", "--identity"],
     );
     lab.succeed(&["backup", "verify", &set, "--identity", "key.txt"])
-        .says(0, &["sound"]);
+        .says(0, &["intact"]);
 
     lab.write("phrase", "correct horse battery staple\n");
     lab.write("other", "wrong horse\n");
     let set = create(lab, &["--passphrase-file", "phrase"]);
     assert!(sealed(&backups(lab).join(&set)));
     lab.kopsrun(&["backup", "verify", &set, "--passphrase-file", "other"])
-        .says(2, &["the passphrase doesn't fit"]);
+        .says(2, &["wrong passphrase"]);
     lab.kopsrun(&["backup", "verify", &set, "--identity", "key.txt"])
-        .says(2, &["the key doesn't fit"]);
+        .says(2, &["wrong decryption key"]);
     lab.succeed(&["backup", "verify", &set, "--passphrase-file", "phrase"])
-        .says(0, &["sound"]);
+        .says(0, &["intact"]);
     let left = fs::read_dir(backups(lab)).expect("sets").flatten();
     let left: Vec<_> = left
         .filter(|e| e.file_name().to_string_lossy().ends_with(".part"))
@@ -279,7 +279,7 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
     ]);
     let programs = lab.run(&["fetch-etcd", "35"]);
     lab.succeed(&["backup", "drill", plain, "--programs", programs.trim()])
-        .says(0, &["VERIFIED", "30 keys", "the member's hash"]);
+        .says(0, &["VERIFIED", "30 keys", "hash matches"]);
     lab.succeed(&["backup", "list"])
         .says(0, &["VERIFIED", "unverified"]);
     lab.succeed(&["backup", "show", plain])
@@ -288,12 +288,12 @@ fn a_drill_proves_what_can_be_restored(lab: &TestLab, plain: &str) {
     lab.kopsrun(&["backup", "drill"])
         .says(2, &["is NOT verified", "no key was given"]);
     lab.succeed(&["backup", "drill", "--passphrase-file", "phrase"])
-        .says(0, &["VERIFIED", "30 keys", "the member's hash"]);
+        .says(0, &["VERIFIED", "30 keys", "hash matches"]);
     lab.kopsrun(&["backup", "drill", plain, "--programs", "/nowhere"])
         .says(2, &["no etcd 3.5", "--programs DIR"]);
     let old = lab.run(&["fetch-etcd", "34"]);
     lab.kopsrun(&["backup", "drill", plain, "--programs", old.trim()])
-        .says(2, &["doesn't start from it: 3.4"]);
+        .says(2, &["incompatible etcd versions were found: 3.4"]);
     nothing_runs_on(lab);
     a_killed_drill_leaves_nothing(lab, plain);
 }
@@ -367,18 +367,18 @@ fn damaged_sets_are_never_verified(lab: &TestLab, set: &str) {
     spoiled(
         "snapshot.db.zst",
         &snapshot[..snapshot.len() - 1],
-        &["cut off"],
+        &["it is truncated"],
     );
     spoiled(
         "snapshot.db.zst",
         &[&snapshot[..], b"x"].concat(),
-        &["something was added"],
+        &["it is too long"],
     );
     let other = fs::read(dir.join("node2.tar.zst")).expect("read");
     spoiled(
         "node1.tar.zst",
         &other,
-        &["it holds what belongs to node2.tar.zst", "swapped"],
+        &["it has the content of node2.tar.zst", "swapped"],
     );
     let archive = dir.join("node3.tar.zst");
     let aside = dir.join("aside");
@@ -457,18 +457,18 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
         (
             "/cluster/kube_system_uid",
             "ffff",
-            "kube-system has the id ffff",
+            "kube-system namespace has the UID ffff",
         ),
         (
             "/cluster/authorities/~1etc~1ssl~1etcd~1ssl~1ca.pem",
             "0000",
-            "certificate authority /etc/ssl/etcd/ssl/ca.pem has the key 0000",
+            "CA /etc/ssl/etcd/ssl/ca.pem has the key 0000",
         ),
     ] {
         let mut other = told.clone();
         *other.pointer_mut(pointer).expect("it is there") = value.into();
         write(&other);
-        refused(lab, set, 2, &["it is of another cluster", words]);
+        refused(lab, set, 2, &["it belongs to another cluster", words]);
     }
     // Another cluster's snapshot in this set, with every hash as it should be.
     let db = stranger(lab);
@@ -497,8 +497,8 @@ fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
         set,
         2,
         &[
-            "it is of another cluster: the member",
-            "is not one of its members",
+            "is from another cluster: its source member",
+            "is not in its member list",
         ],
     );
     fs::write(dir.join("snapshot.db.zst"), whole).expect("written");
@@ -531,7 +531,7 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
     .expect("written");
 
     lab.kopsrun(&["backup", "prune"])
-        .says(5, &["nothing says which sets are kept"]);
+        .says(5, &["no retention policy was given"]);
     lab.succeed(&[
         "backup",
         "prune",
@@ -540,7 +540,7 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
         "--keep-verified",
         "3",
     ])
-    .says(0, &["too few are verified", "nothing goes"]);
+    .says(0, &["too few are verified", "nothing to remove"]);
     let dry = [
         "backup",
         "prune",
@@ -554,7 +554,7 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
         0,
         &[
             "REMOVE",
-            "another cluster's: its namespace kube-system has the id ffff",
+            "belongs to another cluster: its kube-system namespace has the UID ffff",
         ],
     );
     assert_eq!(sets(lab).len(), 4, "nothing went");
@@ -619,14 +619,14 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     lab.kopsrun(&["backup", "verify", &set]).says(
         2,
         &[
-            &format!("{set}: sound"),
+            &format!("{set}: intact"),
             &format!("in {BOX}: DAMAGED"),
             "files were swapped",
-            &format!("in {disk}: sound"),
+            &format!("in {disk}: intact"),
         ],
     );
     lab.succeed(&["backup", "copy", &set])
-        .says(0, &["copied anew", "already"]);
+        .says(0, &["copied again", "already"]);
 
     // A store that fails is told, and costs no other copy.
     lab.sh("node3", "mv /home/ops/sets /home/ops/away");
@@ -636,7 +636,7 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
         &[
             "30 keys",
             &format!("NOT COPIED: {BOX}"),
-            "make it once",
+            "create it first",
             &format!("copied to {disk}"),
             "kopsrun backup copy cluster-",
         ],

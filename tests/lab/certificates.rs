@@ -104,7 +104,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
 
     restore(&lab, "node9", &["--yes"]).says(4, &["no host 'node9'"]);
     restore(&lab, &host, &["--yes", "--set", "nope"])
-        .says(5, &["no backup set 'nope'", "there are certs-"]);
+        .says(5, &["no backup set 'nope'", "available sets: certs-"]);
 
     let archive = set.join(format!("{host}.tar"));
     let whole = fs::read(&archive).expect("read");
@@ -120,7 +120,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
         manifest.replace("\"0640\"", "\"0666\""),
     )
     .expect("written");
-    restore(&lab, &host, &["--yes"]).says(5, &["its files are not those of the manifest"]);
+    restore(&lab, &host, &["--yes"]).says(5, &["its files don't match the manifest"]);
     fs::write(set.join("manifest.json"), "{").expect("written");
     restore(&lab, &host, &["--yes"]).says(5, &["can't be read", "manifest.json"]);
     lab.kopsrun(&["backup", "list"]).says(2, &["is damaged"]);
@@ -128,7 +128,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
 
     let ca = lab.sh(&other, &authority("another"));
     lab.sh(&other, &format!("echo '{ca}' >/etc/ssl/etcd/ssl/ca.pem"));
-    restore(&lab, &host, &["--yes"]).says(5, &["another certificate authority", "--force-ca"]);
+    restore(&lab, &host, &["--yes"]).says(5, &["has a different CA", "--force-ca"]);
     assert_eq!(
         lab.sh(&host, LOOK),
         before,

@@ -27,11 +27,11 @@ fn certificates_are_found_wherever_they_are() {
             "CN=etcd-member-node2",
             "tls://10.99.0.13:2380",
             "on disk",
-            "fits",
+            "matches",
         ],
     );
     assert!(
-        !well.stdout.contains("MISMATCH") && !well.stdout.contains("unread"),
+        !well.stdout.contains("MISMATCH") && !well.stdout.contains("not checked"),
         "{well}"
     );
 
@@ -41,10 +41,10 @@ fn certificates_are_found_wherever_they_are() {
         2,
         &[
             "CRITICAL",
-            "soon",
+            "expires soon",
             "MISMATCH",
-            "other.crt: the key beside it is another certificate's",
-            "open.crt: everybody can read its key (mode 0644)",
+            "other.crt: its key file doesn't match the certificate",
+            "open.crt: its key is world-readable (mode 0644)",
             "/etc/kubernetes/admin.conf#client-certificate-data",
         ],
     );
@@ -81,7 +81,10 @@ fn certificates_are_found_wherever_they_are() {
         && for n in $(seq 100); do openssl s_client -connect 127.0.0.1:6443 </dev/null >/dev/null 2>&1 && break; sleep 0.2; done; rm old.key old.crt";
     lab.run(&["sh", "node2", "bash", "-c", serve]);
     lab.kopsrun(&["certs", "list", "-l", "node2", "--bad"])
-        .says(2, &["tls://127.0.0.1:6443: it isn't on the disk any more"]);
+        .says(
+            2,
+            &["tls://127.0.0.1:6443: the served certificate is no longer on disk"],
+        );
     lab.run(&["kill", "node3"]);
     lab.kopsrun(&["certs", "list", "-l", "node3"])
         .says(2, &["node3 can't be read"]);

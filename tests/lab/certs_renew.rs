@@ -124,21 +124,19 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     assert_eq!(certificate(&lab, "node2", &member), before);
     lab.kopsrun(&["certs", "renew"]).says(5, &["not confirmed"]);
     lab.succeed(&["certs", "renew", "--within", "30", "--yes"])
-        .says(0, &["no certificate to be made anew"]);
+        .says(0, &["no certificate needs renewal"]);
 
     lab.succeed(&["backup", "certs"]);
     lab.succeed(&["certs", "diff"]).says(0, &["0 of "]);
-    lab.succeed(&["certs", "check", "node2"]).says(
-        0,
-        &["member-node2.pem: in order", "apiserver.crt: in order"],
-    );
+    lab.succeed(&["certs", "check", "node2"])
+        .says(0, &["member-node2.pem: ok", "apiserver.crt: ok"]);
 
     let writer = EtcdWriter::start(&lab);
     let done = renew(&lab, &["--only", "etcd", "--days", "700"]);
     done.says(
         0,
         &[
-            "9 certificates in 27 files on 3 hosts are new",
+            "renewed 9 certificates in 27 files on 3 hosts",
             "3 of 3 voters",
         ],
     );
@@ -160,7 +158,7 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     let list = lab.succeed(&["certs", "list"]);
     assert!(!list.stdout.contains("before-"), "{list}");
     let changed = lab.kopsrun(&["certs", "diff", "-l", "node2"]);
-    changed.says(2, &["member-node2.pem: end: 21", "9 of "]);
+    changed.says(2, &["member-node2.pem: expires: 21", "9 of "]);
     assert!(!changed.stdout.contains("key"), "{changed}");
     another_address_is_noticed(&lab);
     // Members that start anew find each other.
@@ -178,7 +176,7 @@ fn another_address_is_noticed(lab: &TestLab) {
     std::fs::write(lab.inventory(), &other).expect("written");
     lab.kopsrun(&["certs", "check", "node2"]).says(
         2,
-        &["member-node2.pem: it isn't made out to 10.99.0.99, but to "],
+        &["member-node2.pem: it is not issued for 10.99.0.99, only for "],
     );
     // Without its machine, the backup is judged.
     let set = lab.kopsrun(&["backup", "list"]).stdout;
@@ -186,7 +184,7 @@ fn another_address_is_noticed(lab: &TestLab) {
         .split_whitespace()
         .find(|word| word.starts_with("certs-"));
     lab.kopsrun(&["certs", "check", "node2", "--set", set.expect("a set")])
-        .says(2, &["isn't made out to 10.99.0.99"]);
+        .says(2, &["is not issued for 10.99.0.99"]);
     std::fs::write(lab.inventory(), &text).expect("written");
 }
 
@@ -221,7 +219,7 @@ fn an_unwell_cluster_is_refused(lab: &TestLab) {
     renew(lab, &[]).says(5, &["node3 can't be read", "--limit 'all:!node3'"]);
     // The dead one may have led: the others elect.
     lab.etcdctl("node1", &["put", "elected", "yes"]);
-    renew(lab, &["--limit", "all:!node3"]).says(0, &["unwell already", "2 of 3 voters"]);
+    renew(lab, &["--limit", "all:!node3"]).says(0, &["already unhealthy", "2 of 3 voters"]);
     lab.run(&["kill", "node2"]);
     renew(lab, &["--limit", "node1"]).says(5, &["etcd has no quorum"]);
 }
@@ -248,7 +246,7 @@ fn a_cluster_whose_certificates_have_ended_comes_back() {
     done.says(
         0,
         &[
-            "have ended",
+            "have expired",
             "9 certificates in 27 files",
             "3 of 3 voters are healthy",
         ],

@@ -40,28 +40,28 @@ fn every_fault_is_found_and_named() {
     let (ran, found) = findings(&lab);
     assert_eq!(ran.code, 2, "{ran}");
     for (about, what, state, words) in [
-        ("node2", "certificates", "bad", "near.crt has ended"),
-        ("cluster", "etcd", "bad", "the member etcd3 is unwell"),
-        ("node4", "ssh", "bad", "says nothing for"),
+        ("node2", "certificates", "bad", "near.crt has expired"),
+        ("cluster", "etcd", "bad", "etcd member etcd3 is unhealthy"),
+        ("node4", "ssh", "bad", "sends no SSH banner"),
         ("node5", "ssh", "bad", "refused the connection"),
         ("node6", "ssh", "bad", "HAS CHANGED"),
         ("node7", "ssh", "bad", "is not known"),
         ("node8", "root", "bad", "needs a password"),
-        ("node9", "clock", "bad", "s behind this machine's"),
+        ("node9", "clock", "bad", "s behind the controller's"),
         ("node10", "services", "bad", "kubelet.service"),
         (
             "node10",
             "disk",
             "bad",
-            "0 % of the inodes of /var/lib/kubelet",
+            "0 % of inodes free on /var/lib/kubelet",
         ),
         (
             "node11",
             "disk",
             "warning",
-            "of the disk of /var/lib/containerd",
+            "disk space free on /var/lib/containerd",
         ),
-        ("node11", "disk", "bad", "/var/lib/etcd can't be written"),
+        ("node11", "disk", "bad", "/var/lib/etcd is not writable"),
         (
             "cluster",
             "machines",
@@ -72,13 +72,13 @@ fn every_fault_is_found_and_named() {
             "cluster",
             "machines",
             "bad",
-            "node1 and node12 both call themselves",
+            "node1 and node12 have the same hostname",
         ),
         ("nobody", "ssh", "bad", "could not log in"),
-        ("deaf", "ssh", "bad", "doesn't speak SSH"),
+        ("deaf", "ssh", "bad", "is not an SSH server"),
         ("nowhere", "ssh", "bad", "10.99.0.250:22 is unreachable"),
         ("nameless", "ssh", "bad", "node.invalid:22 is unreachable"),
-        ("cluster", "backup", "bad", "there is none here"),
+        ("cluster", "backup", "bad", "no backup on this controller"),
         ("cluster", "kubernetes", "bad", ""),
     ] {
         let is_it = |one: &&Value| {

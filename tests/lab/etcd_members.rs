@@ -53,11 +53,11 @@ fn members_are_changed_where_the_quorum_bears_it() {
         0,
         &[
             "3 of 3 voters healthy, 2 needed, 1 more may fail",
-            "any 1 of the healthy members may crash",
+            "survives the failure of any 1 of the healthy members",
         ],
     );
     lab.succeed(&["etcd", "quorum", "--crashes", "2"])
-        .says(0, &["the quorum goes with: etcd1 + etcd2"]);
+        .says(0, &["the quorum is lost if these fail: etcd1 + etcd2"]);
     lab.succeed(&["etcd", "alarms"]).says(0, &["no alarm"]);
 
     let other = if leader(&lab) == "etcd2" {
@@ -68,7 +68,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
     lab.kopsrun(&["etcd", "move-leader", other])
         .says(5, &["not confirmed"]);
     lab.succeed(&["etcd", "move-leader", other, "--yes"])
-        .says(0, &["leads"]);
+        .says(0, &["is now the leader"]);
     assert_eq!(leader(&lab), other);
     lab.kopsrun(&["etcd", "remove", "etcd1", "--yes"])
         .says(5, &["is healthy, and 2 voters would be left"]);
@@ -88,9 +88,9 @@ fn members_are_changed_where_the_quorum_bears_it() {
     );
     lab.run(&["kill", "node3"]);
     lab.kopsrun(&["etcd", "add", "https://10.99.0.14:2380", "--yes"])
-        .says(5, &["etcd3 is unwell"]);
+        .says(5, &["etcd3 is unhealthy"]);
     lab.kopsrun(&["etcd", "defrag", "--yes"])
-        .says(5, &["etcd3 is unwell"]);
+        .says(5, &["etcd3 is unhealthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--check"])
         .says(0, &["would:", "2 voters, 2 healthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--yes"])
@@ -113,9 +113,9 @@ fn space_is_won_back(lab: &TestLab) {
     lab.kopsrun(&["etcd", "alarms", "--disarm", "--yes"])
         .says(2, &["would come back", "kopsrun etcd reclaim"]);
     lab.succeed(&["etcd", "compact", "--keep", "0", "--yes"])
-        .says(0, &["the history begins at revision"]);
+        .says(0, &["compacted the history before revision"]);
     lab.succeed(&["etcd", "defrag", "--free", "10", "--yes"])
-        .says(0, &["3 databases are rewritten"]);
+        .says(0, &["3 databases defragmented"]);
     lab.succeed(&["etcd", "defrag", "--free", "90", "--yes"])
         .says(0, &["nothing to do"]);
     lab.succeed(&["etcd", "alarms", "--disarm", "--yes"])
@@ -134,9 +134,9 @@ fn learners_come_and_go(lab: &TestLab) {
     lab.kopsrun(&["etcd", "add", "10.99.0.14", "--yes"])
         .says(5, &["is not a peer URL"]);
     lab.succeed(&["etcd", "add", url, "--yes"])
-        .says(0, &["is the learner"]);
+        .says(0, &["as learner"]);
     lab.kopsrun(&["etcd", "add", "https://10.99.0.15:2380", "--yes"])
-        .says(5, &["there is a learner already"]);
+        .says(5, &["already has a learner"]);
     let list = lab.succeed(&["etcd", "members", "--output", "json"]);
     let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
     let found = list
@@ -149,7 +149,7 @@ fn learners_come_and_go(lab: &TestLab) {
         .expect("an id")
         .to_owned();
     lab.kopsrun(&["etcd", "promote", &id, "--yes"])
-        .says(5, &["would count as dead"]);
+        .says(5, &["would add an unhealthy voter"]);
     lab.follow_hint(&lab.kopsrun(&["doctor"]), "etcd remove")
         .says(0, &["is removed"]);
     well(lab);

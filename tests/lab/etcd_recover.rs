@@ -28,7 +28,7 @@ fn members_of_a_stopped_cluster_are_started_together() {
     let lab = TestLab::with_etcd("coldstart", "35");
     lab.etcdctl("node1", &["put", "before", "kept"]);
     lab.succeed(&["etcd", "coldstart", "--yes"])
-        .says(0, &["already true", "3 of 3 voters serve"]);
+        .says(0, &["already done", "3 of 3 voters are healthy"]);
     for host in NODES {
         lab.run(&["sh", host, "systemctl", "disable", "-q", "--now", "etcd"]);
     }
@@ -38,14 +38,14 @@ fn members_of_a_stopped_cluster_are_started_together() {
         .says(5, &["not confirmed"]);
     // Data of a majority are no reason to lose any.
     lab.kopsrun(&["etcd", "recover", "--yes"])
-        .says(5, &["are a majority", "kopsrun etcd coldstart"]);
+        .says(5, &["enough members for quorum", "kopsrun etcd coldstart"]);
     lab.run(&["kill", "node3"]);
     let done = lab.succeed(&["etcd", "coldstart", "--yes"]);
     done.says(
         0,
         &[
-            "node3 can't be reached, and is left out",
-            "2 of 3 voters serve, 0 more",
+            "node3 is unreachable and is left out",
+            "2 of 3 voters are healthy, 0 more",
         ],
     );
     println!("two of three members started in {:?}", done.took);
@@ -81,7 +81,7 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
         wanted.push(key);
     }
     lab.kopsrun(&["etcd", "recover", "--yes"])
-        .says(5, &["has its quorum: 3 of 3"]);
+        .says(5, &["has quorum: 3 of 3"]);
     lab.run(&["kill", "node3"]);
     // The last that was acknowledged by a majority, never in any backup.
     lab.etcdctl("node1", &["put", "key5", "kept"]);
@@ -89,11 +89,15 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
     lose(&lab, "node2");
     lab.kopsrun(&["etcd", "recover", "--yes"]).says(
         5,
-        &["node3 can't be reached", "may still run", "--fenced node3"],
+        &[
+            "node3 is unreachable",
+            "may still be running",
+            "--fenced node3",
+        ],
     );
     let fenced = ["etcd", "recover", "--fenced", "node3"];
     lab.kopsrun(&[&fenced[..], &["--plan"]].concat())
-        .says(0, &["node1: its log goes to entry", "nothing was changed"]);
+        .says(0, &["node1: raft log ends at entry", "nothing was changed"]);
     assert_eq!(
         lab.sh("node1", "systemctl is-active etcd || true"),
         "active"
@@ -103,7 +107,7 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
     done.says(
         0,
         &[
-            "the data of node1 have 6 keys",
+            "the data on node1 has 6 keys",
             "VERIFIED",
             "2 members serve the same 6 keys",
         ],
@@ -164,7 +168,7 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
     done.says(
         0,
         &[
-            "the data of node2 have 20 keys",
+            "the data on node2 has 20 keys",
             "3 members serve the same 20 keys",
         ],
     );
@@ -173,5 +177,5 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
         assert_eq!(keys(&lab, host), wanted, "{host}");
     }
     lab.kopsrun(&["etcd", "recover", "--yes"])
-        .says(5, &["has its quorum: 3 of 3"]);
+        .says(5, &["has quorum: 3 of 3"]);
 }

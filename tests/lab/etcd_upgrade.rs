@@ -114,7 +114,13 @@ fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
         "--programs",
         programs.trim_end(),
     ])
-    .says(2, &["node3 isn't healthy", "it runs its old version again"]);
+    .says(
+        2,
+        &[
+            "node3 isn't healthy",
+            "the member runs its old version again",
+        ],
+    );
     lab.succeed(&["etcd", "upgrade", "--back", "--yes"]);
     all_run(&lab, "3.6");
     assert_eq!(lab.sh("node1", "cat /etc/etcd.env"), settings);

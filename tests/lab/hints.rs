@@ -105,7 +105,7 @@ fn a_voter_is_lost_in_the_middle_of_a_replacement() {
     lab.kopsrun(&["etcd", "coldstart"])
         .says(5, &["1 of 2 voters"]);
     lab.kopsrun(&["etcd", "recover", "--plan"])
-        .says(0, &["its data go to revision"]);
+        .says(0, &["the surviving data is at revision"]);
     walk_hints(&lab, &["etcd coldstart", "etcd recover"]);
 }
 

@@ -58,8 +58,8 @@ fn what_a_host_says_runs_nothing_here() {
         &[
             "the end",
             "lookup('pipe'",
-            "can't be the name of a group",
-            "outside of the playbook",
+            "isn't a valid group name",
+            "outside the playbook's directory",
             "isn't rendered: it came from a host",
         ],
     );
@@ -71,7 +71,7 @@ fn what_a_host_says_runs_nothing_here() {
         &include.replace("PATH", &outside.display().to_string()),
     );
     lab.kopsrun(&["play", "site.yml"])
-        .says(2, &["outside of the playbook"]);
+        .says(2, &["outside the playbook's directory"]);
     std::fs::remove_file(outside).expect("it is still there");
     // Who only looks is as safe.
     for words in [

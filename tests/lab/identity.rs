@@ -25,7 +25,7 @@ fn backups_follow_the_cluster_and_not_its_inventory() {
     assert_eq!(proven_set(&lab, "inventory.yml"), Value::Null);
     assert!(!lab.kopsrun(&["status"]).text().contains(&killed));
     lab.kopsrun(&["resume", &killed, "--yes"])
-        .says(5, &["was begun on another cluster"]);
+        .says(5, &["was started on another cluster"]);
 }
 
 /// Without a quorum there is no lock in etcd. Gives the id of a run that is killed.

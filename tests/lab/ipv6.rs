@@ -53,7 +53,7 @@ fn assert_nodes(lab: &TestLab, ends: &[&str]) {
     kubectl(&["wait", "pod/new", "--for=condition=Ready"]);
     kubectl(&["delete", "pod", "new", "--force"]);
     lab.kopsrun(&["recover"])
-        .says(0, &["3 of 3 voters", "4 of 4 nodes are ready"]);
+        .says(0, &["3 of 3 voters", "4 of 4 nodes are Ready"]);
 }
 
 #[test]
@@ -105,7 +105,7 @@ sed -i 's|"subnet": "[^"]*"|"subnet": "fd00:{n}::/64"|; s|0.0.0.0/0|::/0|' /etc/
         "--yes",
         "--without-backup",
     ])
-    .says(0, &["API server of node4: fd00::11 = node1"]);
+    .says(0, &["API endpoint of node4: fd00::11 = node1"]);
     lab.sh("node1", "rm -f /etc/kubernetes/admin.conf");
     write_inventory(&lab, &["node2", "node3", "node5"]);
     assert_eq!(

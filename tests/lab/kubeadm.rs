@@ -61,7 +61,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
     lab.run(&["kill", "node1"]);
     through(&["wait", "node/node1", "--for=condition=Ready=Unknown"]);
     lab.kopsrun(&["doctor"])
-        .says(2, &["where its kubelet asks: 10.99.0.11"]);
+        .says(2, &["the address that the kubelet uses: 10.99.0.11"]);
     let replace = [
         "replace-node",
         "node1",
@@ -113,7 +113,7 @@ fn a_control_plane_of_kubeadm_is_upgraded() {
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
         // While the other two wait for their turn.
-        .with_known_fault("its kubelet of v1.34.3 doesn't go with an API server of v1.33.4")
+        .with_known_fault("unsupported version skew: kubelet v1.34.3, API server v1.33.4")
         .assert_healthy("an upgrade");
 }
 
@@ -180,7 +180,7 @@ fn arrange(lab: &TestLab, planes: &[&str]) {
 fn a_first_worker_joins_and_gets_no_keys_of_the_control_plane(lab: &TestLab) {
     arrange(lab, &HOSTS[..1]);
     lab.kopsrun(&["add-node", "node4", "--yes"])
-        .says(0, &["joined by kubeadm", "node4: ready"]);
+        .says(0, &["joined by kubeadm", "node4: Ready"]);
     let keys = "find /etc/kubernetes -name '*.key' -o -name 'kube-*.yaml'";
     assert_eq!(lab.sh("node4", keys), "");
     // The control plane takes no pods, so this one can go nowhere else.
@@ -223,7 +223,7 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
         "--accept-new-host-key=node3",
     ];
     lab.kopsrun(&recover)
-        .says(0, &["the data of node2", "3 of 3 voters are healthy"]);
+        .says(0, &["the data on node2", "3 of 3 voters are healthy"]);
     ClusterCheck::of(lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a recovery");
@@ -242,7 +242,7 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     }
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];
     lab.kopsrun(&[&upgrade[..], &["--without-backup", "--limit", limit]].concat())
-        .says(0, &[&format!("v1.34.3 runs on {count}, fit for work")]);
+        .says(0, &[&format!("v1.34.3 runs on {count}, all healthy")]);
     let image = "grep -h image: /etc/kubernetes/manifests/kube-*.yaml";
     let images = lab.sh("node2", image);
     assert_eq!(images.matches(NEW).count(), 3, "{images}");

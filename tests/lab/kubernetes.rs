@@ -62,7 +62,7 @@ fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     ];
     lab.bare(&init)
         .says(0, &["found.yml: 4 hosts", "kopsrun doctor"]);
-    lab.bare(&init).says(5, &["is there already"]);
+    lab.bare(&init).says(5, &["already exists"]);
     lab.bare(&["status", "-i", "found.yml"])
         .says(0, &["4 of 4 nodes ready", "3 of 3 voters healthy"]);
     lab.sh("node4", "systemctl stop kubelet");
@@ -74,9 +74,9 @@ fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     lab.bare(&["doctor", "-i", "found.yml"]).says(
         2,
         &[
-            "its kubelet is silent",
-            "it takes no pods: cordoned by kubectl",
-            "there is none here",
+            "the kubelet has stopped reporting",
+            "unschedulable: cordoned by kubectl",
+            "no backup on this controller",
         ],
     );
 }
@@ -88,13 +88,13 @@ fn status_is_one_screen(cluster: &KubeCluster) {
     lab.kopsrun(&["status"]).says(
         0,
         &[
-            "node4  ready, cordoned by ",
+            "node4  Ready, cordoned by ",
             "control-plane,etcd",
             NEW,
             "6 of 6 nodes ready",
-            "3 of 3 voters healthy, 1 more can be lost",
-            "the first ends in",
-            "NONE HERE",
+            "3 of 3 voters healthy, failure tolerance 1",
+            "the first expires in",
+            "NONE on this controller",
         ],
     );
     let all = json(&lab.succeed(&["status", "--output", "json"]));
@@ -119,8 +119,8 @@ fn a_budget_that_allows_nothing_is_named(cluster: &KubeCluster) {
         .says(
             2,
             &[
-                "the budget web-budget of Deployment default/web forbids it",
-                "takes pods again",
+                "PodDisruptionBudget web-budget of Deployment default/web blocks the eviction",
+                "is uncordoned",
             ],
         );
     assert!(!cluster.cordoned(node));
@@ -166,7 +166,7 @@ fn a_drain_goes_on_without_the_api_server_that_it_began_with(cluster: &KubeClust
     lab.sh(&through, "systemctl stop kube-apiserver");
     let ran = lab.kopsrun(&drain);
     lab.sh(&through, "systemctl start kube-apiserver");
-    ran.says(0, &["node4 is empty"]);
+    ran.says(0, &["node4 is drained"]);
     assert_eq!(cluster.pods_on("node4"), 0);
     lab.succeed(&["node", "uncordon", "node4"]);
     cluster.all_available();
@@ -202,7 +202,7 @@ spec: {attacher: none, nodeName: node5, source: {persistentVolumeName: data-of-w
         lab.kill_at(&remove, ("step_started", step, 0));
     }
     lab.kopsrun(&remove)
-        .says(0, &["node5 is no node of the cluster any more"]);
+        .says(0, &["node5 is removed from the cluster"]);
     assert!(
         !cluster
             .kubectl(&["get", "nodes", "-o", "name"])
@@ -222,7 +222,7 @@ fn a_dead_worker_is_removed(cluster: &KubeCluster) {
     lab.run(&["kill", "node6"]);
     let remove = ["remove-node", "node6", "--yes"];
     // Its kubelet spoke a moment ago.
-    lab.kopsrun(&remove).says(5, &["can't be entered"]);
+    lab.kopsrun(&remove).says(5, &["unreachable over SSH"]);
     cluster.until("the node is silent", || {
         cluster
             .kubectl(&["get", "node", "node6", "--no-headers"])
@@ -231,7 +231,7 @@ fn a_dead_worker_is_removed(cluster: &KubeCluster) {
     lab.kopsrun(&remove).says(5, &["--fenced"]);
     let fenced = [&remove[..], &["--fenced"]].concat();
     lab.kopsrun(&fenced)
-        .says(0, &["node6 is no node of the cluster any more"]);
+        .says(0, &["node6 is removed from the cluster"]);
     cluster.all_available();
 }
 

@@ -117,12 +117,15 @@ fn pods_that_never_end(cluster: &KubeCluster) {
         2,
         &[
             "default/stubborn-",
-            "it was told to end and hasn't",
+            "stuck in Terminating",
             "journalctl -u kubelet",
-            "takes pods again",
+            "is uncordoned",
         ],
     );
-    assert!(!ran.text().contains("a smaller budget"), "{ran}");
+    assert!(
+        !ran.text().contains("relax the PodDisruptionBudget"),
+        "{ran}"
+    );
     assert!(!cluster.cordoned(&node));
     cluster.kubectl(&["delete", "deployment", "stubborn"]);
     let by_force = ["--force", "--grace-period=0"];
@@ -151,7 +154,7 @@ spec: {{attacher: none, nodeName: {node}, source: {{persistentVolumeName: data-o
         &[
             &format!("volumes are still attached to {node}: data-of-web"),
             "kubectl describe volumeattachment",
-            "takes pods again",
+            "is uncordoned",
         ],
     );
     assert!(!cluster.cordoned(node));
@@ -175,7 +178,7 @@ fn a_deletion_that_a_finalizer_holds(cluster: &KubeCluster) {
     let stuck = cluster
         .0
         .kopsrun(&["remove-node", "node6", "--yes", "--drain-timeout", "2"]);
-    stuck.says(3, &["can't be taken back", "example.com/keep"]);
+    stuck.says(3, &["can't be undone and is waiting", "example.com/keep"]);
     assert!(cluster.cordoned("node6"));
     finalizers("null");
     cluster.0.follow_hint(&stuck, "resume");
@@ -202,7 +205,7 @@ fn a_second_operator_and_an_api_server_that_dies_in_mid_drain(
     // The one that it speaks to; systemd starts it again.
     lab.sh(through, "systemctl kill --signal KILL kube-apiserver");
     cluster.must_be_there(2);
-    ended(first).says(0, &["is no node of the cluster any more"]);
+    ended(first).says(0, &["is removed from the cluster"]);
     cluster.all_available();
     node
 }
@@ -231,8 +234,8 @@ spec:
     lab.kopsrun(&add).says(
         2,
         &[
-            &format!("{node} isn't fit for work after 40 s: the pod kube-system/network-"),
-            "left again",
+            &format!("{node} isn't healthy after 40 s: the pod kube-system/network-"),
+            "was removed again",
             "kopsrun resume",
         ],
     );
@@ -253,7 +256,7 @@ fn ssh_that_is_lost_in_mid_join(cluster: &KubeCluster, node: &str) {
     lab.run(&["heal", node]);
     ran.says(3, &[node, "kopsrun resume"]);
     lab.kopsrun(&["resume", "last", "--yes"])
-        .says(0, &[&format!("{node}: ready, and takes pods")]);
+        .says(0, &[&format!("{node}: Ready and schedulable")]);
     cluster.all_available();
 }
 
@@ -266,7 +269,7 @@ fn a_host_that_restarts_in_mid_operation(cluster: &KubeCluster) -> &'static str 
     lab.run(&["kill", node]);
     lab.run(&["on", node]);
     cluster.must_be_there(2);
-    ended(removing).says(0, &["is no node of the cluster any more"]);
+    ended(removing).says(0, &["is removed from the cluster"]);
     let kubelet = lab.sh(node, "systemctl is-active kubelet; exit 0");
     assert_eq!(kubelet, "inactive");
     cluster.all_available();

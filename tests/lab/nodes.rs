@@ -162,7 +162,7 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
         "node7",
         "curl -s --cacert /etc/kubernetes/ssl/ca.crt https://10.99.0.17:10250/",
     );
-    lab.kopsrun(&add).says(0, &["node7: ready"]);
+    lab.kopsrun(&add).says(0, &["node7: Ready"]);
     let is_proven = |run: &PathBuf| {
         fs::read_to_string(run.join("events.jsonl"))
             .expect("a record")
@@ -418,7 +418,7 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
         0,
         &[
             "resolved a name and reached another node",
-            "local balancer → node1",
+            "local load balancer → node1",
         ],
     );
     is_whole(
@@ -540,7 +540,7 @@ fn the_only_holder_of_a_virtual_address_stays(lab: &TestLab) {
         "--yes",
         "--without-backup",
     ])
-    .says(2, &["no node takes the virtual address"]);
+    .says(2, &["no node took over the virtual IP"]);
     lab.sh("node1", "systemctl is-active keepalived");
     keepalived("node2", "10.99.0.11", 100);
 }
@@ -601,7 +601,7 @@ fn nodes_have_other_names_and_more_addresses() {
     lab.write("host_vars/m7.yml", &format!("{own}ip6: 'fd00::7'\n"));
     lab.sh("node7", "hostname node1");
     lab.kopsrun(&replace)
-        .says(5, &["can't be the name of a new one"]);
+        .says(5, &["is invalid or already in use"]);
     lab.sh("node7", "hostname node7");
     lab.kill_after_each_step(&replace, ANEW);
     assert_eq!(addresses("node7"), "10.99.0.17 fd00::7 node7");

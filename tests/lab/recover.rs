@@ -98,7 +98,7 @@ fn the_majority_decides_who_is_corrupt() {
         std::thread::sleep(Duration::from_secs(2));
     }
     lab.follow_hint(&lab.kopsrun(&["doctor"]), "recover")
-        .says(0, &["end the CORRUPT alarm, then replace-node node1"]);
+        .says(0, &["clear the CORRUPT alarm, then replace-node node1"]);
     has_keys(&lab, &["a"]);
     assert!(lab.etcdctl("node1", &["get", "a"]).contains("right"));
 }

@@ -65,15 +65,19 @@ fn rke_restores_at_the_old_revision(lab: &TestLab, host: &str, when: &str) {
 #[test]
 fn a_cluster_comes_back_on_new_machines() {
     let (lab, set) = cluster("restore35", "35");
-    restore(&lab, &set, &[]).says(5, &["has its quorum: 3 of 3"]);
+    restore(&lab, &set, &[]).says(5, &["has quorum: 3 of 3"]);
     lab.run(&["kill", "node2"]);
-    restore(&lab, &set, &[]).says(5, &["has its quorum: 2 of 3", "kopsrun replace-node"]);
+    restore(&lab, &set, &[]).says(5, &["has quorum: 2 of 3", "kopsrun replace-node"]);
     rke_clears_the_nodes_before_it_looks_at_the_snapshot(&lab, &set);
     lab.run(&["kill", "node3"]);
     another_clusters_set_is_refused(&lab, &set);
-    restore(&lab, &set, &[]).says(5, &["can't be reached", "may still run", "--fenced node2"]);
+    restore(&lab, &set, &[]).says(
+        5,
+        &["is unreachable", "may still be running", "--fenced node2"],
+    );
     restore(&lab, "cluster-nope", &[]).says(5, &["there is no backup set cluster-nope"]);
-    restore(&lab, &set, &["--fenced", "node1"]).says(5, &["node1 is named as fenced", "isn't off"]);
+    restore(&lab, &set, &["--fenced", "node1"])
+        .says(5, &["node1 is given as --fenced", "is not powered off"]);
 
     for host in ["node2", "node3"] {
         lab.run(&["replace", host]);
@@ -89,7 +93,7 @@ fn a_cluster_comes_back_on_new_machines() {
         0,
         &[
             "LOST: 1 changes",
-            "which etcd1 has now",
+            "found on etcd1",
             "marked as compacted",
             "nothing was changed",
         ],
@@ -115,7 +119,7 @@ fn a_cluster_comes_back_on_new_machines() {
         lab.sh("node1", "ls /var/lib/etcd")
             .contains("member.before-")
     );
-    restore(&lab, &set, &[]).says(5, &["has its quorum: 3 of 3"]);
+    restore(&lab, &set, &[]).says(5, &["has quorum: 3 of 3"]);
     lab.kopsrun(&["restore", "commit"])
         .says(5, &["not confirmed", "node1: /var/lib/etcd/member.before-"]);
     lab.succeed(&["restore", "commit", "--yes"])
@@ -139,7 +143,7 @@ fn rke_clears_the_nodes_before_it_looks_at_the_snapshot(lab: &TestLab, set: &str
     restore(lab, set, &[]).says(5, &["can't be restored", "changed or damaged"]);
     fs::write(&path, whole).expect("written");
     // The damage has cost the set its proof.
-    restore(lab, set, &["--plan"]).says(5, &["has its quorum"]);
+    restore(lab, set, &["--plan"]).says(5, &["has quorum"]);
     lab.succeed(&["backup", "drill", set])
         .says(0, &["VERIFIED"]);
 }
@@ -150,7 +154,7 @@ fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
     let mut told: Value = serde_json::from_str(&whole).expect("JSON");
     told["cluster"]["authorities"]["/etc/ssl/etcd/ssl/ca.pem"] = "0000".into();
     fs::write(&path, told.to_string()).expect("written");
-    restore(lab, set, &[]).says(5, &["is of another cluster", "--other-cluster"]);
+    restore(lab, set, &[]).says(5, &["is from another cluster", "--other-cluster"]);
     fs::write(&path, whole).expect("written");
 }
 
@@ -179,7 +183,7 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
         0,
         &[
             "2 members serve the same 5 keys",
-            "by writing",
+            "by dummy writes",
             "node3 is left out",
         ],
     );

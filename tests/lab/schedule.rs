@@ -27,10 +27,11 @@ fn kubekey_never_runs_its_scheduled_backup() {
 
     let add = "kopsrun schedule add etcd-backup -i /root/inventory.yml --drill --keep-last 2 --metrics /var/lib/metrics/kopsrun.prom \
         --ping file:///etc/hostname";
-    host(&format!("{add} --every 7h")).says(4, &["'7h' is no rhythm"]);
+    host(&format!("{add} --every 7h")).says(4, &["'7h' is not a valid interval"]);
     host(&format!("{} --every 6h", add.replace("etcd-backup", "a/b")))
-        .says(4, &["is no name for a job"]);
-    host(&format!("{add} --cron '0 3 1 * 1'")).says(4, &["cron runs on either"]);
+        .says(4, &["is not a valid job name"]);
+    host(&format!("{add} --cron '0 3 1 * 1'"))
+        .says(4, &["sets both a day of the month and a weekday"]);
     host(&format!("{add} --every 6h --print cron")).says(
         0,
         &["0 */6 * * * '/usr/local/bin/kopsrun' schedule run etcd-backup --spread"],
@@ -103,7 +104,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host("exec 9>>/root/.local/state/kopsrun/schedules/etcd-backup.lock; flock 9; kopsrun schedule run etcd-backup")
         .says(6, &["etcd-backup is still running"]);
 
-    host("kopsrun schedule remove etcd-backup").says(0, &["its sets stay"]);
+    host("kopsrun schedule remove etcd-backup").says(0, &["its backup sets are kept"]);
     host("ls /etc/systemd/system/kopsrun-etcd-backup.timer").says(2, &[]);
     host("kopsrun schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);

@@ -106,7 +106,7 @@ fn facts_are_shared(fleet: &ShardLab) {
     facts(&["--gather", "node1,node2"], None).says(0, &[]);
     let theirs = facts(&["--show", "node2"], Some(other.path()));
     theirs.says(0, &["\"ansible_hostname\": \"node2\""]);
-    facts(&["--clear", "node2"], Some(other.path())).says(0, &["forgotten"]);
+    facts(&["--clear", "node2"], Some(other.path())).says(0, &["node2: cleared"]);
     facts(&["--show", "node2"], None).says(4, &["no fresh facts of node2"]);
     facts(&["--show", "node1"], None).says(0, &["node1"]);
 }
@@ -190,7 +190,7 @@ fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
         told[0]
     );
     for ran in told {
-        ran.says(1, &["shard", "same command for all shards again"]);
+        ran.says(1, &["shard", "same command again for all shards"]);
     }
     assert!(
         !lab.sh("node1", "ls").contains("done"),

@@ -68,7 +68,7 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     let lab = TestLab::with_etcd(&format!("snapshot{version}"), version);
     fill(&lab);
     let taken = lab.succeed(&["etcd", "snapshot"]);
-    taken.says(0, &[&format!("{LIVE} keys at revision"), "sound"]);
+    taken.says(0, &[&format!("{LIVE} keys at revision"), "intact"]);
     let sets = snapshots(&lab);
     let (told, file) = of(&sets[0]);
     etcdutl_agrees(&lab, &file, told);
@@ -84,7 +84,7 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
     let leader = status["view"]["leader"].as_u64().expect("a leader");
     assert_ne!(told.member_id, format!("{leader:x}"));
-    lab.succeed(&["backup", "verify"]).says(0, &["sound"]);
+    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
     lab.succeed(&["backup", "list"])
         .says(0, &[&sets[0].manifest.set]);
 
@@ -126,7 +126,7 @@ fn kubeone_leaves_half_a_snapshot_under_its_name(lab: &TestLab) {
         child.kill().expect("SIGKILL");
         child.wait().expect("it ends");
         assert!(snapshots(lab).len() <= before + 1);
-        lab.succeed(&["backup", "verify"]).says(0, &["sound"]);
+        lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
     }
 }
 
@@ -143,15 +143,15 @@ fn damage_is_found(lab: &TestLab, file: &Path) {
     flipped[whole.len() / 2] ^= 1;
     spoiled(&flipped, &["checksum at its end"]);
     spoiled(&whole[..whole.len() - 512], &["checksum at its end"]);
-    spoiled(&whole[..whole.len() - 32], &["not that of a snapshot"]);
-    spoiled(b"", &["not that of a snapshot"]);
+    spoiled(&whole[..whole.len() - 32], &["not valid for a snapshot"]);
+    spoiled(b"", &["not valid for a snapshot"]);
 
     // With a seal of its own, the structure has to speak.
     let cut = &whole[..whole.len() - 32 - 4096];
-    spoiled(&sealed(cut.to_vec()), &["something is missing"]);
+    spoiled(&sealed(cut.to_vec()), &["data is missing"]);
     any_byte_is_harmless(&whole[..whole.len() - 32]);
     fs::write(file, &whole).expect("written");
-    lab.succeed(&["backup", "verify"]).says(0, &["sound"]);
+    lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
 }
 
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
@@ -185,7 +185,7 @@ fn any_byte_is_harmless(store: &[u8]) {
         bytes[page * 4096] ^= 0x40;
         fs::write(&path, sealed(bytes)).expect("written");
         if let Err(why) = check(&path) {
-            assert!(why.to_string().contains("says that it is page"), "{why}");
+            assert!(why.to_string().contains("has the wrong id"), "{why}");
             noticed += 1;
         }
     }
@@ -237,6 +237,6 @@ fn writes_go_on_meanwhile(lab: &TestLab) {
         }
         lab.succeed(&["backup", "create"]);
         lab.succeed(&["backup", "drill"])
-            .says(0, &["VERIFIED", "the member's hash"]);
+            .says(0, &["VERIFIED", "hash matches"]);
     });
 }

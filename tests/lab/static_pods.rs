@@ -34,18 +34,13 @@ fn it_is_looked_at_backed_up_and_renewed(lab: &TestLab) -> String {
     lab.succeed(&["etcd", "move-leader", "node2", "--yes"])
         .says(0, &["node2"]);
     lab.succeed(&["etcd", "defrag", "--yes"]);
-    lab.succeed(&["certs", "check", "node2"]).says(
-        0,
-        &[
-            "pki/etcd/server.crt: in order",
-            "pki/etcd/peer.crt: in order",
-        ],
-    );
+    lab.succeed(&["certs", "check", "node2"])
+        .says(0, &["pki/etcd/server.crt: ok", "pki/etcd/peer.crt: ok"]);
     lab.succeed(&["certs", "renew", "--only", "etcd", "--yes"])
         .says(
             0,
             &[
-                "certificates in 9 files on 3 hosts are new",
+                "certificates in 9 files on 3 hosts, the first expires",
                 "3 of 3 voters",
             ],
         );
@@ -115,11 +110,13 @@ fn a_dead_member_is_replaced(lab: &TestLab) {
     let script = "pkill -KILL -x etcd; rm -rf /var/lib/etcd/member; \
          until [ -e /var/lib/etcd/member/wal/*.wal ]; do sleep 0.2; done";
     lab.run(&["sh", "node1", "bash", "-c", script]);
-    lab.kopsrun(&["etcd", "status"])
-        .says(2, &["answers an etcd of another cluster", "2 of 3 voters"]);
+    lab.kopsrun(&["etcd", "status"]).says(
+        2,
+        &["its address belongs to another cluster", "2 of 3 voters"],
+    );
     let words = ["replace-node", "node1", "--yes"];
     lab.kopsrun(&words)
-        .says(5, &["isn't of this member", "--discard-data"]);
+        .says(5, &["belongs to another member", "--discard-data"]);
     let words = [&words[..], &["--discard-data"]].concat();
     killed(lab, &words, ("step_started", "start", 51));
     is_whole(lab, &["one", "two"], "replaced again");

@@ -56,7 +56,7 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
         "--after-node",
         hook,
     ]))
-    .says(0, &["v1.34.3 runs on 3 nodes, fit for work"]);
+    .says(0, &["v1.34.3 runs on 3 nodes, all healthy"]);
     for node in ["node5", "node6"] {
         assert_eq!(lab.sh(node, "cat /root/after"), "upgrade-node5+node6");
     }
@@ -76,7 +76,7 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
     assert_eq!(cluster.kubelets(), [NEW; 6].join(" "));
     cluster.nobody_is_held();
     lab.kopsrun(&upgrade(&["--without-backup"]))
-        .says(0, &["all nodes that are meant run it"]);
+        .says(0, &["all selected nodes already run this version"]);
     ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("an upgrade");
 }
 
@@ -85,17 +85,19 @@ fn what_would_break_is_refused(cluster: &KubeCluster) {
     lab.kopsrun(&upgrade(&["--limit", "node4"])).says(
         5,
         &[
-            "the API server of node1 runs v1.33.4",
+            "the API server on node1 runs v1.33.4",
             "version-skew-policy",
         ],
     );
     lab.kopsrun(&["upgrade", "--to", "v1.35.0", "--yes"])
         .says(5, &["one minor version at a time", "--via v1.34.N"]);
-    lab.kopsrun(&upgrade(&[]))
-        .says(5, &["no backup of this cluster", "--without-backup"]);
+    lab.kopsrun(&upgrade(&[])).says(
+        5,
+        &["no verified backup of this cluster", "--without-backup"],
+    );
     lab.succeed(&["backup", "create"]);
     lab.kopsrun(&upgrade(&[]))
-        .says(5, &["no backup of this cluster"]);
+        .says(5, &["no verified backup of this cluster"]);
     lab.succeed(&["backup", "drill"]);
     // kured restarts a machine.
     cluster.apply(r#"
@@ -112,14 +114,14 @@ spec:
     spec: {nodeSelector: {none: here}, containers: [{name: kured, image: lab/idle:1}]}
 "#);
     lab.kopsrun(&upgrade(&[]))
-        .says(5, &["kured restarts node6", "--despite-others"]);
+        .says(5, &["kured is rebooting node6", "--despite-others"]);
     cluster.kubectl(&["delete", "daemonset", "kured", "-n", "kube-system"]);
 }
 
 /// Says who comes first.
 fn the_leader_of_etcd_comes_last(cluster: &KubeCluster) -> String {
     let ran = cluster.0.kopsrun(&upgrade(&["--plan"]));
-    ran.says(0, &["is fresh and proven", "nothing was changed"]);
+    ran.says(0, &["is recent and verified", "nothing was changed"]);
     assert_eq!(cluster.kubelets(), [OLD; 6].join(" "));
     let steps = ran
         .stdout
@@ -162,8 +164,8 @@ fn a_blocked_budget_leaves_the_node_in_service(cluster: &KubeCluster) {
     ran.says(
         2,
         &[
-            "the budget web-budget of Deployment default/web forbids it",
-            "takes pods again",
+            "PodDisruptionBudget web-budget of Deployment default/web blocks the eviction",
+            "is uncordoned",
         ],
     );
     cluster.must_be_there(2);
@@ -189,7 +191,7 @@ fn a_node_that_never_gets_ready_goes_back(cluster: &KubeCluster) {
     lab.kopsrun(&upgrade(&broken)).says(
         3,
         &[
-            "node4 isn't fit for work after 4 s",
+            "node4 isn't healthy after 4 s",
             "kopsrun upgrade --back --to v1.33.4 --limit node4",
         ],
     );

@@ -170,8 +170,8 @@ fn facts_are_gathered_shown_used_and_cleared() {
         .expect("aged");
     facts(&[]).says(0, &["1 d 0 h", "too old"]);
     limited(&[]).says(2, &["ansible_hostname"]);
-    facts(&["--clear", &two]).says(0, &[&format!("{two}: forgotten")]);
-    facts(&["--clear", &two]).says(0, &["nothing was known"]);
+    facts(&["--clear", &two]).says(0, &[&format!("{two}: cleared")]);
+    facts(&["--clear", &two]).says(0, &["no cached facts"]);
     facts(&["--clear", "nobody"]).says(4, &["`nobody` is neither"]);
     // A file that was torn (by something else: ours are renamed into place) is told, and gathered anew.
     std::fs::write(dir.join(&one), "{\"torn").expect("written");
@@ -283,8 +283,7 @@ fn a_killed_play_is_gone_on_with_and_a_running_one_is_not() {
     lab.write("site.yml", SLOW);
     let mut child = started(&lab);
     lab.bare(&["runs"]).says(0, &["running"]);
-    lab.bare(&["resume", "last"])
-        .says(6, &["is still going on"]);
+    lab.bare(&["resume", "last"]).says(6, &["is still running"]);
     child.kill().expect("killed");
     child.wait().expect("ended");
     ended(&lab);
@@ -292,17 +291,17 @@ fn a_killed_play_is_gone_on_with_and_a_running_one_is_not() {
     lab.sh(&host, "touch /srv/go");
     // From anywhere: the record knows where it was typed.
     lab.bare(&["resume", "last"])
-        .says(0, &["again, in", "play site.yml", "failed=0"]);
+        .says(0, &["running again in", "play site.yml", "failed=0"]);
     assert_eq!(lab.sh(&host, "cat /srv/after"), "done");
     lab.bare(&["resume", "last"])
-        .says(5, &["nothing to go on with"]);
+        .says(5, &["nothing to resume"]);
     lab.bare(&["resume", "nosuch"]).says(4, &["nosuch"]);
     lab.kopsrun(&["play", "missing.yml", "-e", "password=secret"])
         .says(1, &["missing.yml"]);
     lab.kopsrun(&["exec", "all", "-a", "false", "-e", "db_password=secret"])
         .says(2, &[]);
     let secret = lab.bare(&["resume", "last"]);
-    secret.says(5, &["held secrets", "***"]);
+    secret.says(5, &["contained secrets", "***"]);
     assert!(!secret.text().contains("=secret"), "{secret}");
 }
 
@@ -321,7 +320,7 @@ fn what_an_inventory_means_is_shown() {
     );
     let vars: Value = serde_json::from_str(&show(&["--host", &host]).stdout).expect("JSON");
     assert_eq!(vars["ansible_user"], "root", "{vars}");
-    show(&["--host", "nobody"]).says(4, &["`nobody` is neither", "the inventory knows"]);
+    show(&["--host", "nobody"]).says(4, &["`nobody` is neither", "the inventory has"]);
     show(&["--graph", "nogroup"]).says(4, &["nogroup"]);
     show(&["--hosts-of", &format!("all:!{host}")]).says(0, &[lab.host(1)]);
 }

@@ -20,13 +20,13 @@ const fn setting(
 /// Reasons, and the settings that each is for.
 #[rustfmt::skip]
 pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
-    ("A salt that is known weakens a vault; each has its own.", &[
+    ("A fixed salt weakens encryption. Every vault gets a random salt.", &[
         setting("VAULT_ENCRYPT_SALT", &[("defaults", "vault_encrypt_salt")], &["ANSIBLE_VAULT_ENCRYPT_SALT"]),
     ]),
-    ("Ask for another form with --output.", &[
+    ("Use --output to choose another output format.", &[
         setting("VERBOSE_TO_STDERR", &[("defaults", "verbose_to_stderr")], &["ANSIBLE_VERBOSE_TO_STDERR"]),
     ]),
-    ("Differences are shown with three lines around them.", &[
+    ("Diffs always show three lines of context.", &[
         setting("DIFF_CONTEXT", &[("diff", "context")], &["ANSIBLE_DIFF_CONTEXT"]),
         setting("MAX_FILE_SIZE_FOR_DIFF", &[("defaults", "max_diff_size")], &["ANSIBLE_MAX_DIFF_SIZE"]),
     ]),
@@ -37,27 +37,27 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("LOG_VERBOSITY", &[("defaults", "log_verbosity")], &["ANSIBLE_LOG_VERBOSITY"]),
         setting("TARGET_LOG_INFO", &[("defaults", "target_log_info")], &["ANSIBLE_TARGET_LOG_INFO"]),
     ]),
-    ("Facts come from the agent.", &[
+    ("Facts are gathered by the kopsrun agent.", &[
         setting("FACTS_MODULES", &[("defaults", "facts_modules")], &["ANSIBLE_FACTS_MODULES"]),
     ]),
-    ("Files of variables end in .yml, .yaml or .json, or in nothing.", &[
+    ("Variable files end in .yml, .yaml or .json, or have no extension.", &[
         setting("YAML_FILENAME_EXTENSIONS", &[("defaults", "yaml_valid_extensions")], &["ANSIBLE_YAML_FILENAME_EXT"]),
     ]),
-    ("Names of groups stay as they were written, which is Ansible's default.", &[
+    ("Group names are never changed, which is Ansible's default.", &[
         setting("TRANSFORM_INVALID_GROUP_CHARS", &[("defaults", "force_valid_group_names")], &["ANSIBLE_TRANSFORM_INVALID_GROUP_CHARS"]),
     ]),
     ("Hosts need no Python.", &[
         setting("INTERPRETER_PYTHON", &[("defaults", "interpreter_python")], &["ANSIBLE_PYTHON_INTERPRETER"]),
         setting("PYTHON_MODULE_RLIMIT_NOFILE", &[("defaults", "python_module_rlimit_nofile")], &["ANSIBLE_PYTHON_MODULE_RLIMIT_NOFILE"]),
     ]),
-    ("Hosts run Linux.", &[
+    ("Only Linux hosts are supported.", &[
         setting("WIN_ASYNC_STARTUP_TIMEOUT", &[("defaults", "win_async_startup_timeout")], &["ANSIBLE_WIN_ASYNC_STARTUP_TIMEOUT"]),
     ]),
-    ("Hosts write nothing into syslog.", &[
+    ("Modules do not write to syslog.", &[
         setting("DEFAULT_NO_TARGET_SYSLOG", &[("defaults", "no_target_syslog")], &["ANSIBLE_NO_TARGET_SYSLOG"]),
         setting("DEFAULT_SYSLOG_FACILITY", &[("defaults", "syslog_facility")], &["ANSIBLE_SYSLOG_FACILITY"]),
     ]),
-    ("It is for network devices, which aren't hosts here.", &[
+    ("Network devices are not supported.", &[
         setting("ANSIBLE_CONNECTION_PATH", &[("persistent_connection", "ansible_connection_path")], &["ANSIBLE_CONNECTION_PATH"]),
         setting("NETCONF_SSH_CONFIG", &[("netconf_connection", "ssh_config")], &["ANSIBLE_NETCONF_SSH_CONFIG"]),
         setting("NETWORK_GROUP_MODULES", &[("defaults", "network_group_modules")], &["ANSIBLE_NETWORK_GROUP_MODULES"]),
@@ -67,11 +67,11 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("PERSISTENT_CONTROL_PATH_DIR", &[("persistent_connection", "control_path_dir")], &["ANSIBLE_PERSISTENT_CONTROL_PATH_DIR"]),
         setting("USE_PERSISTENT_CONNECTIONS", &[("defaults", "use_persistent_connections")], &["ANSIBLE_USE_PERSISTENT_CONNECTIONS"]),
     ]),
-    ("It is for tests of Ansible itself.", &[
+    ("This setting is only for Ansible's own tests.", &[
         setting("COVERAGE_REMOTE_OUTPUT", &[], &["_ANSIBLE_COVERAGE_REMOTE_OUTPUT"]),
         setting("COVERAGE_REMOTE_PATHS", &[], &["_ANSIBLE_COVERAGE_REMOTE_PATH_FILTER"]),
     ]),
-    ("Mistakes are told the way Ansible tells them by default.", &[
+    ("Errors are always reported as with Ansible's defaults.", &[
         setting("ALLOW_BROKEN_CONDITIONALS", &[("defaults", "allow_broken_conditionals")], &["ANSIBLE_ALLOW_BROKEN_CONDITIONALS"]),
         setting("DEFAULT_UNDEFINED_VAR_BEHAVIOR", &[("defaults", "error_on_undefined_vars")], &["ANSIBLE_ERROR_ON_UNDEFINED_VARS"]),
         setting("DUPLICATE_YAML_DICT_KEY", &[("defaults", "duplicate_dict_key")], &["ANSIBLE_DUPLICATE_YAML_DICT_KEY"]),
@@ -84,18 +84,18 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("DEFAULT_KEEP_REMOTE_FILES", &[("defaults", "keep_remote_files")], &["ANSIBLE_KEEP_REMOTE_FILES"]),
         setting("DEFAULT_MODULE_COMPRESSION", &[("defaults", "module_compression")], &[]),
     ]),
-    ("Name the module with -m and its arguments with -a.", &[
+    ("Use -m for the module and -a for its arguments.", &[
         setting("DEFAULT_MODULE_ARGS", &[("defaults", "module_args")], &["ANSIBLE_MODULE_ARGS"]),
         setting("DEFAULT_MODULE_NAME", &[("defaults", "module_name")], &[]),
     ]),
-    ("Only plugins that ask a service keep a cache of their inventory.", &[
+    ("Only inventory plugins that query a service use a cache.", &[
         setting("INVENTORY_CACHE_ENABLED", &[("inventory", "cache")], &["ANSIBLE_INVENTORY_CACHE"]),
         setting("INVENTORY_CACHE_PLUGIN", &[("inventory", "cache_plugin")], &["ANSIBLE_INVENTORY_CACHE_PLUGIN"]),
         setting("INVENTORY_CACHE_PLUGIN_CONNECTION", &[("inventory", "cache_connection")], &["ANSIBLE_INVENTORY_CACHE_CONNECTION"]),
         setting("INVENTORY_CACHE_PLUGIN_PREFIX", &[("inventory", "cache_prefix")], &["ANSIBLE_INVENTORY_CACHE_PLUGIN_PREFIX"]),
         setting("INVENTORY_CACHE_TIMEOUT", &[("inventory", "cache_timeout")], &["ANSIBLE_INVENTORY_CACHE_TIMEOUT"]),
     ]),
-    ("Python plugins of Ansible don't run here.", &[
+    ("kopsrun does not run Ansible's Python plugins.", &[
         setting("BECOME_PLUGIN_PATH", &[("defaults", "become_plugins")], &["ANSIBLE_BECOME_PLUGINS"]),
         setting("DEFAULT_ACTION_PLUGIN_PATH", &[("defaults", "action_plugins")], &["ANSIBLE_ACTION_PLUGINS"]),
         setting("DEFAULT_CACHE_PLUGIN_PATH", &[("defaults", "cache_plugins")], &["ANSIBLE_CACHE_PLUGINS"]),
@@ -121,22 +121,22 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("VALIDATE_ACTION_GROUP_METADATA", &[("defaults", "validate_action_group_metadata")], &["ANSIBLE_VALIDATE_ACTION_GROUP_METADATA"]),
         setting("VARIABLE_PLUGINS_ENABLED", &[("defaults", "vars_plugins_enabled")], &["ANSIBLE_VARS_ENABLED"]),
     ]),
-    ("Say --export.", &[
+    ("Use --export.", &[
         setting("INVENTORY_EXPORT", &[("inventory", "export")], &["ANSIBLE_INVENTORY_EXPORT"]),
     ]),
-    ("Say --playbook-dir, or name the playbook.", &[
+    ("Use --playbook-dir, or specify the playbook.", &[
         setting("PLAYBOOK_DIR", &[("defaults", "playbook_dir")], &["ANSIBLE_PLAYBOOK_DIR"]),
     ]),
-    ("Say `public: false` where a role is included.", &[
+    ("Set `public: false` where the role is included.", &[
         setting("DEFAULT_PRIVATE_ROLE_VARS", &[("defaults", "private_role_vars")], &["ANSIBLE_PRIVATE_ROLE_VARS"]),
     ]),
-    ("Tasks that don't say it are polled every 15 seconds.", &[
+    ("Async tasks without `poll` are polled every 15 seconds.", &[
         setting("DEFAULT_POLL_INTERVAL", &[("defaults", "poll_interval")], &["ANSIBLE_POLL_INTERVAL"]),
     ]),
-    ("Temporary files are where the system has them (TMPDIR).", &[
+    ("Temporary files use the system's directory (TMPDIR).", &[
         setting("DEFAULT_LOCAL_TMP", &[("defaults", "local_tmp")], &["ANSIBLE_LOCAL_TEMP"]),
     ]),
-    ("The agent asks the kernel which file systems have labels.", &[
+    ("The agent asks the kernel which file systems support SELinux labels.", &[
         setting("DEFAULT_LIBVIRT_LXC_NOSECLABEL", &[("selinux", "libvirt_lxc_noseclabel")], &["ANSIBLE_LIBVIRT_LXC_NOSECLABEL"]),
         setting("DEFAULT_SELINUX_SPECIAL_FS", &[("selinux", "special_context_filesystems")], &["ANSIBLE_SELINUX_SPECIAL_FS"]),
     ]),
@@ -163,31 +163,31 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("COLOR_VERBOSE", &[("colors", "verbose")], &["ANSIBLE_COLOR_VERBOSE"]),
         setting("COLOR_WARN", &[("colors", "warn")], &["ANSIBLE_COLOR_WARN"]),
     ]),
-    ("There is no debugger; `kopsrun runs show` tells what a failed task was given.", &[
+    ("There is no debugger. Use `kopsrun runs show` to inspect a failed task.", &[
         setting("ENABLE_TASK_DEBUGGER", &[("defaults", "enable_task_debugger")], &["ANSIBLE_ENABLE_TASK_DEBUGGER"]),
         setting("TASK_DEBUGGER_IGNORE_ERRORS", &[("defaults", "task_debugger_ignore_errors")], &["ANSIBLE_TASK_DEBUGGER_IGNORE_ERRORS"]),
     ]),
-    ("There is no paramiko here; its connections use SSH as the others do.", &[
+    ("paramiko is not used. Its connections use kopsrun's own SSH client.", &[
         setting("PARAMIKO_HOST_KEY_AUTO_ADD", &[("paramiko_connection", "host_key_auto_add")], &["ANSIBLE_PARAMIKO_HOST_KEY_AUTO_ADD"]),
         setting("PARAMIKO_LOOK_FOR_KEYS", &[("paramiko_connection", "look_for_keys")], &["ANSIBLE_PARAMIKO_LOOK_FOR_KEYS"]),
     ]),
-    ("Values are typed the way Ansible types them by default; jinja2_native changes that.", &[
+    ("Values get the same types as with Ansible's defaults. Use jinja2_native to change that.", &[
         setting("DEFAULT_NULL_REPRESENTATION", &[("defaults", "null_representation")], &["ANSIBLE_NULL_REPRESENTATION"]),
         setting("STRING_TYPE_FILTERS", &[("jinja2", "dont_type_filters")], &["ANSIBLE_STRING_TYPE_FILTERS"]),
     ]),
-    ("Variables have the order that Ansible has by default.", &[
+    ("Variable precedence is always Ansible's default.", &[
         setting("PLAYBOOK_VARS_ROOT", &[("defaults", "playbook_vars_root")], &["ANSIBLE_PLAYBOOK_VARS_ROOT"]),
         setting("VARIABLE_PRECEDENCE", &[("defaults", "precedence")], &["ANSIBLE_PRECEDENCE"]),
     ]),
-    ("What kind of inventory a file is, its name and content tell.", &[
+    ("The inventory format is detected from the file's name and content.", &[
         setting("INVENTORY_ENABLED", &[("inventory", "enable_plugins")], &["ANSIBLE_INVENTORY_ENABLED"]),
     ]),
     ("`kopsrun doc` is offline.", &[
         setting("DOCSITE_ROOT_URL", &[("defaults", "docsite_root_url")], &[]),
     ]),
-    ("`kopsrun resume` goes on with what is left.", &[
+    ("Use `kopsrun resume` to continue an interrupted run.", &[
     ]),
-    ("kopsrun downloads no roles and collections: ansible-galaxy does.", &[
+    ("kopsrun does not download roles or collections. Use ansible-galaxy.", &[
         setting("GALAXY_CACHE_DIR", &[("galaxy", "cache_dir")], &["ANSIBLE_GALAXY_CACHE_DIR"]),
         setting("GALAXY_COLLECTION_IMPORT_POLL_FACTOR", &[], &["ANSIBLE_GALAXY_COLLECTION_IMPORT_POLL_FACTOR"]),
         setting("GALAXY_COLLECTION_IMPORT_POLL_INTERVAL", &[], &["ANSIBLE_GALAXY_COLLECTION_IMPORT_POLL_INTERVAL"]),
@@ -211,7 +211,7 @@ pub(crate) const MEANINGLESS: &[(&str, &[UnsupportedSetting])] = &[
         setting("BECOME_ALLOW_SAME_USER", &[("privilege_escalation", "become_allow_same_user")], &["ANSIBLE_BECOME_ALLOW_SAME_USER"]),
         setting("DEFAULT_SU", &[("defaults", "su")], &["ANSIBLE_SU"]),
     ]),
-    ("kopsrun gives warnings of its own, each once.", &[
+    ("kopsrun has its own warnings and shows each of them once.", &[
         setting("ACTION_WARNINGS", &[("defaults", "action_warnings")], &["ANSIBLE_ACTION_WARNINGS"]),
         setting("COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH", &[("defaults", "collections_on_ansible_version_mismatch")], &["ANSIBLE_COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH"]),
         setting("DEPRECATION_WARNINGS", &[("defaults", "deprecation_warnings")], &["ANSIBLE_DEPRECATION_WARNINGS"]),

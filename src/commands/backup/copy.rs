@@ -15,10 +15,11 @@ Examples:
   kopsrun backup copy cluster-20261121-093000 -i inventory.yml
   kopsrun backup copy cluster-20261121-093000 --store /mnt/nas/backups --store s3://backups/prod?region=eu-central-1
 
-backup create does this by itself. A copy counts when every file was read back from the store and compared; one that is
-there already is compared, and sent again where it is damaged.";
+`kopsrun backup create` copies new backup sets automatically. Every copied file
+is read back from the store and compared. An existing copy is compared too, and
+replaced if it is damaged.";
 
-/// Copy backup sets into the stores
+/// Copy backup sets to the stores
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CopyBackupArgs {
@@ -31,8 +32,8 @@ pub(super) struct CopyBackupArgs {
 pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
     if places.stores.is_empty() {
-        return Err(CliFailure::new(ExitKind::Input, "no store is named")
-            .hint("--store names one, or the variable kopsrun_stores of the inventory"));
+        return Err(CliFailure::new(ExitKind::Input, "no store is configured")
+            .hint("use --store, or set the inventory variable kopsrun_stores"));
     }
     let record = begin("backup copy", &args.operation, context)?;
     block_on(context, async {

@@ -18,30 +18,35 @@ Examples:
   kopsrun backup create -i inventory.yml --store sftp://backup1/srv/sets --store s3://backups/prod?region=eu-central-1
   kopsrun backup drill -i inventory.yml
 
-A set holds a snapshot of etcd, and of each node its certificates and keys, the settings and the service of etcd, manifests
-of static pods, kubeconfigs and the configuration of encryption. It is compressed, and appears only after it was read back.
-It holds private keys: encrypt it wherever others can read the place where it is kept. It is copied into the stores that
---store or the inventory's variable kopsrun_stores names, and read back from there.";
+A backup set contains an etcd snapshot and an archive of each node. An archive
+has the certificates and keys, etcd settings and service, static pod manifests,
+kubeconfigs and encryption configuration. The set is compressed, and is listed
+only after it has been read back.
 
-/// Take a complete backup set: etcd, certificates, keys and settings of all nodes
+A backup set contains private keys. Encrypt it if others can read its location.
+
+The set is copied to the stores (--store, or the inventory variable
+kopsrun_stores) and read back from there.";
+
+/// Back up etcd and all certificates, keys and settings
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CreateBackupArgs {
-    /// Encrypt for this public key of age; may be given several times
+    /// Encrypt for this age public key (can be repeated)
     #[arg(
         long = "recipient",
         value_name = "KEY",
         conflicts_with = "passphrase_file"
     )]
     recipients: Vec<String>,
-    /// Encrypt for the public keys in this file, one a line
+    /// Encrypt for the age public keys in this file (one per line)
     #[arg(
         long = "recipients-file",
         value_name = "FILE",
         conflicts_with = "passphrase_file"
     )]
     recipients_file: Option<PathBuf>,
-    /// A file or directory of the nodes to archive beside the usual ones; may be given several times
+    /// Also archive this file or directory of the nodes (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     more: Vec<String>,
     #[command(flatten)]
@@ -67,11 +72,9 @@ fn seal(args: &CreateBackupArgs, context: &CommandContext) -> Result<SetEncrypti
     let mut recipients: Vec<PublicKey> = Vec::new();
     for key in &args.recipients {
         let found = encryption::recipients(key).map_err(|_| {
-            CliFailure::new(
-                ExitKind::Input,
-                format!("'{key}' is not a public key of age"),
+            CliFailure::new(ExitKind::Input, format!("'{key}' is not an age public key")).hint(
+                "an age public key begins with age1 (SSH keys and plugin keys are not supported)",
             )
-            .hint("it begins with age1; keys of SSH and of plugins aren't taken")
         })?;
         recipients.extend(found);
     }

@@ -23,21 +23,24 @@ Examples:
   kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000
   kopsrun backup diff cluster-20261121-093000 cluster-20261120-093000 --keys --only deployments
 
-Read from the newer set to the older one it says what would be lost by restoring the older one. Exit code 0: the same keys
-with the same values; exit code 2: they differ.";
+Put the newer set first to see what a restore of the older set would lose.
 
-/// Compare the keys of two sets, by Kubernetes' resources
+Exit code 0: the keys and values are the same. Exit code 2: they differ.";
+
+/// Compare two backup sets by Kubernetes resource
 #[derive(Debug, Args)]
 #[command(after_help = DIFF)]
 pub(super) struct DiffSetsArgs {
-    /// The set that is compared with
+    /// Backup set to compare from
     first: String,
-    /// The set that is compared
+    /// Backup set to compare to
     second: String,
-    /// Name every key
+    /// List every key that differs
     #[arg(long)]
     keys: bool,
-    /// Only this resource (pods, deployments, certificates.cert-manager.io…); may be given several times
+    /// Compare only this resource (can be repeated)
+    ///
+    /// Examples: pods, deployments, certificates.cert-manager.io.
     #[arg(long = "only", value_name = "RESOURCE")]
     only: Vec<String>,
     #[command(flatten)]
@@ -49,18 +52,21 @@ Examples:
   kopsrun backup cat cluster-20261121-093000 configmaps/default/settings
   kopsrun backup cat cluster-20261121-093000 /registry/secrets/default/token --raw >token.bin
 
-Values of Kubernetes' protobuf are shown as YAML: kind, names, labels, annotations, the content of ConfigMaps and Secrets, and
-of other objects the bytes. Secrets are shown as they are. Values that Kubernetes has encrypted stay encrypted.";
+Kubernetes protobuf values are shown as YAML: kind, names, labels and
+annotations. ConfigMaps and Secrets are shown with their content, other objects
+with their raw bytes.
 
-/// Print one object of a set
+Secrets are not masked. Values that Kubernetes has encrypted stay encrypted.";
+
+/// Print one object from a backup set
 #[derive(Debug, Args)]
 #[command(after_help = CAT)]
 pub(super) struct CatArgs {
-    /// Name of the set
+    /// Name of the backup set
     set: String,
-    /// The key, as etcd names it; /registry/ before it may be left away
+    /// etcd key (the prefix /registry/ is optional)
     key: String,
-    /// The bytes of the value, as they are
+    /// Print the raw bytes of the value
     #[arg(long)]
     raw: bool,
     #[command(flatten)]
@@ -88,9 +94,9 @@ pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, 
 
 fn table(found: &BTreeMap<String, ResourceDifference>, keys: bool) -> String {
     if found.is_empty() {
-        return "the same keys with the same values\n".to_owned();
+        return "no differences: the same keys with the same values\n".to_owned();
     }
-    let mut table = TextTable::new(["RESOURCE", "GONE", "NEW", "CHANGED"]);
+    let mut table = TextTable::new(["RESOURCE", "REMOVED", "ADDED", "CHANGED"]);
     for (resource, one) in found {
         table.row([
             resource.clone(),

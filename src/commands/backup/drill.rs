@@ -19,17 +19,23 @@ Examples:
   kopsrun backup drill -i inventory.yml
   kopsrun backup drill -i inventory.yml cluster-20261121-093000 --programs /opt/etcd-v3.5.16
 
-A throwaway etcd is started on this machine from the set, behind sockets that only you can open. It must serve a linearizable
-read, the revision and the number of keys of the set, and the hash that the member had. Then the set is VERIFIED: list shows
-it, prune keeps it, restore takes it. Whatever fails takes an earlier proof away.";
+A temporary etcd is started on the controller from the backup set. Only you can
+open its sockets. It must answer a linearizable read and have the revision, key
+count and hash recorded in the set.
 
-/// Start a throwaway etcd from a set and compare what it serves; exit code 2 when it fails
+The set is then VERIFIED: `backup list` shows that, `backup prune` keeps the
+newest verified sets, and `restore etcd` accepts them. A failed drill removes
+an earlier verification and has exit code 2.";
+
+/// Verify a backup set by restoring it into a temporary etcd
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DrillArgs {
-    /// Name of the set; otherwise the newest of this cluster with a snapshot
+    /// Backup set [default: this cluster's newest set with a snapshot]
     set: Option<String>,
-    /// Directory with etcd and etcdutl (before 3.5: etcdctl); otherwise those of PATH, else those of a node
+    /// Directory with etcd and etcdutl (before 3.5: etcdctl)
+    ///
+    /// By default the binaries come from PATH, or else from a node.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
     #[command(flatten)]
@@ -49,9 +55,9 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         Some(name) => set_not_found(name),
         None => CliFailure::new(
             ExitKind::Input,
-            "there is no backup set of this cluster with a snapshot of etcd",
+            "this cluster has no backup set with an etcd snapshot",
         )
-        .hint("take one: kopsrun backup create"),
+        .hint("create one: kopsrun backup create"),
     })?;
     let wanted = DrillPrograms {
         release: None,
@@ -87,8 +93,8 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
 
 fn sentence(name: &str, mark: &DrillVerification) -> String {
     let hash = match mark.hash_compared {
-        true => "the member's hash",
-        false => "no hash to compare with",
+        true => "hash matches",
+        false => "no hash recorded",
     };
     format!(
         "VERIFIED {name}: etcd {} served {} keys at revision {}, {hash}, ready after {:.1} s",

@@ -13,14 +13,15 @@ const EXAMPLES: &str = "\
 Examples:
   kopsrun backup import /var/backups/etcd-2026-11-21/snapshot.db -i inventory.yml
 
-The file is copied and checked. The age of the set is read from Kubernetes' leases in it, else from the file.
-It holds no certificates, isn't encrypted, and isn't copied into stores.";
+The file is copied and checked. The age of the backup set is taken from the
+Kubernetes leases in the snapshot, or else from the file. The set has no
+certificates, is not encrypted, and is not copied to stores.";
 
-/// Make a backup set of a file that `etcdctl snapshot save` wrote
+/// Import a file from `etcdctl snapshot save` as a backup set
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ImportSnapshotArgs {
-    /// The snapshot, on this machine
+    /// Snapshot file on the controller
     file: PathBuf,
     #[command(flatten)]
     operation: OperationArgs,
@@ -35,7 +36,7 @@ pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result
     match context.format {
         OutputFormat::Json => context.print_json(&serde_json::json!(set.manifest))?,
         OutputFormat::Text => context.print(&format!(
-            "imported as {name}\nprove it: kopsrun backup drill {name}\n"
+            "imported as {name}\nverify it: kopsrun backup drill {name}\n"
         ))?,
     }
     Ok(0)

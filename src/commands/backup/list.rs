@@ -15,35 +15,39 @@ use clap::Args;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-/// List the sets; VERIFIED are those from which a throwaway etcd was started (backup drill)
+/// List backup sets
+///
+/// A set is VERIFIED when it has passed a restore drill (`kopsrun backup drill`).
 #[derive(Debug, Args)]
 pub(super) struct ListBackupsArgs {
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Show what a set holds
+/// Show the contents of a backup set
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun backup show cluster-20261121-093000")]
 pub(super) struct ShowBackupArgs {
-    /// Name of the set
+    /// Name of the backup set
     set: String,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Write the plain files of a set into a directory: the snapshot, and a tar of each node
+/// Extract a backup set into a directory
+///
+/// Writes the etcd snapshot and one tar archive per node, decrypted and uncompressed.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun backup fetch cluster-20261121-093000 --to /root/out --node node1 --identity key.txt"
 )]
 pub(super) struct FetchBackupArgs {
-    /// Name of the set
+    /// Name of the backup set
     set: String,
-    /// The directory; it is made, and readable for you alone
+    /// Target directory (created, readable only by you)
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
-    /// Only the archives of these nodes, without the snapshot; may be given several times
+    /// Extract only this node's archive and no snapshot (can be repeated)
     #[arg(long = "node", value_name = "NODE")]
     nodes: Vec<String>,
     #[command(flatten)]
@@ -114,10 +118,17 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
 
 fn table(entries: &[CatalogueEntry<'_>]) -> String {
     if entries.is_empty() {
-        return "no archives yet\n".to_owned();
+        return "no backup sets yet\n".to_owned();
     }
     let mut table = TextTable::new([
-        "SET", "TAKEN", "NODES", "REVISION", "KEYS", "STATE", "PLACES", "MISSING",
+        "SET",
+        "TAKEN",
+        "NODES",
+        "REVISION",
+        "KEYS",
+        "STATE",
+        "LOCATIONS",
+        "MISSING",
     ]);
     for CatalogueEntry { set, places, mark } in entries {
         let manifest = &set.manifest;
@@ -184,14 +195,14 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             "here" => here.display().to_string(),
             store => store.to_owned(),
         };
-        line(&mut out, "place", format!("{root}/{}", manifest.set))?;
+        line(&mut out, "location", format!("{root}/{}", manifest.set))?;
     }
     line(
         &mut out,
         "encrypted",
         match manifest.encryption() {
             None => "no".to_owned(),
-            Some(SetRecipients::Recipients) => "for public keys of age".to_owned(),
+            Some(SetRecipients::Recipients) => "for age public keys".to_owned(),
             Some(SetRecipients::Passphrase) => "with a passphrase".to_owned(),
         },
     )?;
@@ -201,7 +212,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             line(&mut out, "kube-system", uid.clone())?;
         }
         for (path, key) in &print.authorities {
-            line(&mut out, "authority", format!("{key} {path}"))?;
+            line(&mut out, "CA", format!("{key} {path}"))?;
         }
     }
     if let Some(version) = &manifest.kubernetes_version {
@@ -228,7 +239,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             &mut out,
             "state",
             match &entry.mark {
-                None => "unverified: kopsrun backup drill proves it".to_owned(),
+                None => "unverified, to verify it: kopsrun backup drill".to_owned(),
                 Some(mark) => format!(
                     "VERIFIED {} with etcd {}, ready after {:.1} s",
                     mark.at.strftime("%Y-%m-%d %H:%M:%S UTC"),

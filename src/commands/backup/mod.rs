@@ -27,7 +27,7 @@ use crate::operations::engine;
 use crate::operations::engine::cluster_site::ClusterSite;
 use clap::{Args, Subcommand};
 
-/// Take backup sets, list them, prove them
+/// Create, verify and manage backup sets
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
@@ -57,11 +57,11 @@ Examples:
   kopsrun backup certs -i inventory.yml -l etcd --path /etc/ssl/etcd/ssl
   kopsrun backup list";
 
-/// Archive the certificates and keys of all nodes, with a manifest
+/// Back up the certificates and keys of all nodes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 struct BackupCertsArgs {
-    /// A file or directory to archive, instead of the usual ones; may be given several times
+    /// Archive this path instead of the default paths (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
     #[command(flatten)]
@@ -166,7 +166,7 @@ async fn finish(
             let mut message = match missing.as_slice() {
                 [] => sentence(set),
                 missing => format!(
-                    "PARTIAL set in {}; missing: {}",
+                    "PARTIAL backup set in {}; missing: {}",
                     set.dir.display(),
                     missing.join("; ")
                 ),
@@ -209,8 +209,8 @@ fn describe_copies(
         .iter()
         .map(|(store, copied)| match copied {
             Ok(CopyOutcome::New) => format!("copied to {store}"),
-            Ok(CopyOutcome::There) => format!("whole in {store} already"),
-            Ok(CopyOutcome::Mended) => format!("was damaged in {store}, copied anew"),
+            Ok(CopyOutcome::There) => format!("already in {store} and intact"),
+            Ok(CopyOutcome::Mended) => format!("was damaged in {store}, copied again"),
             Err(why) => {
                 let why = std::iter::once(&why.message).chain(&why.hints);
                 let why: Vec<&str> = why.map(String::as_str).collect();
@@ -237,7 +237,7 @@ fn find_set(
 fn set_not_found(name: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("there is no backup set {name}"))
         .hint("list them: kopsrun backup list")
-        .hint("a snapshot file becomes a set first: kopsrun backup import FILE")
+        .hint("to use a snapshot file, import it first: kopsrun backup import FILE")
 }
 
 /// Stores that couldn't be looked into, told after what the others have.
@@ -264,8 +264,8 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
         BackupError::Refused { message, hints } => hints
             .into_iter()
             .fold(Diagnostic::new(message), Diagnostic::hint),
-        error => Diagnostic::new(format!("the set {name} is damaged: {error}"))
-            .hint("nothing can be restored from it; if no copy of it is elsewhere, remove it"),
+        error => Diagnostic::new(format!("the backup set {name} is damaged: {error}"))
+            .hint("it can't be restored: use a copy from another store, or remove it"),
     });
     Err(CliFailure {
         kind: ExitKind::Failed,

@@ -18,33 +18,39 @@ Examples:
   kopsrun backup prune -i inventory.yml --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12 --dry-run
   kopsrun backup prune -i inventory.yml --keep-daily 14 --keep-verified 3
 
-Of each hour, day, week and month that has sets, the newest is kept, for so many of them. Sets of other clusters stay, and so
-do the newest verified ones; while fewer than --keep-verified are verified, nothing goes (kopsrun backup drill verifies).
-Each store is judged by itself. What it refuses to remove, as a bucket with locked objects does, stays and is told.";
+The newest set of each hour, day, week and month is kept, for the given number
+of periods. Periods without a set are not counted.
 
-/// Remove sets that are too old by the rules that are given
+Sets of other clusters and the newest verified sets are always kept. Nothing is
+removed while fewer than --keep-verified sets are verified (see
+`kopsrun backup drill`).
+
+The policy is applied to each store separately. If a store refuses to remove a
+set (for example, a bucket with object lock), the set stays and is reported.";
+
+/// Remove old backup sets according to a retention policy
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct PruneBackupsArgs {
-    /// Keep the last N
+    /// Keep the newest N sets
     #[arg(long, value_name = "N", default_value_t = 0)]
     keep_last: usize,
-    /// Keep one of each of the last N hours that have sets
+    /// Keep one set per hour for the last N hours that have sets
     #[arg(long, value_name = "N", default_value_t = 0)]
     keep_hourly: usize,
-    /// Keep one of each of the last N days that have sets
+    /// Keep one set per day for the last N days that have sets
     #[arg(long, value_name = "N", default_value_t = 0)]
     keep_daily: usize,
-    /// Keep one of each of the last N weeks that have sets
+    /// Keep one set per week for the last N weeks that have sets
     #[arg(long, value_name = "N", default_value_t = 0)]
     keep_weekly: usize,
-    /// Keep one of each of the last N months that have sets
+    /// Keep one set per month for the last N months that have sets
     #[arg(long, value_name = "N", default_value_t = 0)]
     keep_monthly: usize,
-    /// Keep at least N verified ones, whatever else is said
+    /// Always keep at least N verified sets
     #[arg(long, value_name = "N", default_value_t = 1)]
     keep_verified: usize,
-    /// Show what would go and remove nothing
+    /// Show what would be removed without removing it
     #[arg(long, short = 'C', visible_alias = "check")]
     dry_run: bool,
     #[command(flatten)]
@@ -130,7 +136,9 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
                 RetentionDecision::Remove => String::new(),
                 RetentionDecision::Foreign => {
                     let found = pruning.foreign.iter().find(|(set, _)| set == name);
-                    found.map_or_else(String::new, |(_, why)| format!("another cluster's: {why}"))
+                    found.map_or_else(String::new, |(_, why)| {
+                        format!("belongs to another cluster: {why}")
+                    })
                 }
             };
             let proof = match set.mark() {
@@ -154,7 +162,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
             .collect();
         return context.print_json(&rows.into());
     }
-    let mut table = TextTable::new(["SET", "PLACE", "STATE", "", "WHY"]);
+    let mut table = TextTable::new(["SET", "LOCATION", "STATE", "ACTION", "REASON"]);
     for (set, place, state, fate, why) in rows {
         table.row([
             set,
@@ -168,7 +176,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
     for pruning in all {
         for (name, _) in &pruning.location_listing.found.damaged {
             text.push_str(&format!(
-                "{name} ({}) can't be read and stays\n",
+                "{name} ({}) can't be read and is kept\n",
                 pruning.location_listing.place()
             ));
         }
@@ -177,7 +185,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
         .iter()
         .all(|pruning| pruning.sets_to_remove().next().is_none())
     {
-        text.push_str("nothing goes\n");
+        text.push_str("nothing to remove\n");
     }
     context.print(&text)
 }

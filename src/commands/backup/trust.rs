@@ -15,19 +15,22 @@ use serde_json::json;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun backup trust                                   the key of this controller, and what it trusts
-  kopsrun backup trust SHA256:hFJ2…                      sets that another controller has signed with this key
-  kopsrun backup trust cluster-20261121-093000 --store /mnt/nas/backups     one set that nobody has signed
+  kopsrun backup trust  # show this controller's key and the trusted keys
+  kopsrun backup trust SHA256:hFJ2…  # trust another controller's key
+  kopsrun backup trust cluster-20261121-093000 --store /mnt/nas/backups  # trust one unsigned set
 
-Whoever can write to a store could put a set of his own there, with any file for any node. So sets in stores are signed, and taken from
-there only if this controller, or one that it trusts, has signed them. Write the key down where you keep the passphrase of the backups:
-a new controller asks for it.";
+Anyone with write access to a store could add a forged backup set, with any
+file for any node. Sets in stores are therefore signed. A set is accepted only
+if this controller or a trusted controller has signed it.
 
-/// Show or extend the list of controllers whose backup sets are taken from stores
+Keep this controller's key fingerprint together with the backup passphrase. You
+will need it on a new controller.";
+
+/// Show or add trusted signing keys for backup sets
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct TrustArgs {
-    /// The fingerprint of a controller's key, or the name of a set in a store
+    /// Fingerprint of a controller's key, or name of a set in a store
     #[arg(value_name = "KEY|SET")]
     whom: Option<String>,
     #[command(flatten)]
@@ -40,9 +43,9 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
         None => {}
         Some(key) if is_fingerprint(key) => signer.trust_key(key).map_err(backup_failure)?,
         Some(key) if key.starts_with("SHA256:") => {
-            let wrong = format!("'{key}' is no fingerprint of a key");
+            let wrong = format!("'{key}' is not a key fingerprint");
             return Err(CliFailure::new(ExitKind::Usage, wrong)
-                .hint("it has 43 characters behind `SHA256:`; `kopsrun backup trust` on the old controller shows it"));
+                .hint("a fingerprint has 43 characters after `SHA256:`; show it on the old controller: kopsrun backup trust"));
         }
         Some(set) => {
             let places = args.operation.places(context)?;
@@ -65,14 +68,14 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
             let manifest: SetManifest = serde_json::from_slice(&text).map_err(|error| {
                 CliFailure::new(
                     ExitKind::Failed,
-                    format!("{set} has no manifest that can be read: {error}"),
+                    format!("the manifest of {set} can't be read: {error}"),
                 )
             })?;
             signer.trust_set(set, &text).map_err(backup_failure)?;
             if context.format == OutputFormat::Text {
                 let nodes: Vec<&str> = manifest.nodes.iter().map(|n| n.node.as_str()).collect();
                 context.print(&format!(
-                    "{set} is trusted as it is now: taken {}, with {}\n",
+                    "{set} is trusted with its current contents: taken {}, nodes {}\n",
                     manifest.taken.strftime("%Y-%m-%d %H:%M:%S UTC"),
                     nodes.join(", ")
                 ))?;

@@ -10,13 +10,15 @@ use crate::operations::backup::backup_locations;
 use crate::operations::etcd::snapshot::{self, SnapshotVerdict};
 use clap::Args;
 
-/// Read backup sets again and compare them with what was written down; exit code 2 when anything differs
+/// Check backup sets against their recorded checksums
+///
+/// The exit code is 2 if anything differs. To test a restore, use `kopsrun backup drill`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun backup verify\n  kopsrun backup verify etcd-20261121-093000 certs-20261121-093000"
 )]
 pub(super) struct VerifyBackupArgs {
-    /// Sets to read; all of them where none is named
+    /// Backup sets to check [default: all]
     #[arg(value_name = "SET")]
     sets: Vec<String>,
     #[command(flatten)]
@@ -110,7 +112,7 @@ fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailur
             Some(store) => format!("{set} in {store}"),
         };
         context.print(&match verdict.wrong.as_slice() {
-            [] => format!("{name}: sound\n"),
+            [] => format!("{name}: intact\n"),
             wrong => {
                 let what = match verdict.locked {
                     true => "NOT READ",

@@ -13,17 +13,20 @@ Examples:
   kopsrun certs check node3 -i inventory.yml
   kopsrun certs check node3 --set certs-20261120-224000 -i inventory.yml
 
-The names in the certificates of etcd and of the API server are compared with the node's addresses in the inventory and in
-etcd's settings, before the member is replaced. A node that can't be entered is judged by its newest backup. Exit code 2: a
-certificate lacks an address, ends within a day, or is another authority's.";
+Use this before you replace an etcd member. The names in the etcd and API
+server certificates are compared with the node's addresses in the inventory and
+in the etcd settings. For an unreachable node, its newest backup is checked.
 
-/// Check that the certificates of a node are made out to its addresses
+Exit code 2: a certificate lacks an address, expires within a day, or was
+signed by another CA.";
+
+/// Check that a node's certificates match its addresses
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CheckCertsArgs {
-    /// The node, as the inventory names it
+    /// Inventory name of the node
     node: String,
-    /// Judge those of this backup set
+    /// Check the certificates in this backup set
     #[arg(long, value_name = "SET")]
     set: Option<String>,
     #[command(flatten)]
@@ -47,10 +50,13 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
                 context.print_json(&document)?;
             }
             OutputFormat::Text => {
-                let mut text = format!("{}, as {} has them:\n", checked.node, checked.from);
+                let mut text = format!(
+                    "certificates of {} (source: {}):\n",
+                    checked.node, checked.from
+                );
                 for certificate in &checked.certificates {
                     match certificate.wrong.as_slice() {
-                        [] => text.push_str(&format!("  {}: in order\n", certificate.path)),
+                        [] => text.push_str(&format!("  {}: ok\n", certificate.path)),
                         wrong => {
                             text.push_str(&format!(
                                 "  {}: {}\n",

@@ -14,13 +14,14 @@ Examples:
   kopsrun certs diff -i inventory.yml
   kopsrun certs diff certs-20261120-224000 -l node3 -i inventory.yml
 
-Exit code 0: all files are as in the set. Exit code 2: some are not, or a node can't be read.";
+Exit code 0: all files match the backup set.
+Exit code 2: some files differ, or a node can't be read.";
 
-/// Compare the certificates and keys of nodes with a backup set
+/// Compare certificates and keys with a backup set
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DiffCertsArgs {
-    /// The set; otherwise the newest that has the first of the nodes
+    /// Backup set [default: the newest set that has the first node]
     set: Option<String>,
     #[command(flatten)]
     operation: OperationArgs,

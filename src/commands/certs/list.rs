@@ -19,24 +19,30 @@ Examples:
   kopsrun certs list -i inventory.yml
   kopsrun certs list -i inventory.yml --warning 60 --critical 14 --output json
 
-Read are the files where kubespray and kubeadm keep certificates, what kubeconfigs carry, and what etcd, API server, kubelet,
-controller manager and scheduler show on their ports. Exit code 2: a certificate has ended or ends within --critical days, a
-key doesn't fit or everybody can read it, a process still shows an old certificate, or a node can't be read.";
+Reads the certificate files of kubespray and kubeadm, and the certificates in
+kubeconfigs. Also reads the certificates that etcd, the API server, the
+kubelet, the controller manager and the scheduler serve on their ports.
 
-/// List all certificates of all nodes, the first to end first
+The exit code is 2 if:
+- a certificate has expired, or expires within --critical days
+- a key does not match its certificate, or is world-readable
+- a process still serves an old certificate
+- a node can't be read";
+
+/// List the certificates of all nodes by expiry date
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ListCertsArgs {
-    /// Days before its end at which a certificate is marked
+    /// Warn about certificates that expire within this many days
     #[arg(long, value_name = "DAYS", default_value_t = 30)]
     warning: i64,
-    /// Days before its end at which the exit code is 2
+    /// Exit with code 2 if a certificate expires within this many days
     #[arg(long, value_name = "DAYS", default_value_t = 7)]
     critical: i64,
-    /// Another file or directory to read; may be given several times
+    /// Also read this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
-    /// Only what is marked
+    /// Show only certificates with a warning or a problem
     #[arg(long)]
     bad: bool,
     #[command(flatten)]
@@ -81,19 +87,19 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
 }
 
 fn text(listing: &CertificateListing) -> String {
-    let mut table = TextTable::new(["NODE", "DAYS", "STATE", "KEY", "SUBJECT", "WHERE"]);
+    let mut table = TextTable::new(["NODE", "DAYS", "STATE", "KEY", "SUBJECT", "LOCATION"]);
     for line in &listing.certificates {
         let state = match line.state {
             CertificateState::Fine => "",
-            CertificateState::Warning => "soon",
+            CertificateState::Warning => "expires soon",
             CertificateState::Critical => "CRITICAL",
             CertificateState::Expired => "EXPIRED",
         };
         let key = match line.found.key {
             KeyState::Match if line.found.place.starts_with("tls:") => "on disk",
-            KeyState::Match => "fits",
+            KeyState::Match => "matches",
             KeyState::Mismatch => "MISMATCH",
-            KeyState::Unread => "unread",
+            KeyState::Unread => "not checked",
             KeyState::None => "",
         };
         table.row([

@@ -9,7 +9,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Look at the certificates of all nodes, compare them, make them anew
+/// List, check, compare and renew certificates
 #[derive(Debug, Args)]
 pub(crate) struct CertsArgs {
     #[command(subcommand)]

@@ -13,12 +13,18 @@ Examples:
   kopsrun certs renew -i inventory.yml --only etcd --within 60
   kopsrun certs renew -i inventory.yml --days 365 --yes
 
-Signed are certificates whose authority's key lies on a host of the inventory, by the openssl of that host; the key stays
-there. Subject, names, extensions and private keys stay. All copies of a certificate become the same. Old files are kept
-beside the new ones. One node at a time, and the next one only when every member of etcd serves through new connections.
-etcd needs no restart; of the control plane, what reads a changed file is ended for its kubelet to start it again. The
-kubelet's own certificates are left to the kubelet. It may be killed at any moment: the same command, or kopsrun resume,
-goes on.";
+A certificate is renewed if its CA key is on a host in the inventory. openssl
+on that host signs it, so the CA key never leaves the host. Subject, names,
+extensions and private keys do not change. All copies of a certificate get the
+same new certificate. Old files are kept next to the new ones. The kubelet
+renews its own certificates.
+
+Nodes are renewed one at a time. The next node starts only when every etcd
+member answers on a new connection. etcd needs no restart. Control-plane
+components that read a changed file are restarted.
+
+You can interrupt this command at any time. To continue, run it again or use
+`kopsrun resume`.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum RenewScope {
@@ -26,26 +32,26 @@ enum RenewScope {
     Kubernetes,
 }
 
-/// Make leaf certificates anew with the cluster's own authorities, one node at a time
+/// Renew leaf certificates, one node at a time
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RenewCertsArgs {
-    /// Only those that etcd's or Kubernetes' authorities have signed
+    /// Renew only certificates signed by the etcd or the Kubernetes CAs
     #[arg(long, value_enum)]
     only: Option<RenewScope>,
-    /// Only those that end within so many days
+    /// Renew only certificates that expire within this many days
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(0..=36_500))]
     within: Option<i64>,
-    /// How many days the new ones last; otherwise as long as the old ones
+    /// Validity of the new certificates [default: same as the old ones]
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(i64).range(1..=36_500))]
     days: Option<i64>,
-    /// Another file or directory with certificates; may be given several times
+    /// Also renew certificates in this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
-    /// Show what would be made anew; change nothing
+    /// Show what would be renewed without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

@@ -16,17 +16,17 @@ use clap::Args;
 /// What every change takes.
 #[derive(Debug, Args)]
 pub(crate) struct MemberChangeArgs {
-    /// Show what would be done and change nothing
+    /// Show what would be done without changing anything
     #[arg(short = 'C', long, visible_alias = "dry-run")]
     pub(crate) check: bool,
-    /// Don't ask before the change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) operation: OperationArgs,
 }
 
-/// List the members as a majority has them
+/// List the etcd members, as confirmed by a quorum
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd members -i inventory.yml")]
 pub(super) struct MembersArgs {
@@ -34,11 +34,13 @@ pub(super) struct MembersArgs {
     operation: OperationArgs,
 }
 
-/// Add a learner by its peer URL; the machine is yours to prepare (replace-node does all of it)
+/// Add a learner by its peer URL
+///
+/// You must prepare the machine and start etcd on it yourself. `kopsrun replace-node` does all of that for you.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd add https://10.0.0.14:2380 -i inventory.yml")]
 pub(super) struct AddMemberArgs {
-    /// https://ADDRESS:2380
+    /// Peer URL, such as https://ADDRESS:2380
     url: String,
     #[command(flatten)]
     common: MemberChangeArgs,
@@ -47,28 +49,28 @@ pub(super) struct AddMemberArgs {
 /// Name of a member, or its id as `etcd members` shows it.
 #[derive(Debug, Args)]
 pub(super) struct OfMember {
-    /// Name of the member, or its id
+    /// Member name or id
     member: String,
     #[command(flatten)]
     common: MemberChangeArgs,
 }
 
-/// Rewrite databases one after the other, the leader last, where enough of them is free
+/// Defragment the members one at a time, the leader last
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun etcd defrag -i inventory.yml --free 30\n\nA member serves nothing while it rewrites; so all others have to be healthy before each."
+    after_help = "Examples:\n  kopsrun etcd defrag -i inventory.yml --free 30\n\nA member does not answer requests while it is defragmented.\nAll other members must therefore be healthy."
 )]
 pub(super) struct DefragArgs {
-    /// Only this member
+    /// Defragment only this member
     member: Option<String>,
-    /// Only databases of which at least so many percent are free
+    /// Defragment only databases with at least this much free space
     #[arg(long, value_name = "PERCENT", default_value_t = 20, value_parser = clap::value_parser!(u8).range(0..=100))]
     free: u8,
     #[command(flatten)]
     common: MemberChangeArgs,
 }
 
-/// Forget the history of keys but for the last revisions
+/// Compact the key history, keeping the latest revisions
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd compact -i inventory.yml --keep 10000")]
 pub(super) struct CompactArgs {
@@ -79,21 +81,25 @@ pub(super) struct CompactArgs {
     common: MemberChangeArgs,
 }
 
-/// Show alarms; exit code 2 when one is raised. Take them back with --disarm once their cause is gone
+/// Show or disarm etcd alarms
+///
+/// The exit code is 2 if an alarm is active. Fix the cause of an alarm before you use --disarm.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd alarms -i inventory.yml --disarm")]
 pub(super) struct AlarmsArgs {
-    /// Take alarms of space back, once all databases are below 90 % of their quota
+    /// Disarm NOSPACE alarms if all databases are below 90% of their quota
     #[arg(long)]
     disarm: bool,
-    /// Alarms of corruption too
+    /// Also disarm CORRUPT alarms
     #[arg(long, requires = "disarm")]
     corrupt: bool,
     #[command(flatten)]
     common: MemberChangeArgs,
 }
 
-/// Compare the data of all members by etcd's own hash; exit code 2 when they differ
+/// Compare the data hashes of all members
+///
+/// The exit code is 2 if they differ.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun etcd hashkv -i inventory.yml")]
 pub(super) struct HashKvArgs {
@@ -101,13 +107,13 @@ pub(super) struct HashKvArgs {
     operation: OperationArgs,
 }
 
-/// Show what the cluster can lose now, member by member, and at each step of a replacement
+/// Show the failure tolerance, now and during a replacement
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun etcd quorum -i inventory.yml\n  kopsrun etcd quorum -i inventory.yml --crashes 2"
 )]
 pub(super) struct QuorumArgs {
-    /// Try all crashes of up to N members
+    /// Check every combination of up to N failed members
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=4))]
     crashes: u8,
     #[command(flatten)]
@@ -179,7 +185,7 @@ pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, 
         match context.format {
             OutputFormat::Json => context.print_json(&serde_json::json!(alarms))?,
             OutputFormat::Text => context.print(&match alarms.as_slice() {
-                [] => "no alarm is raised\n".to_owned(),
+                [] => "no alarms\n".to_owned(),
                 all => format!("{}\n", all.join("\n")),
             })?,
         }
@@ -215,7 +221,11 @@ pub(crate) fn change(
             }
             Ok(prepared) => {
                 let plan = prepared.plan.clone();
-                if common.yes || site.confirm("Go on?".to_owned(), plan.clone()).await {
+                if common.yes
+                    || site
+                        .confirm("Apply this change?".to_owned(), plan.clone())
+                        .await
+                {
                     match prepared
                         .run(&site, &LockHolder::from_run(run.meta()), &run)
                         .await
@@ -229,7 +239,7 @@ pub(crate) fn change(
                         ),
                     }
                 } else {
-                    let text = "not confirmed (--yes goes ahead without asking)".to_owned();
+                    let text = "not confirmed (--yes skips the confirmation)".to_owned();
                     (RunEnd::Refused, 5, text, plan)
                 }
             }
@@ -256,7 +266,7 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
             context.print_json(&document)?;
             return Ok(0);
         }
-        let mut table = TextTable::new(["MEMBER", "ID", "VOTES", "PEER URLS", "CLIENT URLS"]);
+        let mut table = TextTable::new(["MEMBER", "ID", "VOTER", "PEER URLS", "CLIENT URLS"]);
         for member in members {
             table.row([
                 member.label().to_owned(),
@@ -266,7 +276,7 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
                 member.client_urls.join(","),
             ]);
         }
-        let old = "no majority confirms this list: it may be old\n";
+        let old = "this list is not confirmed by a quorum and may be out of date\n";
         context.print(&format!(
             "{}{}",
             table.text(),
@@ -361,11 +371,11 @@ fn text(voters: VoterCount, fatal: &[String], crashes: u8) -> String {
     };
     let mut text = format!("now: {}\n", line(voters));
     text.push_str(&match fatal {
-        [] => format!("any {crashes} of the healthy members may crash\n"),
-        fatal => format!("the quorum goes with: {}\n", fatal.join(", ")),
+        [] => format!("the quorum survives the failure of any {crashes} of the healthy members\n"),
+        fatal => format!("the quorum is lost if these fail: {}\n", fatal.join(", ")),
     });
     let dead = voters.dead() > 0;
-    text.push_str("a replacement goes through:\n");
+    text.push_str("after each step of a member replacement:\n");
     let mut now = voters;
     for change in replacement(dead, dead) {
         match now.step(*change) {

@@ -10,7 +10,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Look at etcd, take snapshots, change its members
+/// Inspect, maintain and recover etcd
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArgs {
     #[command(subcommand)]
@@ -27,15 +27,19 @@ enum EtcdCommand {
     Alarms(members::AlarmsArgs),
     Snapshot(snapshot::SnapshotArgs),
     Add(members::AddMemberArgs),
-    /// Make a learner a voter, once it has caught up
+    /// Promote a learner to a voter once it has caught up
     Promote(members::OfMember),
-    /// Hand the leadership to a member
+    /// Transfer the leadership to a member
     MoveLeader(members::OfMember),
-    /// Remove a member by name or id, where the quorum bears it; its data stay on its disk
+    /// Remove a member, if the quorum allows it
+    ///
+    /// The member's data stays on its disk.
     Remove(members::OfMember),
     Compact(members::CompactArgs),
     Defrag(members::DefragArgs),
-    /// End a NOSPACE alarm: compact all history, defragment every member, disarm
+    /// Clear a NOSPACE alarm: compact, defragment and disarm
+    ///
+    /// Compacts all history and defragments every member.
     #[command(after_help = "Examples:\n  kopsrun etcd reclaim -i inventory.yml")]
     Reclaim(members::MemberChangeArgs),
     Upgrade(upgrade::EtcdUpgradeArgs),

@@ -13,28 +13,37 @@ Examples:
   kopsrun etcd recover -i inventory.yml --plan
   kopsrun etcd recover -i inventory.yml --fenced node2 --fenced node3
 
-For a quorum that is lost while the data of a member are still there: that loses less than a backup. Taken is the member
-whose log goes furthest. It is stopped, its data are copied here, a throwaway etcd makes a cluster of its own of the copy, and
-what it serves becomes a backup set that is proven. That set then is restored on all hosts of the group, as by kopsrun restore
-etcd; old data are moved aside. When all members are whole and only off: kopsrun etcd coldstart.";
+Use this when the quorum is lost but a member still has its data. It loses less
+than a restore from a backup. Writes that only other members had will be lost.
 
-/// Bring etcd back from the data of a surviving member, after the quorum was lost
+The member with the most recent log is stopped, and its data is copied to the
+controller. A temporary etcd turns the copy into a verified backup set. That
+set is restored on all etcd hosts, as with `kopsrun restore etcd`. Old data is
+moved aside.
+
+If all members are intact and only stopped, use `kopsrun etcd coldstart`.";
+
+/// Recover etcd from a surviving member after quorum loss
 #[derive(Debug, Args)]
 #[command(after_help = RECOVER)]
 pub(super) struct RecoverArgs {
-    /// Show from which data, and what will be done; change nothing
+    /// Show the data source and the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// This host, which can't be reached, is off for certain and stays out; may be given several times
+    /// Confirm that this unreachable host is powered off
+    ///
+    /// The host is left out. It must not come back with its old etcd data. Can be repeated.
     #[arg(long = "fenced", value_name = "NODE")]
     fenced: Vec<String>,
-    /// Take the data of this host instead of those that go furthest
+    /// Use this host's data instead of the most recent data
     #[arg(long, value_name = "NODE")]
     from: Option<String>,
-    /// Directory of this machine with etcd and etcdutl (before 3.5: etcdctl), for machines that lack them
+    /// Directory on the controller with etcd and etcdutl
+    ///
+    /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
     #[command(flatten)]
@@ -45,17 +54,18 @@ const COLDSTART: &str = "\
 Examples:
   kopsrun etcd coldstart -i inventory.yml
 
-After a full stop, a member alone waits for the others in vain: all that can be reached are started together, and the control
-plane is let go on when they serve. Nothing is changed in their data.";
+After a full shutdown, a single member cannot form a quorum. This command
+starts all reachable members together. When they answer, it starts the control
+plane again. The etcd data is not changed.";
 
-/// Start all members of a stopped etcd together
+/// Start all members of a stopped etcd cluster together
 #[derive(Debug, Args)]
 #[command(after_help = COLDSTART)]
 pub(super) struct ColdstartArgs {
-    /// Show what will be started; change nothing
+    /// Show what would be started without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

@@ -16,10 +16,12 @@ Examples:
   kopsrun etcd snapshot -i inventory.yml --backups-dir /srv/backups
   kopsrun backup verify etcd-20261121-093000
 
-The file is what `etcdctl snapshot save` writes. It comes from the healthy follower that has applied most, through SSH; the
-nodes need no etcdctl. It appears under its name only after it was read back: checksum, every page, every key.";
+The file has the same format as from `etcdctl snapshot save`. It is taken over
+SSH from the most up-to-date healthy follower. The nodes do not need etcdctl.
+The snapshot is listed only after its checksum, all pages and all keys have
+been checked.";
 
-/// Take a snapshot of etcd into a backup set of its own
+/// Save an etcd snapshot as a new backup set
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct SnapshotArgs {
@@ -64,7 +66,7 @@ fn sentence(set: &BackupSet) -> String {
     };
     let summary = &snapshot.summary;
     format!(
-        "{} keys at revision {}, {:.1} MiB, sound, in {}",
+        "{} keys at revision {}, {:.1} MiB, intact, in {}",
         summary.keys,
         summary.revision,
         snapshot.size as f64 / 1_048_576.0,

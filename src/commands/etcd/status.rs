@@ -10,7 +10,10 @@ use crate::operations::etcd::status::{self, EtcdStatus};
 use crate::output::table::TextTable;
 use clap::Args;
 
-/// Show members, leader, health by a linearizable read on each, and what can be lost; exit code 2 when a member is unwell
+/// Show members, leader, health and failure tolerance
+///
+/// Health is tested with a linearizable read on each member. The exit code is 2 if a member is unhealthy or an
+/// alarm is active.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun etcd status -i inventory.yml\n  kopsrun etcd status -i inventory.yml --output json"
@@ -79,13 +82,13 @@ fn text(status: &EtcdStatus) -> String {
     let spare = voters.tolerance();
     text.push_str(&match spare {
         spare if spare < 0 => format!(
-            "\nQUORUM IS LOST: {} of {} voters serve, {} are needed; no write is possible\nthe way back that loses least: kopsrun recover\n",
+            "\nQUORUM IS LOST: {} of {} voters healthy, {} are needed, no writes are possible\nrecover with the least data loss: kopsrun recover\n",
             voters.healthy,
             voters.total,
             voters.quorum()
         ),
         spare => format!(
-            "\n{} of {} voters healthy, quorum {}: {spare} more can be lost\n",
+            "\n{} of {} voters healthy, quorum {}, failure tolerance {spare}\n",
             voters.healthy,
             voters.total,
             voters.quorum()
@@ -95,10 +98,10 @@ fn text(status: &EtcdStatus) -> String {
         text.push_str(&format!("ALARM: {alarm}\n"));
     }
     for (host, why) in &status.closed {
-        text.push_str(&format!("not reached through {host}: {why}\n"));
+        text.push_str(&format!("etcd can't be reached through {host}: {why}\n"));
     }
     if let Some(holder) = &status.lock {
-        text.push_str(&format!("locked by {holder}\n"));
+        text.push_str(&format!("cluster lock held by {holder}\n"));
     }
     text
 }

@@ -12,37 +12,43 @@ use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun etcd upgrade --to 3.6 -i inventory.yml --plan        says which releases it needs
+  kopsrun etcd upgrade --to 3.6 -i inventory.yml --plan  # lists the required releases
   kopsrun etcd upgrade --to 3.6 -i inventory.yml --programs etcd-v3.5.37 --programs etcd-v3.6.17
   kopsrun etcd upgrade --to 3.6 -i inventory.yml --image registry.k8s.io/etcd:3.6.5-0
   kopsrun etcd upgrade --back -i inventory.yml
 
-For each release a backup is taken and drilled with it. Then the members restart one at a time, and their hashes are
-compared. Removed settings are translated. A member that doesn't become healthy gets its old version back.";
+For each release, a backup is taken and verified with that release. Then the
+members are restarted one at a time, and their hashes are compared. Settings
+that the release has removed are converted. A member that does not become
+healthy is rolled back to its old version.";
 
-/// Upgrade etcd one member at a time, through the releases that it asks for
+/// Upgrade etcd, one member at a time
+///
+/// The upgrade goes through all intermediate releases that etcd requires.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct EtcdUpgradeArgs {
-    /// A minor version (3.6) or a release (3.6.17)
+    /// Target: a minor version (3.6) or a release (3.6.17)
     #[arg(long, value_name = "VERSION", required_unless_present = "back")]
     to: Option<String>,
-    /// Take back an upgrade that not all members have yet
+    /// Roll back an upgrade that has not reached all members
     #[arg(long, conflicts_with = "to")]
     back: bool,
-    /// Directory of this machine with etcd, etcdctl and etcdutl of one release; may be given several times
+    /// Directory on the controller with the binaries of one etcd release
+    ///
+    /// It must contain etcd, etcdctl and etcdutl. Can be repeated.
     #[arg(long, value_name = "DIR")]
     programs: Vec<PathBuf>,
-    /// The same for static pods
+    /// Image of one etcd release, for static pods (can be repeated)
     #[arg(long = "image", value_name = "IMAGE")]
     images: Vec<String>,
-    /// How long a member may take until it is healthy again
+    /// How long to wait for a member to become healthy
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration)]
     ready_timeout: Duration,
-    /// Show the plan; change nothing
+    /// Show the plan without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

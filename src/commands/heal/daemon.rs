@@ -41,7 +41,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     let Some(config) = &args.config else {
         return Err(CliFailure::new(
             ExitKind::Usage,
-            "the settings are missing: -c heal.yml",
+            "a settings file is required: -c heal.yml",
         ));
     };
     let settings = read(config, context)?;
@@ -58,7 +58,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
         let mut started = open(settings, &site, &args.operation, None, false, context).await?;
         let settled = tokio::time::timeout(SETTLED, started.wait_leader_known()).await;
         if settled.is_err() {
-            let why = "who leads can't be found out: the API server doesn't answer";
+            let why = "cannot determine the leader: the API server does not answer";
             return Err(CliFailure::new(ExitKind::Failed, why));
         }
         let code = match started.healer.reconcile_once().await {
@@ -142,7 +142,10 @@ async fn heal(
                 // What was right once will be again: a port is in use for a moment, or a disk is full.
                 Err(why) if has_run => {
                     let told = why.faults.first().map(|fault| fault.message.clone());
-                    tracing::error!("it can't begin anew yet: {}", told.unwrap_or_default());
+                    tracing::error!(
+                        "cannot restart healing, will retry: {}",
+                        told.unwrap_or_default()
+                    );
                     let pause = tokio::time::sleep(AGAIN);
                     context.cancel.run_until_cancelled(pause).await;
                     continue;
@@ -155,7 +158,7 @@ async fn heal(
         if context.cancel.is_cancelled() {
             return Ok(());
         }
-        tracing::warn!("the cluster couldn't be seen for minutes: it is looked for anew");
+        tracing::warn!("the cluster has been unreachable for several minutes: reconnecting");
     }
 }
 
@@ -177,7 +180,7 @@ pub(crate) fn log(context: &CommandContext) {
     };
 }
 
-/// The cluster may be what is sick: a daemon waits for it.
+/// The cluster may be what is unhealthy: a daemon waits for it.
 async fn start_with_retries(
     settings: HealSettings,
     site: &ClusterSite,
@@ -186,7 +189,7 @@ async fn start_with_retries(
     context: &CommandContext,
 ) -> Result<Option<StartedHealer>, CliFailure> {
     if settings.mode == HealMode::Plan {
-        tracing::warn!("it only plans: `mode: act` in the settings lets it heal");
+        tracing::warn!("plan mode: nothing is healed until you set `mode: act` in the settings");
     }
     loop {
         let kube = tokio::select! {
@@ -262,9 +265,9 @@ pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
     KubeClient::in_cluster().await.map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
-            format!("this is no pod of a cluster: {error}"),
+            format!("kopsrun is not running in a Kubernetes pod: {error}"),
         )
-        .hint("name an inventory with -i, or a kubeconfig with --kubeconfig")
+        .hint("pass an inventory with -i or a kubeconfig with --kubeconfig")
     })
 }
 
@@ -356,8 +359,12 @@ fn evaluate_once(
         let mut started = open(settings.clone(), &site, operation, None, true, context).await?;
         let round = started.healer.reconcile_until_decided().await;
         started.end().await;
-        let blind =
-            || CliFailure::new(ExitKind::Failed, "the API server says nothing of its nodes");
+        let blind = || {
+            CliFailure::new(
+                ExitKind::Failed,
+                "cannot read the nodes from the API server",
+            )
+        };
         Ok((settings, round.ok_or_else(blind)?))
     })
 }
@@ -370,7 +377,7 @@ fn step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
 }
 
 fn table(settings: &HealSettings, round: &Evaluation) -> String {
-    let mut table = TextTable::new(["NODE", "RULE", "VERDICT", "STEP", "HELD BACK BY"]);
+    let mut table = TextTable::new(["NODE", "RULE", "HEALTH", "STEP", "BLOCKED BY"]);
     for decision in &round.decisions {
         let blocked = decision.blocked.first();
         table.row([
@@ -382,7 +389,9 @@ fn table(settings: &HealSettings, round: &Evaluation) -> String {
         ]);
     }
     let storm = match round.storm {
-        true => "\nToo much is sick at once: nothing is begun until it is calm.\n",
+        true => {
+            "\nToo many nodes are unhealthy: no remediation starts until enough have recovered.\n"
+        }
         false => "",
     };
     format!("{}{storm}", table.text())
@@ -414,9 +423,9 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
     let mut decisions = round.decisions.iter();
     let Some(decision) = decisions.find(|decision| decision.node == args.node) else {
         let known: Vec<&str> = round.decisions.iter().map(|d| d.node.as_str()).collect();
-        let failure = format!("no rule is about a node {}", args.node);
+        let failure = format!("no rule matches a node named {}", args.node);
         return Err(CliFailure::new(ExitKind::Input, failure)
-            .hint(format!("rules are about {}", known.join(", "))));
+            .hint(format!("the rules match these nodes: {}", known.join(", "))));
     };
     if context.format == OutputFormat::Json {
         let one = Evaluation {
@@ -427,14 +436,14 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
         return Ok(0);
     }
     let rule = &settings.rules[decision.rule];
-    let mut text = format!("{} is {}\n", args.node, decision.verdict);
+    let mut text = format!("{}: {}\n", args.node, decision.verdict);
     text.push_str(&format!("rule      {}\n", rule.name));
     match (&decision.course, step(&settings, decision)) {
         (NextAction::Do { .. }, Some(step)) if decision.blocked.is_empty() => {
             text.push_str(&format!("next      {step}\n"));
         }
         (_, Some(step)) => {
-            text.push_str(&format!("next      {step}, once nothing holds it back:\n"));
+            text.push_str(&format!("next      {step}, currently blocked by:\n"));
             for blocked in &decision.blocked {
                 text.push_str(&format!(
                     "  {:<7} {}\n",
@@ -444,10 +453,11 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
             }
         }
         _ if decision.verdict == Diagnosis::Well => text.push_str("next      nothing\n"),
-        _ => text.push_str("next      nothing by itself: kopsrun heal status tells why\n"),
+        _ => text
+            .push_str("next      no automatic action; for the reason, see kopsrun heal status\n"),
     }
     if settings.mode == HealMode::Plan && read(&args.config, context)?.mode == HealMode::Plan {
-        text.push_str("mode      plan: nothing is done until `mode: act` is written\n");
+        text.push_str("mode      plan: nothing is healed until you set `mode: act`\n");
     }
     context.print(&text)?;
     Ok(0)

@@ -11,13 +11,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Turn settings of magnum-auto-healer, the node service checker or Digital Mobius into ours
+/// Convert the settings of another auto-healer to heal.yml
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal import kube_autohealer_config.yaml >heal.yml\n  kopsrun heal import values.yaml >heal.yml      of the node service checker's chart\n  kopsrun heal import mobius.env >heal.yml\n\nWhat has no counterpart is told in comments. Secrets aren't copied."
+    after_help = "Examples:\n  kopsrun heal import kube_autohealer_config.yaml >heal.yml      magnum-auto-healer\n  kopsrun heal import values.yaml >heal.yml                      node service checker (Helm values)\n  kopsrun heal import mobius.env >heal.yml                       Digital Mobius\n\nSettings without an equivalent are listed in comments. Secrets are not copied."
 )]
 pub(super) struct ImportArgs {
-    /// Their file: YAML, or an environment file
+    /// Settings of magnum-auto-healer, the node service checker or Digital Mobius (YAML or environment file)
     file: PathBuf,
 }
 
@@ -31,13 +31,17 @@ pub(super) fn run(args: &ImportArgs, context: &CommandContext) -> Result<u8, Cli
     let root = yaml::parse_one(&text, &file, &mut Vec::new())?;
     let Some(imported) = import_settings::import(&root) else {
         let why = format!(
-            "{}: these are the settings of no healer that is known",
+            "{}: not the settings of a supported auto-healer",
             path.display()
         );
         return Err(CliFailure::new(ExitKind::Input, why)
-            .hint("known are magnum-auto-healer, the node service checker and Digital Mobius"));
+            .hint("supported: magnum-auto-healer, the node service checker and Digital Mobius"));
     };
-    let mut text = format!("# From {} ({}).\n", imported.from, args.file.display());
+    let mut text = format!(
+        "# Imported from {} ({}).\n",
+        imported.from,
+        args.file.display()
+    );
     for note in &imported.notes {
         let _infallible = writeln!(text, "# - {note}");
     }

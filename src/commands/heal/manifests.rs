@@ -11,21 +11,21 @@ use host::files::put;
 use std::fs;
 use std::path::PathBuf;
 
-/// Print the daemon as objects of Kubernetes, with the rights that these settings need; or write a chart of Helm
+/// Generate manifests or a Helm chart for the healing daemon
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 | kubectl apply -f -\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --agent     a loop on each node\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --chart ./kopsrun-heal"
+    after_help = "Examples:\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 | kubectl apply -f -\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --agent     one agent on each node\n  kopsrun heal manifests -c heal.yml --image registry.example.org/kopsrun:1 --chart ./kopsrun-heal\n\nThe RBAC rules grant only the permissions that the settings need."
 )]
 pub(super) struct ManifestsArgs {
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// The image that holds kopsrun
+    /// Container image with kopsrun
     #[arg(long, value_name = "IMAGE")]
     image: String,
-    /// A loop on each node, as the node service checker has it; scripts come from the ConfigMap kopsrun-heal-scripts (/nsc)
+    /// Run one agent on each node (DaemonSet), like the node service checker. Scripts are mounted at /nsc from the ConfigMap kopsrun-heal-scripts
     #[arg(long)]
     agent: bool,
-    /// Write a chart of Helm into this directory
+    /// Write a Helm chart to this directory
     #[arg(long, value_name = "DIR")]
     chart: Option<PathBuf>,
 }
@@ -62,7 +62,7 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
         })?;
     }
     context.print(&format!(
-        "the chart is in {0}: helm install kopsrun-heal {0} -n {1}\n",
+        "wrote the chart to {0}; install it: helm install kopsrun-heal {0} -n {1}\n",
         dir.display(),
         settings.namespace
     ))?;

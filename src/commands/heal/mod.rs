@@ -14,14 +14,14 @@ use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun heal -c heal.yml -i inventory.yml --plan      every verdict, and what would be done; exit code 2 if anything
-  kopsrun heal -c heal.yml -i inventory.yml             watch and heal until stopped
+  kopsrun heal -c heal.yml -i inventory.yml --plan      show health and next steps; exit code 2 if a step is due
+  kopsrun heal -c heal.yml -i inventory.yml             monitor and heal until stopped
   kopsrun heal explain node4 -c heal.yml -i inventory.yml
-  kopsrun heal pause --for 2h -m 'switches are replaced' -i inventory.yml
+  kopsrun heal pause --for 2h -m 'replacing switches' -i inventory.yml
 
-It only plans until `mode: act` is written in the settings. docs/healing.md tells of checks, guards and steps.";
+Nothing is healed until you set `mode: act` in the settings. See docs/healing.md for checks, guards and steps.";
 
-/// Watch nodes, and heal those that are sick
+/// Monitor nodes and heal the unhealthy ones
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct HealArgs {
@@ -33,13 +33,13 @@ pub(crate) struct HealArgs {
 
 #[derive(Debug, Args)]
 struct HealRunArgs {
-    /// The settings: rules, checks, steps
+    /// Settings file with the rules, checks and remediation steps
     #[arg(long, value_name = "FILE", required = true)]
     config: Option<PathBuf>,
-    /// Look once, do what is to be done, and end: for cron
+    /// Check once, remediate if needed, and exit (for cron)
     #[arg(long, conflicts_with = "plan")]
     once: bool,
-    /// Look once and show every verdict and what would be done; exit code 2 if anything
+    /// Check once and show each node's health and next step, without changing anything. Exit code 2 if a step is due
     #[arg(long)]
     plan: bool,
     #[command(flatten)]
@@ -59,10 +59,10 @@ enum HealCommand {
     Manifests(manifests::ManifestsArgs),
 }
 
-/// Heal one node, from the node itself: a loop on each, as the node service checker has it
+/// Run on a node and heal only that node
 #[derive(Debug, Args)]
 struct HealAgentArgs {
-    /// The node, as Kubernetes calls it
+    /// Name of the node in Kubernetes
     #[arg(long, value_name = "NODE", env = "KOPSRUN_NODE")]
     node: String,
     #[arg(long, value_name = "FILE")]
@@ -71,10 +71,10 @@ struct HealAgentArgs {
     operation: OperationArgs,
 }
 
-/// Say what is thought of a node, and what keeps it from being healed
+/// Show a node's health and what blocks its remediation
 #[derive(Debug, Args)]
 struct HealExplainArgs {
-    /// As Kubernetes calls it
+    /// Name of the node in Kubernetes
     node: String,
     #[arg(long, value_name = "FILE")]
     config: PathBuf,

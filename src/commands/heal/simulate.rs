@@ -11,15 +11,15 @@ use clap::Args;
 use std::fs;
 use std::path::PathBuf;
 
-/// Show what these settings would have done in a past that was recorded
+/// Replay an audit log to show what these settings would do
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  kopsrun heal simulate -c new.yml --history /var/log/kopsrun/heal.jsonl\n\nThe history is the audit file of a daemon (`audit` in its settings), also of one that only planned."
+    after_help = "Example:\n  kopsrun heal simulate -c new.yml --history /var/log/kopsrun/heal.jsonl\n\nThe history is the audit log of a healing daemon (`audit` in its settings). A daemon in plan mode also writes one."
 )]
 pub(super) struct SimulateArgs {
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// The audit file of a daemon
+    /// Audit log of a healing daemon
     #[arg(long, value_name = "FILE")]
     history: PathBuf,
 }
@@ -31,7 +31,7 @@ pub(super) fn run(args: &SimulateArgs, context: &CommandContext) -> Result<u8, C
     let text = fs::read_to_string(&path).map_err(|error| wrong(format!(": {error}")))?;
     let changes = replay::read(&text).map_err(|(line, why)| wrong(format!(":{line}: {why}")))?;
     if changes.is_empty() {
-        return Err(wrong(": it has no line that tells of a node".to_owned()));
+        return Err(wrong(": the file contains no node observations".to_owned()));
     }
     let simulated_actions = block_on(context, async {
         Ok(replay::replay(settings, &changes).await)
@@ -40,7 +40,7 @@ pub(super) fn run(args: &SimulateArgs, context: &CommandContext) -> Result<u8, C
         context.print_json(&serde_json::json!(simulated_actions))?;
         return Ok(0);
     }
-    let mut table = TextTable::new(["TIME (UTC)", "NODE", "WHAT"]);
+    let mut table = TextTable::new(["TIME (UTC)", "NODE", "ACTION"]);
     for simulated_action in &simulated_actions {
         let at = simulated_action.at.strftime("%F %T").to_string();
         table.row([

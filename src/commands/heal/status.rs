@@ -18,42 +18,42 @@ use jiff::{SignedDuration, Timestamp};
 
 #[derive(Debug, Args)]
 struct FleetArgs {
-    /// Where the lease and the ledger of healing lie
+    /// Namespace of the Lease and the ConfigMap that healing uses
     #[arg(long, value_name = "NAMESPACE", default_value = "kube-system")]
     namespace: String,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Show incidents, pauses and who leads
+/// Show incidents, pauses and the current leader
 #[derive(Debug, Args)]
 pub(super) struct HealStatusArgs {
     #[command(flatten)]
     fleet: FleetArgs,
 }
 
-/// Heal nothing for a while: all nodes, one, or those of a rule
+/// Pause healing for all nodes, one node or one rule
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun heal pause --for 2h -m 'switches are replaced' -i inventory.yml\n  kopsrun heal pause node4 -m 'I debug it' -i inventory.yml"
+    after_help = "Examples:\n  kopsrun heal pause --for 2h -m 'replacing switches' -i inventory.yml\n  kopsrun heal pause node4 -m 'debugging' -i inventory.yml"
 )]
 pub(super) struct PauseArgs {
-    /// Only this node
+    /// Pause only this node
     node: Option<String>,
-    /// Only the nodes of this rule
+    /// Pause only the nodes of this rule
     #[arg(long, value_name = "RULE", conflicts_with = "node")]
     rule: Option<String>,
-    /// For how long: 30m, 2h; until `heal resume` without it
+    /// Length of the pause, such as 30m or 2h. Default: until `heal resume`
     #[arg(long = "for", value_name = "TIME")]
     lasting: Option<SignedDuration>,
-    /// Why, for whoever finds it
+    /// Reason for the pause, shown by `heal status`
     #[arg(short, long, value_name = "WHY")]
     message: String,
     #[command(flatten)]
     fleet: FleetArgs,
 }
 
-/// End pauses: of everything, of one node, or of a rule
+/// Resume healing for all nodes, one node or one rule
 #[derive(Debug, Args)]
 pub(super) struct ResumeHealingArgs {
     node: Option<String>,
@@ -63,11 +63,11 @@ pub(super) struct ResumeHealingArgs {
     fleet: FleetArgs,
 }
 
-/// Have a sick node healed in the next round, whatever its last attempts and the window say
+/// Heal a node now, ignoring attempt limits and the window
 #[derive(Debug, Args)]
 pub(super) struct HealNowArgs {
     node: String,
-    /// Also if all its checks are fine
+    /// Heal the node even if all its checks pass
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -101,8 +101,8 @@ fn change(
             if !all.iter().any(|one| node::name(one) == node) {
                 let names: Vec<&str> = all.iter().map(node::name).collect();
                 return Err(
-                    CliFailure::new(ExitKind::Input, format!("there is no node {node}"))
-                        .hint(format!("there are {}", names.join(", "))),
+                    CliFailure::new(ExitKind::Input, format!("node {node} not found"))
+                        .hint(format!("known nodes: {}", names.join(", "))),
                 );
             }
         }
@@ -135,10 +135,10 @@ pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, Cl
 fn describe_pause(pause: &Written) -> String {
     let until = match &pause.until {
         Some(until) => format!("until {}", until.strftime("%F %T UTC")),
-        None => "until somebody resumes it".to_owned(),
+        None => "until it is resumed".to_owned(),
     };
     format!(
-        "nothing is done to {} {until} ({}: {})",
+        "healing is paused for {} {until} ({}: {})",
         pause.of, pause.by, pause.why
     )
 }
@@ -149,7 +149,7 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
         fleet_state.resume(scope.as_ref());
     })?;
     let what = scope.unwrap_or(PauseScope::Fleet);
-    context.print(&format!("healing goes on for {what}\n"))?;
+    context.print(&format!("healing resumed for {what}\n"))?;
     Ok(0)
 }
 
@@ -166,10 +166,10 @@ pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u
     let unless = if args.force {
         ""
     } else {
-        "; not if it is well by then"
+        "The request is dropped if the node is healthy by then.\n"
     };
     context.print(&format!(
-        "{node} is healed in the next round of the daemon, if pauses, quorum and brake allow it within ten minutes{unless}\n"
+        "Healing of {node} is requested. The daemon starts it in its next reconcile loop.\nPauses, etcd quorum and `brake` still apply. The request expires in ten minutes.\n{unless}"
     ))?;
     Ok(0)
 }
@@ -197,7 +197,7 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
 fn text(found: &Found, now: Timestamp) -> String {
     let mut text = match &found.leader {
         Some(leader) => format!("leader        {leader}\n"),
-        None => "leader        none by a lease of Kubernetes\n".to_owned(),
+        None => "leader        none (no daemon holds the Kubernetes Lease)\n".to_owned(),
     };
     for pause in found.pauses.iter().filter(|pause| pause.is_valid(now)) {
         text.push_str(&format!("PAUSED        {}\n", describe_pause(pause)));
@@ -205,11 +205,11 @@ fn text(found: &Found, now: Timestamp) -> String {
     if let Some(storm) = found.storm {
         let at = storm.strftime("%F %T UTC");
         text.push_str(&format!(
-            "storm         too much was sick at once, last at {at}\n"
+            "storm         too many nodes were unhealthy at once, last at {at}\n"
         ));
     }
     for (node, why) in &found.held {
-        text.push_str(&format!("SICK          {node}: {why}\n"));
+        text.push_str(&format!("UNHEALTHY     {node}: {why}\n"));
     }
     if found.incidents.is_empty() {
         if found.held.is_empty() {
@@ -220,8 +220,8 @@ fn text(found: &Found, now: Timestamp) -> String {
     let mut table = TextTable::new(["NODE", "STATE", "SINCE (UTC)", "RULE", "WHY"]);
     for (node, record) in &found.incidents {
         let state = match &record.phase {
-            IncidentPhase::NeedsHuman { why } => format!("NEEDS A PERSON: {why}"),
-            phase if record.well.is_some() => format!("{}, well again", phase.name()),
+            IncidentPhase::NeedsHuman { why } => format!("NEEDS MANUAL ACTION: {why}"),
+            phase if record.well.is_some() => format!("{}, healthy again", phase.name()),
             phase => phase.name().to_owned(),
         };
         let since = record.since.strftime("%F %T").to_string();
@@ -256,7 +256,7 @@ mod tests {
             why: "Ready: Ready is Unknown (NodeStatusUnknown)".to_owned(),
             since: "2026-12-18T02:41:00Z".parse().expect("a time"),
             phase: IncidentPhase::NeedsHuman {
-                why: "no step is left to try".to_owned(),
+                why: "no remediation step is left to try".to_owned(),
             },
             ours: AppliedChanges::default(),
             boot: None,
@@ -272,10 +272,10 @@ mod tests {
         };
         insta::assert_snapshot!(text(&found, now), @"
         leader        ops@one_1
-        PAUSED        nothing is done to node7 until 2026-12-18 05:00:00 UTC (alice: I debug it)
+        PAUSED        healing is paused for node7 until 2026-12-18 05:00:00 UTC (alice: I debug it)
 
-        NODE   STATE                                   SINCE (UTC)          RULE     WHY
-        node4  NEEDS A PERSON: no step is left to try  2026-12-18 02:41:00  workers  Ready: Ready is Unknown (NodeStatusUnknown)
+        NODE   STATE                                                    SINCE (UTC)          RULE     WHY
+        node4  NEEDS MANUAL ACTION: no remediation step is left to try  2026-12-18 02:41:00  workers  Ready: Ready is Unknown (NodeStatusUnknown)
         ");
     }
 }

@@ -27,21 +27,22 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
     if !context.interactive {
         return Err(CliFailure::new(
             ExitKind::Usage,
-            "there is no terminal at which to ask for the machines",
+            "can't ask for the hosts: there is no terminal",
         )
-        .hint("say which tool has made the cluster: --from kubeadm, kubespray, rke or k0sctl"));
+        .hint(
+            "specify the tool that installed the cluster: --from kubeadm, kubespray, rke or k0sctl",
+        ));
     }
-    context
-        .print("Machines are names that SSH knows, or NAME=ADDRESS, with spaces between them.\n")?;
+    context.print("Enter SSH host names or NAME=ADDRESS, separated by spaces.\n")?;
     let planes = loop {
-        let planes = answer("Control planes: ")?;
+        let planes = answer("Control-plane nodes: ")?;
         if !planes.is_empty() {
             break planes;
         }
     };
-    let members = answer("Members of etcd [the control planes]: ")?;
-    let workers = answer("Workers: ")?;
-    let user = answer("User to log in as [the one that SSH takes]: ")?;
+    let members = answer("etcd members [the control-plane nodes]: ")?;
+    let workers = answer("Worker nodes: ")?;
+    let user = answer("SSH user [the SSH default]: ")?;
     let members = if members.is_empty() {
         planes.clone()
     } else {

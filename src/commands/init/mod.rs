@@ -21,32 +21,36 @@ use std::sync::Arc;
 /// Who made the cluster.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum InstallerKind {
-    /// The live cluster tells: name a host of its control plane with --host
+    /// Read the running cluster through the control-plane node in --host
     Kubeadm,
-    /// A checkout or an inventory of kubespray, which is taken as it is
+    /// Use a kubespray checkout or inventory unchanged
     Kubespray,
-    /// Rancher's RKE 1: its cluster.yml
+    /// Read the cluster.yml of Rancher RKE 1
     Rke,
-    /// k0sctl: its file
+    /// Read a k0sctl configuration file
     K0sctl,
 }
 
-/// Write an inventory for a cluster that is there already: from another tool's files, from the cluster, or by questions
+/// Create an inventory for an existing cluster
+///
+/// The hosts come from another tool's files, from the running cluster, or from your answers.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun init                                           looks at this directory, or asks\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root     reads nodes and members of etcd there\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray              says which inventory to use\n\nThen: kopsrun doctor"
+    after_help = "Examples:\n  kopsrun init  # detects files in this directory, or asks\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root  # reads its nodes and etcd members\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray  # shows which inventory to use\n\nThen: kopsrun doctor"
 )]
 pub(crate) struct InitArgs {
-    /// Who made the cluster; without it the files of this directory tell, or you do
+    /// Tool that installed the cluster
+    ///
+    /// By default it is detected from the files in this directory. If that fails, you are asked for the hosts.
     #[arg(long)]
     from: Option<InstallerKind>,
-    /// What the other tool works with
+    /// Configuration file or directory of that tool
     #[arg(value_name = "PATH", required_if_eq_any([("from", "rke"), ("from", "k0sctl"), ("from", "kubespray")]))]
     path: Option<PathBuf>,
-    /// A host of the control plane, as SSH finds it
+    /// SSH address of a control-plane node
     #[arg(long, value_name = "ADDRESS", required_if_eq("from", "kubeadm"))]
     host: Option<String>,
-    /// The file to write; it must not be there yet
+    /// Inventory file to write (must not exist yet)
     #[arg(long, value_name = "FILE", default_value = "inventory.yml")]
     to: PathBuf,
     #[command(flatten)]
@@ -58,8 +62,8 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     let must_be_free = || match to.exists() {
         false => Ok(()),
         true => {
-            let what = format!("{} is there already, and stays as it is", to.display());
-            Err(CliFailure::new(ExitKind::Refused, what).hint("write another one: --to FILE"))
+            let what = format!("{} already exists and was not changed", to.display());
+            Err(CliFailure::new(ExitKind::Refused, what).hint("choose another file: --to FILE"))
         }
     };
     let path = args.path.as_deref().map(|path| context.path(path));
@@ -72,7 +76,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     }
     let path = path.as_deref().unwrap_or(Path::new(""));
     let (draft, from) = match tool {
-        None => (ask::prompt_for_hosts(context)?, "your own words".to_owned()),
+        None => (ask::prompt_for_hosts(context)?, "your answers".to_owned()),
         Some(InstallerKind::Kubespray) => return kubespray(path, context),
         Some(InstallerKind::Kubeadm) => {
             let host = args.host.as_deref().unwrap_or_default();
@@ -100,7 +104,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
                 twice.name
             ),
         )
-        .hint("give each its own hostname there"));
+        .hint("give each machine a unique hostname"));
     }
     // To read a cluster takes its time.
     must_be_free()?;
@@ -111,14 +115,14 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
         read.hosts().len() == names.len() && names.iter().all(|name| read.has_host(name))
     }) {
         fs::remove_file(&to).map_err(|error| file_failure(&to, &error.to_string()))?;
-        let why = format!("{from}: these machines give no usable inventory; nothing was written");
+        let why = format!("{from}: the resulting inventory is not valid; nothing was written");
         return Err(CliFailure::new(ExitKind::Input, why).hint(
-            "host names have letters, digits, dots and dashes; the file's name ends in .yml",
+            "host names may contain only letters, digits, dots and dashes, and the file name must end in .yml",
         ));
     }
     let file = args.to.display();
     context.print(&format!(
-        "{file}: {} hosts\nSee whether all is well: kopsrun doctor -i {file}\n",
+        "{file}: {} hosts\nCheck the cluster: kopsrun doctor -i {file}\n",
         draft.machines.len()
     ))?;
     Ok(0)
@@ -191,17 +195,15 @@ fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
     found.retain(|file| !file.parent().is_some_and(|dir| dir.ends_with("sample")));
     found.sort();
     if found.is_empty() {
-        return Err(
-            file_failure(path, "no inventory of kubespray is here").hint(
-                "name the checkout, or the directory that holds its hosts.yaml or inventory.ini",
-            ),
-        );
+        return Err(file_failure(path, "no kubespray inventory was found").hint(
+            "specify the kubespray checkout, or the directory with its hosts.yaml or inventory.ini",
+        ));
     }
     for file in &found {
         let hosts = Inventory::load(std::slice::from_ref(file))?.hosts().len();
         let file = file.display();
         context.print(&format!(
-            "{file}: {hosts} hosts, which kopsrun takes as it is: kopsrun doctor -i {file}\n"
+            "{file}: {hosts} hosts, usable without changes\nCheck the cluster: kopsrun doctor -i {file}\n"
         ))?;
     }
     Ok(0)

@@ -13,19 +13,21 @@ Examples:
   kopsrun node drain node4 -i inventory.yml --delete-emptydir-data --drain-timeout 900
   kopsrun node uncordon node4 -i inventory.yml
 
-Pods of DaemonSets and static pods stay. The others are evicted, which keeps to their PodDisruptionBudgets; what a budget
-forbids is asked for again. When the time is up, the node takes pods again, and you are told which budget of whom it was.";
+DaemonSet pods and static pods stay. All other pods are evicted, which respects
+their PodDisruptionBudgets (PDBs). An eviction that a PDB blocks is retried.
+After the timeout, the node is uncordoned, and the blocking PDB and its
+workload are reported.";
 
-/// Move the pods of a node elsewhere, as their budgets allow; it takes no new ones
+/// Cordon a node and evict its pods
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct DrainArgs {
-    /// The node, by its name in the inventory or in Kubernetes
+    /// Node name, from the inventory or from Kubernetes
     node: String,
-    /// Show what would be moved; change nothing
+    /// Show which pods would be evicted without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]

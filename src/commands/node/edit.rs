@@ -11,33 +11,33 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub(super) struct NodesArgs {
-    /// Nodes, by their names in the inventory or in Kubernetes
+    /// Node names, from the inventory or from Kubernetes
     #[arg(required = true)]
     nodes: Vec<String>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Set labels of a node, or take them away
+/// Set or remove labels of a node
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun node label node4 disk=ssd zone- -i inventory.yml")]
 pub(super) struct LabelArgs {
     node: String,
-    /// key=value sets one, key- takes one away
+    /// key=value sets a label, key- removes it
     #[arg(required = true)]
     labels: Vec<String>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Set taints of a node, or take them away
+/// Set or remove taints of a node
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kopsrun node taint node4 dedicated=db:NoSchedule -i inventory.yml\n  kopsrun node taint node4 dedicated- -i inventory.yml"
 )]
 pub(super) struct TaintArgs {
     node: String,
-    /// key=value:EFFECT sets one, key- or key:EFFECT- takes it away
+    /// key=value:EFFECT sets a taint, key- or key:EFFECT- removes it
     #[arg(required = true)]
     taints: Vec<String>,
     #[command(flatten)]
@@ -71,11 +71,7 @@ pub(super) fn cordon(
                 maintenance_cordon::release(&kube, node).await?;
                 kube.uncordon(node).await.map_err(kube_failure)?;
             }
-            let what = if on {
-                "takes no new pods"
-            } else {
-                "takes pods"
-            };
+            let what = if on { "is cordoned" } else { "is uncordoned" };
             context.print(&format!("{node} {what}\n"))?;
         }
         Ok(0)

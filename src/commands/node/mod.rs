@@ -7,7 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Cordon, drain, label and taint the nodes of Kubernetes
+/// Cordon, drain, label and taint nodes
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -16,9 +16,11 @@ pub(crate) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    /// Keep new pods off nodes; your name is noted on them
+    /// Mark nodes as unschedulable
+    ///
+    /// Your user name is recorded on the nodes.
     Cordon(edit::NodesArgs),
-    /// Let nodes take pods again
+    /// Mark nodes as schedulable again
     Uncordon(edit::NodesArgs),
     Drain(drain::DrainArgs),
     Label(edit::LabelArgs),

@@ -17,43 +17,53 @@ Examples:
   kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --plan
   kopsrun restore etcd cluster-20261121-093000 -i inventory.yml --fenced node3 --programs /opt/etcd-v3.5.16
 
-For a cluster that has lost its quorum. While it has one, replace the broken member instead (kopsrun replace-node): that
-loses nothing. Everything written since the backup is lost; the plan says how much. It may be killed at any moment: the same
-command, or kopsrun resume, goes on. Old data stay on the hosts until kopsrun restore commit.";
+Use this only when the cluster has lost its quorum. All writes since the backup
+will be lost. The plan shows how many. If the cluster still has a quorum, use
+`kopsrun replace-node` for the failed member: that loses nothing.
 
-/// Restore etcd from a verified backup set on all hosts of the group, after the quorum was lost
+You can interrupt this command at any time. To continue, run it again or use
+`kopsrun resume`. The old data stays on the hosts until you run
+`kopsrun restore commit`.";
+
+/// Restore etcd from a verified backup after quorum loss
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RestoreEtcdArgs {
-    /// Name of the set (kopsrun backup list)
+    /// Name of the backup set (see `kopsrun backup list`)
     set: String,
-    /// Show what will be lost and done; change nothing
+    /// Show the plan and the data loss without changing anything
     #[arg(long)]
     plan: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// This host, which can't be reached, is off for certain and stays out; may be given several times
+    /// Confirm that this unreachable host is powered off
+    ///
+    /// The host is left out. It must not come back with its old etcd data. Can be repeated.
     #[arg(long = "fenced", value_name = "NODE")]
     fenced: Vec<String>,
-    /// Directory of this machine with etcd and etcdutl (before 3.5: etcdctl), for machines that lack them
+    /// Directory on the controller with etcd and etcdutl
+    ///
+    /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
-    /// Restore from a set that no drill has proven
+    /// Allow a backup set that has not passed a restore drill
     #[arg(long)]
     unverified: bool,
-    /// Restore from a set that isn't known to be of this cluster
+    /// Allow a backup set that may belong to another cluster
     #[arg(long = "other-cluster")]
     other_cluster: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
-/// Remove the data that restores have moved aside; there is no way back to them
+/// Delete the old etcd data that restores have moved aside
+///
+/// This cannot be undone.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  kopsrun restore commit -i inventory.yml")]
 pub(super) struct CommitArgs {
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -96,7 +106,7 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
     block_on(context, async {
         let asides = restore_etcd::find_old_data(&site).await?;
         if asides.is_empty() {
-            context.print("no old data lie aside\n")?;
+            context.print("no old etcd data to delete\n")?;
             return Ok(0);
         }
         let line = |aside: &OldData| {
@@ -104,11 +114,11 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
             format!("{}: {} ({mib:.1} MiB)", aside.host, aside.path)
         };
         let lines: Vec<String> = asides.iter().map(line).collect();
-        let question = "Remove these old data for good?".to_owned();
+        let question = "Permanently delete this old etcd data?".to_owned();
         if !args.yes && !site.confirm(question, lines.clone()).await {
             return Err(CliFailure::new(
                 ExitKind::Refused,
-                "not confirmed (--yes goes ahead without asking)",
+                "not confirmed (--yes skips the confirmation)",
             )
             .hint(lines.join("; ")));
         }

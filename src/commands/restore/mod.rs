@@ -14,7 +14,7 @@ use crate::operations::backup::backup_locations;
 use crate::operations::certs::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
 use clap::{Args, Subcommand};
 
-/// Put backups back: certificates of a node, or etcd of a cluster that has lost its quorum
+/// Restore etcd or a node's certificates from a backup
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     #[command(subcommand)]
@@ -33,25 +33,25 @@ Examples:
   kopsrun restore certs node3 -i inventory.yml --check
   kopsrun restore certs node3 -i inventory.yml --set certs-20261120-224000 --only /etc/ssl/etcd/ssl";
 
-/// Put the certificates of a node back, with their exact mode and owner
+/// Restore a node's certificates with their mode and owner
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 struct RestoreCertsArgs {
-    /// The node, as the inventory names it
+    /// Inventory name of the node
     node: String,
-    /// The set to take them from; otherwise the newest that has the node
+    /// Backup set [default: the newest set that has the node]
     #[arg(long, value_name = "SET")]
     set: Option<String>,
-    /// Only what is at or below this path; may be given several times
+    /// Restore only files at or below this path (can be repeated)
     #[arg(long, value_name = "PATH")]
     only: Vec<String>,
-    /// Report what would change and change nothing
+    /// Show what would change without changing anything
     #[arg(short = 'C', long)]
     check: bool,
-    /// Don't ask before the first change
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Go on although the certificate authority isn't the one that the cluster uses now
+    /// Restore even if the backup's CA differs from the cluster's current CA
     #[arg(long = "force-ca")]
     force_ca: bool,
     #[command(flatten)]
@@ -109,7 +109,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             Ok(done) if done.declined => (
                 RunEnd::Refused,
                 ExitKind::Refused.code(),
-                "not confirmed (--yes goes ahead without asking)".to_owned(),
+                "not confirmed (--yes skips the confirmation)".to_owned(),
             ),
             Ok(done) => {
                 let would = if args.check {

@@ -10,12 +10,12 @@ use clap::Args;
 use indexmap::IndexMap;
 use std::collections::BTreeMap;
 
-/// Compare two runs: tasks, hosts and steps that ended otherwise
+/// Compare the task and step results of two runs
 #[derive(Debug, Args)]
 pub(super) struct DiffRunsArgs {
-    /// The first run: its id, the end of its id, or `last`
+    /// First run: its id, the last characters of it, or `last`
     one: String,
-    /// The other one
+    /// Second run
     other: String,
     #[command(flatten)]
     records: RecordArgs,
@@ -35,10 +35,10 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
         return Ok(0);
     }
     if rows.is_empty() {
-        context.print("all that both have done ended alike\n")?;
+        context.print("no differences: both runs have the same results\n")?;
         return Ok(0);
     }
-    let mut table = TextTable::new(["WHAT", "WHERE", one.id.as_str(), other.id.as_str()]);
+    let mut table = TextTable::new(["TASK OR STEP", "HOST", one.id.as_str(), other.id.as_str()]);
     for row in rows {
         table.row(row);
     }

@@ -16,14 +16,14 @@ use std::io;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun runs                 the runs, the latest last
-  kopsrun runs show last       draw the last run again
-  kopsrun runs show 4f2a -v    with the results of all tasks
+  kopsrun runs                 # list all runs, the newest last
+  kopsrun runs show last       # show the output of the last run
+  kopsrun runs show 4f2a -v    # include the results of all tasks
   kopsrun runs report last --to upgrade.html
-  kopsrun runs diff 4f2a last  what ended otherwise
+  kopsrun runs diff 4f2a last  # show the results that differ
   kopsrun runs prune --keep-days 30";
 
-/// List past runs, or draw one again
+/// List, show and compare past runs
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 pub(crate) struct RunsArgs {
@@ -35,9 +35,9 @@ pub(crate) struct RunsArgs {
 
 #[derive(Debug, Subcommand)]
 enum RunsCommand {
-    /// Draw one run again, from its record
+    /// Show the recorded output of a run
     Show {
-        /// The run: its id, the end of its id, or `last`
+        /// Run id, the last characters of it, or `last`
         id: String,
         #[command(flatten)]
         records: RecordArgs,

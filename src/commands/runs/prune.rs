@@ -8,13 +8,13 @@ use crate::journal;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 
-/// Remove the records of runs that ended long ago
+/// Remove old run records
 #[derive(Debug, Args)]
 pub(super) struct PruneRunsArgs {
-    /// Keep what was recorded in the last N days
+    /// Keep the records of the last N days
     #[arg(long, value_name = "N", default_value_t = 90)]
     keep_days: u32,
-    /// Show what would go and remove nothing
+    /// Show what would be removed without removing it
     #[arg(long, short = 'C', visible_alias = "check")]
     dry_run: bool,
     #[command(flatten)]
@@ -34,7 +34,11 @@ pub(super) fn run(args: &PruneRunsArgs, context: &CommandContext) -> Result<u8, 
         context.print_json(&runs.iter().map(|run| run.meta.id.clone()).collect())?;
         return Ok(0);
     }
-    let removed = if args.dry_run { "would go" } else { "removed" };
-    context.print(&format!("{removed}: {} of the runs\n", runs.len()))?;
+    let removed = if args.dry_run {
+        "would remove"
+    } else {
+        "removed"
+    };
+    context.print(&format!("{removed} {} run records\n", runs.len()))?;
     Ok(0)
 }

@@ -10,12 +10,14 @@ use clap::Args;
 use host::files::{self, FileAttributes};
 use std::path::PathBuf;
 
-/// Write a run as one file: its plan, its tasks, how it ended
+/// Write a report of a run: plan, tasks and result
 #[derive(Debug, Args)]
 pub(super) struct ReportArgs {
-    /// The run: its id, the end of its id, or `last`
+    /// Run id, the last characters of it, or `last`
     id: String,
-    /// HTML, or Markdown where the name ends in .md; without it, Markdown is printed
+    /// Write to this file: HTML, or Markdown if the name ends in .md
+    ///
+    /// Without this option, Markdown is printed to standard output.
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]
@@ -51,6 +53,6 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
     files::write(&file, text.as_bytes(), private).map_err(|error| {
         CliFailure::new(ExitKind::Input, format!("{}: {error}", file.display()))
     })?;
-    context.print(&format!("{id} is told in {}\n", file.display()))?;
+    context.print(&format!("wrote the report of {id} to {}\n", file.display()))?;
     Ok(0)
 }

@@ -88,7 +88,10 @@ fn work(
         .and_then(|then| set_taken_since(then, context))
     else {
         taken?;
-        return Err((ExitKind::Failed.code(), "no new set is there".to_owned()));
+        return Err((
+            ExitKind::Failed.code(),
+            "no new backup set was created".to_owned(),
+        ));
     };
     history.size = set.manifest.stored.iter().map(|s| s.size).sum();
     let snapshot = set.manifest.snapshot.as_ref();

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 const UNITS: &str = "/etc/systemd/system";
 
-/// Take backups at their times: systemd timers on this machine
+/// Schedule backups with systemd timers on the controller
 #[derive(Debug, Args)]
 pub(crate) struct ScheduleArgs {
     #[command(subcommand)]
@@ -42,53 +42,58 @@ Examples:
   kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print cron
   kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
 
-A service and a timer are installed: hardened, with a random delay, never twice at once; a run that was missed while the
-machine was off is caught up. After each success the URL is asked for by curl: whoever waits there notices when it doesn't
-come.";
+Installs a hardened systemd service and a timer with a random delay. A job
+never runs twice at the same time. A run that was missed while the controller
+was powered off is started later.
 
-/// Install a service and a timer that take complete backup sets
+After each successful run, curl requests the --ping URL. Your monitoring can
+alert when the ping is missing.";
+
+/// Install a systemd timer that creates backup sets
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 struct AddScheduleArgs {
-    /// Letters, digits and dashes
+    /// Job name: letters, digits and dashes
     name: String,
-    /// 15m, 6h, 1d, 1w
+    /// Interval, such as 15m, 6h, 1d or 1w
     #[arg(long, value_name = "TIME", required_unless_present_any = ["cron", "on_calendar"])]
     every: Option<String>,
-    /// The five fields of a crontab instead: '30 3 * * 1-5'
+    /// Schedule in crontab format, such as '30 3 * * 1-5'
     #[arg(long, value_name = "FIELDS", conflicts_with = "every")]
     cron: Option<String>,
-    /// A calendar expression of systemd instead: 'Mon..Fri 03:00'
+    /// Schedule as a systemd calendar expression, such as 'Mon..Fri 03:00'
     #[arg(long, value_name = "SPEC", conflicts_with_all = ["every", "cron"])]
     on_calendar: Option<String>,
-    /// Prove each set by starting etcd from it
+    /// Verify each backup set with a restore drill
     #[arg(long)]
     drill: bool,
-    /// Encrypt for this public key of age; may be given several times
+    /// Encrypt for this age public key (can be repeated)
     #[arg(long = "recipient", value_name = "KEY")]
     recipients: Vec<String>,
-    /// Let old sets go: keep the last N
+    /// Remove old backup sets, keeping the newest N
     #[arg(long, value_name = "N")]
     keep_last: Option<usize>,
-    /// Keep one of each of the last N days
+    /// Keep one set per day for the last N days
     #[arg(long, value_name = "N")]
     keep_daily: Option<usize>,
-    /// Keep one of each of the last N weeks
+    /// Keep one set per week for the last N weeks
     #[arg(long, value_name = "N")]
     keep_weekly: Option<usize>,
-    /// Keep one of each of the last N months
+    /// Keep one set per month for the last N months
     #[arg(long, value_name = "N")]
     keep_monthly: Option<usize>,
-    /// Write how it went into this file, for node_exporter's textfile collector
+    /// Write metrics to this file, for node_exporter's textfile collector
     #[arg(long, value_name = "FILE")]
     metrics: Option<PathBuf>,
-    /// Ask for this URL after each success
+    /// Request this URL after each successful run
     #[arg(long, value_name = "URL")]
     ping: Option<String>,
-    /// Print the units, a line for crontab or a CronJob of Kubernetes, and install nothing; the job is kept
+    /// Print systemd units, a crontab line or a Kubernetes CronJob
+    ///
+    /// Nothing is installed, but the job is saved.
     #[arg(long, value_enum, value_name = "WHAT")]
     print: Option<PrintFormat>,
-    /// With --print kubernetes: the image that holds kopsrun
+    /// With --print kubernetes: the container image that has kopsrun
     #[arg(long, value_name = "IMAGE", required_if_eq("print", "kubernetes"))]
     image: Option<String>,
     #[command(flatten)]
@@ -102,7 +107,7 @@ enum PrintFormat {
     Kubernetes,
 }
 
-/// List the jobs and how they went
+/// List the jobs and their last results
 #[derive(Debug, Args)]
 struct ListSchedulesArgs {}
 
@@ -110,12 +115,12 @@ struct ListSchedulesArgs {}
 #[derive(Debug, Args)]
 struct RunScheduleArgs {
     name: String,
-    /// Wait for a random time first, as the timer of systemd does by itself
+    /// Wait for a random time first, as the systemd timer does
     #[arg(long)]
     spread: bool,
 }
 
-/// Remove a job with its units; its sets stay
+/// Remove a job and its units, but keep its backup sets
 #[derive(Debug, Args)]
 struct RemoveScheduleArgs {
     name: String,
@@ -142,9 +147,9 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     if !JobDirectory::valid(&args.name) {
         return Err(CliFailure::new(
             ExitKind::Input,
-            format!("'{}' is no name for a job", args.name),
+            format!("'{}' is not a valid job name", args.name),
         )
-        .hint("letters, digits and dashes are"));
+        .hint("use only letters, digits and dashes"));
     }
     // What is wrong with the inventory or a key is told now, not at night.
     let stores = args.operation.site(context)?.stores;
@@ -169,7 +174,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             let line = crontab(&job, &program).ok_or_else(|| {
                 CliFailure::new(
                     ExitKind::Input,
-                    "cron has no such calendar: use --every or --cron",
+                    "cron does not support this schedule: use --every or --cron",
                 )
             })?;
             context.print(&line)?;
@@ -237,10 +242,10 @@ fn check_self_contained(
         None => Ok(()),
         Some(name) => Err(CliFailure::new(
             ExitKind::Input,
-            format!("a scheduled job won't have {name} of your environment"),
+            format!("a scheduled job won't have {name} from your environment"),
         )
-        .hint("write keys into ~/.aws/credentials, region, endpoint_url and ca_bundle into ~/.aws/config")
-        .hint("then unset AWS_… and run this again: it tries what the job will have")),
+        .hint("put the keys in ~/.aws/credentials, and region, endpoint_url and ca_bundle in ~/.aws/config")
+        .hint("then unset the AWS_* variables and run this command again")),
     }
 }
 
@@ -323,7 +328,7 @@ fn systemctl(words: &[&str]) -> Result<(), CliFailure> {
         .output()
         .map_err(|error| {
             CliFailure::new(ExitKind::Broken, format!("systemctl: {error}"))
-                .hint("without systemd: --print cron gives a line for crontab")
+                .hint("without systemd, use --print cron to get a crontab line")
         })?;
     if output.status.success() {
         return Ok(());
@@ -346,7 +351,9 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
         context.print_json(&rows.into())?;
         return Ok(0);
     }
-    let mut table = TextTable::new(["JOB", "WHEN", "LAST SET", "TAKEN", "VERIFIED", "FAILURES"]);
+    let mut table = TextTable::new([
+        "JOB", "SCHEDULE", "LAST SET", "TAKEN", "VERIFIED", "FAILURES",
+    ]);
     let time = |at: Option<jiff::Timestamp>| {
         at.map_or_else(
             || "never".to_owned(),
@@ -384,7 +391,7 @@ fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
         systemctl(&["daemon-reload"])?;
     }
     jobs.remove(name).map_err(internal_failure)?;
-    context.print(&format!("{name} is removed; its sets stay\n"))?;
+    context.print(&format!("{name} was removed, its backup sets are kept\n"))?;
     Ok(0)
 }
 

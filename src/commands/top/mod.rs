@@ -20,22 +20,22 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Watch the cluster on the terminal: nodes, etcd, certificates, backups, runs; q ends it
+/// Show a live view of the cluster in the terminal
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun top -i inventory.yml\n  kopsrun top --url https://controller1:8620 --token-file token --ca-file tls.crt    what a daemon sees (kopsrun serve)"
+    after_help = "Examples:\n  kopsrun top -i inventory.yml\n  kopsrun top --url https://controller1:8620 --token-file token --ca-file tls.crt    read from kopsrun serve\n\nShows nodes, etcd, certificates, backups and runs. Press q to quit."
 )]
 pub(crate) struct TopArgs {
-    /// Ask a daemon (kopsrun serve) instead of the hosts
+    /// Read the status from a `kopsrun serve` daemon instead of the hosts
     #[arg(long, value_name = "URL", requires = "token_file")]
     url: Option<String>,
-    /// File with the token for it
+    /// File with the token for the daemon
     #[arg(long = "token-file", value_name = "FILE", requires = "url")]
     token_file: Option<PathBuf>,
-    /// File with the authority of its certificate, or with the certificate that it has made for itself
+    /// File with the daemon's CA certificate or self-signed certificate
     #[arg(long = "ca-file", value_name = "FILE", requires = "url")]
     ca_file: Option<PathBuf>,
-    /// Seconds between two looks
+    /// Refresh interval in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
     #[command(flatten)]
@@ -58,9 +58,9 @@ enum TopUpdate {
 
 pub(super) fn run(args: &TopArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     if !context.terminal || !context.interactive {
-        let why = "there is no terminal to draw on";
+        let why = "kopsrun top needs an interactive terminal";
         return Err(
-            CliFailure::new(ExitKind::Usage, why).hint("kopsrun status shows the same once")
+            CliFailure::new(ExitKind::Usage, why).hint("to print the status once: kopsrun status")
         );
     }
     let source = TopSource::new(args, context)?;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &TopArgs, context: &CommandContext) -> Result<u8, CliFai
         let failed = |error: std::io::Error| {
             CliFailure::new(
                 ExitKind::Broken,
-                format!("the terminal can't be drawn on: {error}"),
+                format!("cannot draw on the terminal: {error}"),
             )
         };
         drawn.map(|()| 0).map_err(failed)
@@ -152,14 +152,19 @@ async fn watch(
 /// What needs a look is in words that stand out in `status` too.
 fn line(text: &str) -> Line<'_> {
     let bad = [
-        "NOT READY",
-        "SILENT",
+        "NotReady",
         "PROBLEM",
-        "NOBODY LEADS",
-        "NONE HERE",
-        "END WITHIN",
+        "NO LEADER",
+        "NONE on this controller",
+        "EXPIRE WITHIN",
     ];
-    let warn = ["cordoned by", "waits ", "locked ", ", OLD", "none VERIFIED"];
+    let warn = [
+        "cordoned by",
+        "unfinished ",
+        "locked ",
+        ", OLD",
+        "none VERIFIED",
+    ];
     let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
     let style = match () {
         () if has(&bad) => Style::new().fg(Color::Red).add_modifier(Modifier::BOLD),
@@ -173,8 +178,8 @@ fn line(text: &str) -> Line<'_> {
 fn draw(screen: &TopScreen, frame: &mut Frame<'_>) {
     let rows = Layout::vertical([Constraint::Min(1), Constraint::Length(1)]).split(frame.area());
     let title = match screen.at {
-        Some(at) => format!(" kopsrun, seen at {} UTC ", at.strftime("%T")),
-        None => " kopsrun, looking at the cluster… ".to_owned(),
+        Some(at) => format!(" kopsrun, updated {} UTC ", at.strftime("%T")),
+        None => " kopsrun, checking the cluster… ".to_owned(),
     };
     let text: Text<'_> = screen.text.lines().map(line).collect();
     let last = u16::try_from(text.lines.len())
@@ -184,7 +189,7 @@ fn draw(screen: &TopScreen, frame: &mut Frame<'_>) {
         .block(Block::bordered().title(title))
         .scroll((screen.scroll.min(last), 0));
     frame.render_widget(page, rows[0]);
-    frame.render_widget(Line::from(" q ends it, arrows move "), rows[1]);
+    frame.render_widget(Line::from(" q: quit, arrows: scroll "), rows[1]);
 }
 
 #[cfg(test)]
@@ -197,19 +202,19 @@ mod tests {
     fn what_needs_a_look_stands_out() {
         let mut terminal = Terminal::new(TestBackend::new(44, 7)).expect("a terminal");
         let screen = TopScreen {
-            text: "NODE   STATE\nnode1  ready\nnode2  NOT READY\n".to_owned(),
+            text: "NODE   STATE\nnode1  Ready\nnode2  NotReady\n".to_owned(),
             at: Some(Timestamp::UNIX_EPOCH),
             scroll: 0,
         };
         terminal.draw(|frame| draw(&screen, frame)).expect("drawn");
         insta::assert_snapshot!(terminal.backend(), @r#"
-        "┌ kopsrun, seen at 00:00:00 UTC ───────────┐"
+        "┌ kopsrun, updated 00:00:00 UTC ───────────┐"
         "│NODE   STATE                              │"
-        "│node1  ready                              │"
-        "│node2  NOT READY                          │"
+        "│node1  Ready                              │"
+        "│node2  NotReady                           │"
         "│                                          │"
         "└──────────────────────────────────────────┘"
-        " q ends it, arrows move                     "
+        " q: quit, arrows: scroll                    "
         "#);
         let buffer = terminal.backend().buffer();
         assert_eq!(buffer[(1, 3)].fg, Color::Red);

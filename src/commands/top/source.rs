@@ -56,8 +56,11 @@ impl TopSource {
         let status = answer.status();
         let text = answer.bytes().await.map_err(|error| error.to_string())?;
         match status.is_success() {
-            true => serde_json::from_slice(&text)
-                .map_err(|error| format!("{url} is of another version: {error}")),
+            true => serde_json::from_slice(&text).map_err(|error| {
+                format!(
+                    "unexpected response from {url} (it may run another kopsrun version): {error}"
+                )
+            }),
             false => Err(format!(
                 "{url}: {status}: {}",
                 String::from_utf8_lossy(&text)

@@ -53,7 +53,8 @@ fn run_editor(
     before: &[u8],
     context: &CommandContext,
 ) -> Result<Zeroizing<Vec<u8>>, CliFailure> {
-    let failed = |why: std::io::Error| error(format!("a private file can't be made: {why}"));
+    let failed =
+        |why: std::io::Error| error(format!("a private temporary file can't be created: {why}"));
     let private = PrivateFile::new(name, before, context).map_err(failed)?;
     let editor = context.config.text("EDITOR");
     let mut words = editor.split_whitespace();
@@ -70,5 +71,5 @@ fn run_editor(
     }
     private
         .read()
-        .map_err(|why| error(format!("what was edited can't be read: {why}")))
+        .map_err(|why| error(format!("the edited file can't be read: {why}")))
 }

@@ -19,7 +19,7 @@ Examples:
   printf %s 's3cret' | kopsrun vault encrypt-string --stdin-name db_password
   kopsrun vault rekey secrets.yml --vault-id old@prompt --new-vault-id new@prompt";
 
-/// Encrypt and decrypt files and values, as ansible-vault does
+/// Encrypt and decrypt files and values, like ansible-vault
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, subcommand_required = true, arg_required_else_help = true)]
 pub(crate) struct VaultArgs {
@@ -33,22 +33,26 @@ enum VaultCommand {
     Create(OneFileArgs),
     /// Decrypt files in place, or to --output
     Decrypt(ManyFilesArgs),
-    /// Edit an encrypted file; its plain text is kept in a private directory meanwhile
+    /// Edit an encrypted file
+    ///
+    /// During editing, the plain text is kept in a private directory.
     Edit(OneFileArgs),
-    /// Show what encrypted files hold
+    /// Show the contents of encrypted files
     View(ShownPlaintext),
-    /// Encrypt files in place, or to --output; without a file what is read from standard input
+    /// Encrypt files in place, or to --output
+    ///
+    /// Without a file, standard input is encrypted.
     Encrypt(ManyFilesArgs),
-    /// Encrypt values, to be pasted into YAML as !vault
+    /// Encrypt values for use as !vault in YAML
     #[command(visible_alias = "encrypt_string")]
     EncryptString(string::EncryptString),
-    /// Encrypt files anew under another password
+    /// Re-encrypt files with a new password
     Rekey(RekeyArgs),
 }
 
 #[derive(Debug, Args)]
 struct EncryptArgs {
-    /// The id to encrypt with; needed when there are several
+    /// Vault id to encrypt with (required if there are several)
     #[arg(long = "encrypt-vault-id", value_name = "ID")]
     encrypt_vault_id: Option<String>,
 }
@@ -65,7 +69,7 @@ struct OneFileArgs {
 
 #[derive(Debug, Args)]
 struct ManyFilesArgs {
-    /// Files; `-` is standard input
+    /// Files (`-` is standard input)
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
@@ -75,7 +79,7 @@ struct ManyFilesArgs {
 /// Where results go, and with which secret.
 #[derive(Debug, Args)]
 struct WriteArgs {
-    /// Where to write, `-` is standard output; only for one result
+    /// Output file (`-` is standard output), for a single input only
     #[arg(long, value_name = "FILE")]
     output_file: Option<PathBuf>,
     #[command(flatten)]
@@ -96,14 +100,14 @@ struct ShownPlaintext {
 struct RekeyArgs {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// File that holds the new password, or a script that prints it
+    /// File with the new password, or a script that prints it
     #[arg(
         long = "new-vault-password-file",
         value_name = "FILE",
         conflicts_with = "new_vault_id"
     )]
     new_vault_password_file: Option<PathBuf>,
-    /// The new id and where its password comes from: LABEL@SOURCE
+    /// New vault id and password source: LABEL@SOURCE
     #[arg(long = "new-vault-id", value_name = "ID")]
     new_vault_id: Option<String>,
     #[command(flatten)]

@@ -13,7 +13,9 @@ const INDENT: &str = "          ";
 
 #[derive(Debug, Args)]
 pub(super) struct EncryptString {
-    /// Values; everyone on this machine may see them in the list of processes: prefer --prompt or standard input (`-`)
+    /// Values to encrypt
+    ///
+    /// Other users of the controller can see them in the process list. Prefer --prompt or standard input (`-`).
     #[arg(value_name = "STRING")]
     strings: Vec<String>,
     /// Ask for the value
@@ -22,10 +24,10 @@ pub(super) struct EncryptString {
     /// Show what is typed at the prompt
     #[arg(long = "show-input")]
     show_input: bool,
-    /// Name of the variable; may be given several times, one for each value
+    /// Variable name (repeat it, once for each value)
     #[arg(short = 'n', long = "name", value_name = "NAME")]
     names: Vec<String>,
-    /// Name of the variable that is read from standard input
+    /// Variable name for the value from standard input
     #[arg(long = "stdin-name", value_name = "NAME")]
     stdin_name: Option<String>,
     #[command(flatten)]

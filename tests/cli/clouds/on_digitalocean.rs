@@ -43,7 +43,7 @@ async fn a_node_is_replaced_once() {
     let last = settle(&*cloud, &Default::default(), Some(first.ticket)).await;
     assert_eq!(
         last,
-        ReplacementStage::Done("the pool workers has its 3 nodes again".to_owned())
+        ReplacementStage::Done("node pool workers has all 3 nodes again".to_owned())
     );
     let changes = api.changes();
     assert_eq!(changes.len(), 1, "{changes:?}");
@@ -127,7 +127,7 @@ async fn a_pool_that_stays_short_is_told() {
         let last = settle(&*cloud, &machine, Some(ticket.clone())).await;
         assert!(matches!(last, ReplacementStage::Going(_)), "{last:?}");
         assert!(
-            words(&last).contains("2 of 3 nodes and no new one begins"),
+            words(&last).contains("2 of 3 nodes and no new one is being created"),
             "{last:?}"
         );
     }
@@ -194,7 +194,7 @@ async fn questions_outlast_faults_and_deeds_are_not_repeated() {
     assert_eq!(api.changes().len(), 1);
     api.fault(Method::GET, "", ApiFault::Hang);
     let error = cloud.blocking_reason().await.unwrap_err().to_string();
-    assert!(error.ends_with("no answer in time"), "{error}");
+    assert!(error.ends_with("the request timed out"), "{error}");
 }
 
 #[tokio::test]
@@ -243,7 +243,7 @@ async fn a_node_cant_choose_the_machine_of_another() {
     let error = cloud.replace(&stranger, None).await.unwrap_err();
     assert_eq!(
         error.to_string(),
-        "another: no pool of the cluster has a node of this name"
+        "another: no node pool of the cluster has a node with this name"
     );
 }
 
@@ -289,6 +289,6 @@ async fn a_cluster_that_is_being_changed_is_closed() {
     let closed = cloud.blocking_reason().await.unwrap();
     assert_eq!(
         closed.as_deref(),
-        Some("DigitalOcean says that the cluster is upgrading")
+        Some("DigitalOcean reports that the cluster is upgrading")
     );
 }

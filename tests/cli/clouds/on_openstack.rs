@@ -60,7 +60,7 @@ async fn a_worker_is_replaced_in_its_own_group() {
         let last = settle(&*cloud, &Default::default(), Some(first.ticket)).await;
         assert_eq!(
             last,
-            ReplacementStage::Done(format!("another server took the place of {id}"))
+            ReplacementStage::Done(format!("server {id} was replaced"))
         );
         assert_eq!(
             cloud_actions(api.changes()),
@@ -114,7 +114,7 @@ async fn two_of_the_control_plane_are_never_rebuilt_at_once() {
     }
     let last = settle(&*cloud, &machines[1], None).await;
     assert!(
-        matches!(&last, ReplacementStage::Failed(why) if why.contains("Heat would also rebuild the server")),
+        matches!(&last, ReplacementStage::Failed(why) if why.contains("Heat would also rebuild server")),
         "{last:?}"
     );
     // Magnum's update of the same stack would do it too.
@@ -304,7 +304,7 @@ async fn a_machine_of_another_cluster_is_refused() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.ends_with("no stack of the cluster has this server"),
+        error.ends_with("no Heat stack of the cluster contains this server"),
         "{error}"
     );
 }
@@ -316,7 +316,7 @@ async fn a_node_cant_choose_the_machine_of_another() {
     let cloud = open(&api.url);
     let mut machine = api.with(|cloud| cloud.machine(3));
     machine.node = "c418-5".to_owned();
-    let said = "whose name is c418-4";
+    let said = "that server is named c418-4";
     for refused in [
         cloud.reboot(&machine).await.unwrap_err(),
         cloud.power(&machine).await.unwrap_err(),
@@ -394,12 +394,12 @@ async fn healing_can_be_switched_off_in_the_cloud() {
     });
     assert_eq!(
         cloud.blocking_reason().await.unwrap().as_deref(),
-        Some("Heat says UPDATE_FAILED")
+        Some("Heat reports UPDATE_FAILED")
     );
     api.with(|cloud| cloud.status = "UPDATE_IN_PROGRESS");
     assert_eq!(
         cloud.blocking_reason().await.unwrap().as_deref(),
-        Some("Magnum says UPDATE_IN_PROGRESS")
+        Some("Magnum reports UPDATE_IN_PROGRESS")
     );
 }
 

@@ -71,7 +71,7 @@ async fn a_failure_is_told_with_what_was_written() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("can't be understood") && error.ends_with(": hello"),
+        error.contains("invalid output") && error.ends_with(": hello"),
         "{error}"
     );
     let error = open("head -c 2000000 /dev/zero")
@@ -79,7 +79,7 @@ async fn a_failure_is_told_with_what_was_written() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(error.contains("writes more than"), "{error}");
+    assert!(error.contains("output is larger than"), "{error}");
 }
 
 #[tokio::test]

@@ -156,16 +156,16 @@ fn what_is_wrong_is_told_by_its_name(here: &BackupController<'_>) {
         &["s3://nowhere", "NoSuchBucket"],
     );
     copy("/nowhere/sets", &["there is no such directory", "mount it"]);
-    here.says(&["copy", SET], 4, &["no store is named"]);
+    here.says(&["copy", SET], 4, &["no store is configured"]);
     here.says(
         &["copy", SET, "--store", "ftp://x/y"],
         4,
-        &["no kind of store"],
+        &["not a supported store type"],
     );
     here.says(
         &["list", "--store", "sftp://node9/x"],
         4,
-        &["no inventory says how node9 is reached"],
+        &["an inventory is needed to connect to node9"],
     );
     assert!(server.objects("sets").is_empty());
 }
@@ -181,14 +181,14 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
     here.says(
         &["copy", SET, "--store", store],
         0,
-        &["whole in s3://sets/prod already"],
+        &["already in s3://sets/prod and intact"],
     );
     here.says(&["list", "--store", store], 0, &["here, s3://sets/prod"]);
     let there = BackupController::new(here.server);
-    there.says(&["list"], 0, &["no archives yet"]);
+    there.says(&["list"], 0, &["no backup sets yet"]);
     // Whoever can write to a store could have put it there.
     let refused = [
-        "another controller has signed it",
+        "it was signed by another controller",
         "kopsrun backup trust SHA256:",
     ];
     there.says(&["list", "--store", store], 2, &refused);
@@ -221,7 +221,7 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
     stranger.says(
         &["copy", SET, "--store", store],
         2,
-        &["another set has the name", "a folder of its own"],
+        &["a different set named", "a separate folder"],
     );
 }
 
@@ -266,7 +266,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
         &changed,
     );
     fs::remove_file(folder.join("manifest.json.sig")).expect("removed");
-    let unsigned = ["nobody has signed it", "kopsrun backup trust certs-"];
+    let unsigned = ["it is not signed", "kopsrun backup trust certs-"];
     there.says(
         &["fetch", SET, "--to", "out", "--store", store],
         5,
@@ -277,7 +277,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     there.says(
         &["trust", SET, "--store", store],
         0,
-        &["is trusted as it is now", "node1"],
+        &["is trusted with its current contents", "node1"],
     );
     there.says(
         &["fetch", SET, "--to", "out", "--store", store],
@@ -298,8 +298,8 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
     there.says(&["trust", &here.key()], 0, &[]);
     for (bytes, words) in [
         (&flipped[..], "changed or damaged"),
-        (&whole[..whole.len() - 1], "cut off"),
-        (&[&whole[..], b"x"].concat()[..], "something was added"),
+        (&whole[..whole.len() - 1], "it is truncated"),
+        (&[&whole[..], b"x"].concat()[..], "it is too long"),
     ] {
         let file = here.home.path().join("spoiled");
         fs::write(&file, bytes).expect("written");
@@ -316,12 +316,12 @@ fn damaged_copies_are_found_and_mended(here: &BackupController<'_>) {
     here.says(
         &["copy", SET, "--store", store],
         0,
-        &["was damaged in", "copied anew"],
+        &["was damaged in", "copied again"],
     );
     here.says(
         &["verify", SET, "--store", store],
         0,
-        &["in s3://sets/prod: sound"],
+        &["in s3://sets/prod: intact"],
     );
     let manifest = json!({ "Bucket": "sets", "Key": format!("prod/{SET}/manifest.json") });
     server.ask("delete_object", manifest);
@@ -350,7 +350,7 @@ fn a_network_that_breaks_delays_a_copy_only(here: &BackupController<'_>) {
     here.says(
         &["verify", SET, "--store", &store],
         0,
-        &["in s3://sets/slow: sound"],
+        &["in s3://sets/slow: intact"],
     );
     // Nobody is there at all.
     let store = here.server.behind(1, "sets/slow", "owner");
@@ -387,7 +387,7 @@ fn a_killed_copy_is_no_set_and_goes(here: &BackupController<'_>) {
     let store = server.store("sets/killed", "owner");
     let there = BackupController::new(server);
     there.says(&["trust", &here.key()], 0, &[]);
-    there.says(&["list", "--store", &store], 0, &["no archives yet"]);
+    there.says(&["list", "--store", &store], 0, &["no backup sets yet"]);
     assert_eq!(notes(here), 1);
     // Whatever comes next to this store cleans up.
     here.make("certs-20261121-100000", 1, json!({}));
@@ -428,7 +428,7 @@ fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
     here.says(
         &["verify", SET, "--store", disk],
         0,
-        &[&format!("in {disk}: sound")],
+        &[&format!("in {disk}: intact")],
     );
     // What other stores have is told before the one that fails.
     here.says(
@@ -437,7 +437,7 @@ fn one_store_that_fails_keeps_the_other_copies(here: &BackupController<'_>) {
         &[SET, "here, ", "NoSuchBucket"],
     );
     // The directory can be used as it is.
-    here.says(&["verify", SET, "--backups-dir", disk], 0, &["sound"]);
+    here.says(&["verify", SET, "--backups-dir", disk], 0, &["intact"]);
 }
 
 /// Such a bucket takes nothing without a checksum, neither whole files nor parts.
@@ -451,7 +451,7 @@ fn a_bucket_with_object_lock_takes_sets(here: &BackupController<'_>) {
     here.says(
         &["verify", SET, "--store", &store],
         0,
-        &["in s3://locked: sound"],
+        &["in s3://locked: intact"],
     );
 }
 
@@ -507,7 +507,7 @@ fn a_refusal_to_remove_is_told(here: &BackupController<'_>) {
         ],
     );
     assert!(!here.backups().join(sets[0]).exists());
-    here.says(&["verify", sets[0]], 0, &["in s3://sets/kept: sound"]);
+    here.says(&["verify", sets[0]], 0, &["in s3://sets/kept: intact"]);
 }
 
 impl BucketServer {

@@ -192,11 +192,11 @@ fn vaults_are_opened() {
 #[test]
 fn who_has_no_files_is_asked_for_the_machines() {
     let answers = [
-        ("Control planes: ", "\\n"),
-        ("Control planes: ", "cp1=10.0.0.11\\n"),
-        ("Members.*: ", "\\n"),
-        ("Workers: ", "w1 w2\\n"),
-        ("User.*: ", "ops\\n"),
+        ("Control-plane nodes: ", "\\n"),
+        ("Control-plane nodes: ", "cp1=10.0.0.11\\n"),
+        ("etcd members.*: ", "\\n"),
+        ("Worker nodes: ", "w1 w2\\n"),
+        ("SSH user.*: ", "ops\\n"),
     ];
     let script = "kopsrun init --to new.yml && cat new.yml";
     let path = Path::new(env!("CARGO_BIN_EXE_kopsrun"))

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 const HOST: &str = include_str!("host.sh");
 
 /// Known fault (operations 8): etcd before 3.5.20 doesn't store a promotion (etcd#19557), and the lab has 3.5.16.
-pub const STORED_LEARNER: &str = "the stored member list has a learner";
+pub const STORED_LEARNER: &str = "the stored member list has it as a learner";
 
 /// What a cluster should be.
 pub struct ClusterCheck<'a> {
@@ -105,7 +105,7 @@ impl<'a> ClusterCheck<'a> {
             let is_given = ["clock", "disk", "backup", "runs"]
                 .iter()
                 .any(|what| one["what"] == *what)
-                || one["told"].to_string().contains("voters bear no");
+                || one["told"].to_string().contains("voters tolerate no");
             is_ours && !is_given && one["state"] != "fine"
         };
         all.iter()

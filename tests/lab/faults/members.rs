@@ -70,7 +70,7 @@ impl MemberWork {
                 let keys = format!("{} {}", key(node), key(next));
                 (
                     format!("restore etcd {set} --yes {keys}"),
-                    Some("has its quorum"),
+                    Some("has quorum"),
                 )
             }
         }

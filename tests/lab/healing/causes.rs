@@ -40,7 +40,7 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     let before = untouched();
     let inbox = MessageInbox::start(&cluster);
     let daemon = HealDaemon::start(&cluster, "causes", &format!("{SETTINGS}{NOTIFY}"));
-    daemon.until_said("this daemon leads");
+    daemon.until_said("this daemon is now the leader");
     lab.succeed(&["heal", "now", "node4"]);
     cluster.until("the request for a well node is dropped", || {
         !cluster
@@ -52,7 +52,7 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     lab.run(&["part", "node4", "node1"]);
     lab.sh("node5", "systemctl stop containerd kubelet");
     lab.sh("node6", "systemctl disable -q --now kubelet");
-    status_says("node4: it can't reach the API server");
+    status_says("node4: the node cannot reach the API server");
     cluster.until("both kubelets run", || {
         ["node5", "node6"].iter().all(|host| {
             lab.sh(host, "systemctl is-active containerd kubelet; true") == "active\nactive"
@@ -63,8 +63,8 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
     lab.succeed(&["heal", "pause", "node4", "-m", "the network is back"]);
     lab.run(&["unpart"]);
     status_says("incidents     none");
-    inbox.wait_for("node4: it lives, and can't reach the API server");
-    inbox.wait_for("node5: it is well again");
+    inbox.wait_for("node4: the node is running but cannot reach the API server");
+    inbox.wait_for("node5: the node is healthy again");
 
     // Ready, and no pod gets a network. Its one attempt is used up.
     lab.sh("node6", "mv /opt/cni/bin/host-local /root");
@@ -76,8 +76,8 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
             r#"--overrides={"spec":{"nodeName":"node6"}}"#,
         ]);
     }
-    status_says("node6: it is ready, and doesn't do its work; held back by G9");
-    inbox.wait_for("node6: it is ready, and doesn't do its work; held back by G9");
+    status_says("node6: the node is Ready, but a check fails; blocked by G9");
+    inbox.wait_for("node6: the node is Ready, but a check fails; blocked by G9");
     daemon.kill();
     lab.sh("node6", "mv /root/host-local /opt/cni/bin");
     cluster.kubectl(&["delete", "pod", "a", "b", "--force"]);

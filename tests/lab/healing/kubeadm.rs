@@ -28,7 +28,7 @@ fn nodes_of_kubeadm_are_healed() {
     let cluster = KubeCluster::of_kubeadm("healpods", OLD, &NODES[..4]);
     let lab = &cluster.0;
     let daemon = HealDaemon::start(&cluster, "pods", SETTINGS);
-    daemon.until_said("this daemon leads");
+    daemon.until_said("this daemon is now the leader");
     let runs = |host| lab.sh(host, "systemctl is-active kubelet; true") == "active";
     for host in ["node4", "node2"] {
         lab.sh(host, "systemctl stop kubelet");
@@ -43,7 +43,7 @@ fn nodes_of_kubeadm_are_healed() {
             "systemctl stop kubelet; pkill -KILL -x kube-apiserver",
         );
     }
-    daemon.until_said("the API server is away: kubelet of");
+    daemon.until_said("the API server is down: restarted kubelet on");
     cluster.until("all kubelets run", || PLANES.into_iter().all(runs));
 
     // A round that waited for the frozen host each time would take six minutes for these looks.

@@ -67,26 +67,30 @@ fn an_outage_is_announced_and_a_broken_node_is_set_up_again() {
     let (lab, inbox) = (&cluster.0, MessageInbox::start(&cluster));
     lab.sh("node1", "systemctl stop kube-apiserver");
     let daemon = HealDaemon::start(&cluster, "messages", &format!("{SETTINGS}{NOTIFY}"));
-    inbox.wait_for("cluster: no API server answers");
+    inbox.wait_for("cluster: no API server is reachable");
     lab.sh("node1", "systemctl start kube-apiserver");
-    inbox.wait_for("cluster: it is over");
-    daemon.until_said("this daemon leads");
+    inbox.wait_for("cluster: resolved");
+    daemon.until_said("this daemon is now the leader");
 
     // Cut off from the API server and from all hosts, it touches nothing.
     let kubelets = || ONE_PLANE.map(|host| lab.sh(host, "systemctl show -p InvocationID kubelet"));
     let before = kubelets();
     lab.run(&[&["cut"], &ONE_PLANE[..]].concat());
-    daemon.until_said("this daemon leads no more");
-    daemon.until_said("nothing can be seen");
+    daemon.until_said("this daemon is no longer the leader");
+    daemon.until_said("cannot read the cluster state");
     lab.run(&[&["heal"], &ONE_PLANE[..]].concat());
     cluster.until("it leads again", || {
-        daemon.said().matches("this daemon leads\n").count() > 1
+        daemon
+            .said()
+            .matches("this daemon is now the leader\n")
+            .count()
+            > 1
     });
     assert_eq!(kubelets(), before);
 
     lab.sh("node5", "systemctl stop kubelet; rm /usr/local/bin/kubelet");
-    inbox.wait_for("node5: the rule workers calls for a person");
-    inbox.wait_for("node5: it is well again");
+    inbox.wait_for("node5: rule workers asks for manual action");
+    inbox.wait_for("node5: the node is healthy again");
     daemon.kill();
     ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE).assert_healthy("reprovisioning");
 }

@@ -153,7 +153,7 @@ fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
     }
     let settings = "mode: act\napi_down: restart-services\napi_down_for: 1s\nrules:\n- {name: all, hosts: all, checks: [{kind: condition}]}\n";
     let daemon = HealDaemon::start(cluster, "revive", settings);
-    daemon.until_said("kube-apiserver of node1 was started");
+    daemon.until_said("restarted kube-apiserver on node1");
     cluster.kubectl(&["get", "nodes"]);
     // One is enough to see what else there is to do.
     let other = cluster
@@ -180,11 +180,11 @@ fn a_plan_changes_nothing(cluster: &KubeCluster) {
     let lab = &cluster.0;
     lab.write("plan.yml", SETTINGS);
     let plan = ["heal", "-c", "plan.yml", "--plan"];
-    lab.kopsrun(&plan).says(0, &["node4", "well"]);
+    lab.kopsrun(&plan).says(0, &["node4", "healthy"]);
     fails(cluster, "node4", true);
     lab.kopsrun(&plan).says(
         2,
-        &["it is ready, and doesn't do its work", "keep pods off it"],
+        &["the node is Ready, but a check fails", "isolate the node"],
     );
     let ran = lab.kopsrun(&[
         "heal", "explain", "node4", "-c", "plan.yml", "--output", "json",
@@ -198,7 +198,7 @@ fn a_plan_changes_nothing(cluster: &KubeCluster) {
 /// The documented life of the node service checker: cordon, drain and taint after so many failures, and back at the first success.
 fn a_failing_service_takes_its_node_out_and_back(cluster: &KubeCluster, daemon: &HealDaemon) {
     let lab = &cluster.0;
-    daemon.until_said("this daemon leads");
+    daemon.until_said("this daemon is now the leader");
     // A person's cordon is nobody else's to lift.
     cluster.kubectl(&["cordon", "node6"]);
     fails(cluster, "node5", true);
@@ -219,7 +219,7 @@ fn a_failing_service_takes_its_node_out_and_back(cluster: &KubeCluster, daemon: 
         "node4",
         "printf '#!/bin/sh\\necho oh >&2\\nexit 1\\n' >/usr/local/bin/service-check",
     );
-    daemon.until_said("it said on standard error: oh");
+    daemon.until_said("the script wrote to stderr: oh");
     assert_eq!(isolated(cluster, "node4"), [false, false]);
     fails(cluster, "node4", false);
 
@@ -252,15 +252,15 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
         .replace("heal.jsonl", "two.jsonl");
     let other = HealDaemon::start(cluster, "two", &settings);
     lab.kopsrun(&["heal", "pause", "node4", "--for", "1h", "-m", "a test"])
-        .says(0, &["nothing is done to node4"]);
+        .says(0, &["healing is paused for node4"]);
     lab.sh(
         "node4",
         "systemctl kill -s KILL kubelet; systemctl stop kubelet",
     );
-    daemon.until_said("has paused node4");
+    daemon.until_said("paused healing for node4");
     assert_eq!(isolated(cluster, "node4"), [false, false]);
     lab.kopsrun(&["heal", "resume", "node4"])
-        .says(0, &["healing goes on"]);
+        .says(0, &["healing resumed"]);
     cluster.until("node4 is being healed", || {
         let ran = lab.kopsrun(&["heal", "status", "--output", "json"]);
         serde_json::from_str::<Value>(&ran.stdout)
@@ -287,6 +287,6 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
         "--history",
         "heal.jsonl",
     ])
-    .says(0, &["node5", "keep pods off it"]);
+    .says(0, &["node5", "isolate the node"]);
     other.kill();
 }

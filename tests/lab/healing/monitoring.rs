@@ -104,7 +104,7 @@ pub fn prometheus_and_alertmanager_speak_of_nodes(cluster: &KubeCluster) {
     let daemon = HealDaemon::start(cluster, "monitored", SETTINGS);
 
     show("maintenance 1\ndisk_slow{node=\"node5\"} 1\n");
-    daemon.until_said("held back by G11");
+    daemon.until_said("blocked by G11");
     assert_eq!(isolated(cluster, "node5"), [false, false]);
     show("maintenance 0\ndisk_slow{node=\"node5\"} 1\n");
     cluster.until("a query takes node5 out of service", || {

@@ -109,7 +109,7 @@ pub fn a_silent_node_of_digitalocean_is_recycled(cluster: &KubeCluster) {
     cluster.0.run(&["kill", "node6"]);
     let token = [("DIGITAL_OCEAN_TOKEN", digitalocean::TOKEN)];
     let daemon = HealDaemon::with(cluster, "mobius", &settings, &token);
-    daemon.until_said("its machine is a new one");
+    daemon.until_said("the machine was replaced");
     has_gone(cluster, "node6");
     daemon.kill();
     let changes = cloud.changes();
@@ -158,7 +158,7 @@ pub fn a_silent_worker_of_magnum_is_restarted_and_then_rebuilt(cluster: &KubeClu
     cluster.0.run(&["kill", "node5"]);
     let secret = [("OS_APPLICATION_CREDENTIAL_SECRET", openstack::PASSWORD)];
     let daemon = HealDaemon::with(cluster, "magnum", &settings, &secret);
-    daemon.until_said("its machine is a new one");
+    daemon.until_said("the machine was replaced");
     has_gone(cluster, "node5");
     cluster.until("Magnum knows that all is well again", || {
         cloud.with(|cloud| cloud.health.0 == "HEALTHY")

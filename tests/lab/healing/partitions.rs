@@ -58,9 +58,9 @@ fn terms(cluster: &KubeCluster, host: &str) -> Vec<[f64; 2]> {
             continue;
         };
         let at = at.as_duration().as_secs_f64();
-        if line.contains("this daemon leads no more") {
+        if line.contains("this daemon is no longer the leader") {
             terms.last_mut().expect("it has led")[1] = at;
-        } else if line.contains("this daemon leads") {
+        } else if line.contains("this daemon is now the leader") {
             terms.push([at, f64::INFINITY]);
         }
     }

@@ -38,15 +38,15 @@ fn a_gate_a_window_and_a_veto_hold_healing_back() {
         "gated",
         &format!("{SETTINGS}gate: {{url: 'http://127.0.0.1:9'}}"),
     );
-    first.until_said("Prometheus can't be asked");
+    first.until_said("the Prometheus query failed");
     assert!(!cluster.cordoned("node4"));
 
     let inbox = MessageInbox::start(&cluster);
     let second = HealDaemon::start(&cluster, "second", &format!("{SETTINGS}{NOTIFY}"));
     first.kill();
-    second.until_said("this daemon leads");
+    second.until_said("this daemon is now the leader");
     cluster.until("node4 is cordoned", || cluster.cordoned("node4"));
-    inbox.wait_for("held back by G2: the window");
+    inbox.wait_for("blocked by G2: the maintenance window");
     cluster.kubectl(&["uncordon", "node4"]);
     let status = || {
         lab.kopsrun(&["heal", "status", "--output", "json"])

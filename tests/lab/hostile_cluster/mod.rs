@@ -127,7 +127,10 @@ fn a_kubeconfig_of_a_host_runs_nothing_here(cluster: &KubeCluster) {
     }
     for words in [&["status"][..], &["kubeconfig", "--to", path]] {
         let ran = lab.kopsrun(words);
-        assert!(ran.text().contains("isn't taken from a host"), "{ran}");
+        assert!(
+            ran.text().contains("is not allowed in a kubeconfig"),
+            "{ran}"
+        );
     }
     assert!(!proof.exists() && !theirs.exists());
     for plane in PLANES {

@@ -82,7 +82,7 @@ fn security_updates_are_installed(lab: &TestLab, hosts: &[&str]) {
     ]
     .concat();
     lab.kopsrun(&[&patch[..], &["--packages=typo"]].concat())
-        .says(5, &["typo is installed on none"]);
+        .says(5, &["typo is not installed on any"]);
     lab.kopsrun(&[&patch[..], &["--window=01:00-01:00"]].concat())
         .says(2, &["window is closed", "PENDING"]);
 

@@ -11,14 +11,18 @@ fn nothing_is_done_that_the_cluster_cannot_bear() {
         .says(5, &["node9 is not in the inventory", "node1, node2, node3"]);
     cluster.replace("node3", &[]).says(
         5,
-        &["the member of node3 is healthy", "--in-place", "--with"],
+        &[
+            "the etcd member of node3 is healthy",
+            "--in-place",
+            "--with",
+        ],
     );
 
     cluster.lab.sh("node2", "systemctl stop etcd");
     cluster.replace("node3", &["--in-place"]).says(
         5,
         &[
-            "another member is dead: etcd2 on node2",
+            "another member is unhealthy: etcd2 on node2",
             "kopsrun replace-node node2",
         ],
     );
@@ -34,7 +38,7 @@ fn nothing_is_done_that_the_cluster_cannot_bear() {
         cluster.replace(node, &[]).says(
             5,
             &[
-                "quorum is lost: 1 of 3 voters run, 2 are needed",
+                "quorum is lost: 1 of 3 voters are running, 2 are needed",
                 "etcd2 on node2",
                 "etcd3 on node3",
             ],
@@ -69,7 +73,7 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
         5,
         &[
             "no usable certificates for node3",
-            "isn't made out to 10.99.0.99",
+            "is not issued for 10.99.0.99",
         ],
     );
     assert_eq!(cluster.members("node1"), before);
@@ -77,7 +81,7 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     cluster.lab.sh("node3", r"ip address add 10.99.0.99/24 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/'); ip route add 10.99.0.8/29 src 10.99.0.99 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/')");
     cluster
         .replace("node3", &[])
-        .says(0, &["signs new ones", "3 voters, all healthy"]);
+        .says(0, &["issues new ones", "3 voters, all healthy"]);
     assert!(
         cluster
             .etcdctl("node1", &["endpoint", "status", "--cluster"])

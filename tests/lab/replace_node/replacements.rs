@@ -31,9 +31,9 @@ fn another_machine_takes_the_place(version: &str) {
         0,
         &[
             "SHA256:",
-            "remove its member by its id",
-            "add a learner",
-            "make node3 a voter",
+            "Remove the etcd member of node3",
+            "Add node3 as a learner",
+            "Promote node3 to a voter",
             "nothing was changed",
         ],
     );

@@ -39,7 +39,7 @@ def person(browser, who, **look):
 
 def nobody_comes_in_without_a_token(browser):
     page = browser.new_page()
-    for who, why in [("nobody", "nobody has this token"), ("carol", "ended")]:
+    for who, why in [("nobody", "unknown token"), ("carol", "expired")]:
         sign_in(page, who, "/runs")
         expect(page.get_by_role("alert")).to_contain_text(why)
     sign_in(page, "alice", "/runs")
@@ -72,9 +72,9 @@ def every_page_is_light_and_for_everybody(browser):
 def words_of_others_are_only_words(browser):
     page = person(browser, "bob")
     page.goto(f"{BASE}/healing")
-    expect(page.get_by_text("Nothing is done to node6")).to_contain_text("<img src=x onerror=alert(1)>")
+    expect(page.get_by_text("Healing is paused for node6")).to_contain_text("<img src=x onerror=alert(1)>")
     page.goto(f"{BASE}/schedules")
-    page.get_by_text("remembered").first.click()
+    page.get_by_text("in the history").first.click()
     page.get_by_role("link", name=re.compile("^run ")).first.click()
     expect(page.get_by_role("heading", level=1)).to_contain_text("<b>greeting</b>")
 
@@ -88,7 +88,7 @@ def a_plan_is_looked_at_and_carried_out(browser):
     form.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_text("nothing was changed")).to_be_visible(timeout=60_000)
     page.screenshot(path=f"{PICTURES}/plan-light.png", full_page=True)
-    page.get_by_role("button", name="Carry out this plan").click()
+    page.get_by_role("button", name="Run this plan").click()
     # From here on the page changes by itself.
     page.evaluate("window.mine = true")
     expect(page.locator("main p").first).to_contain_text("done", timeout=120_000)
@@ -100,7 +100,7 @@ def a_plan_is_looked_at_and_carried_out(browser):
 def a_backup_is_proven(browser):
     page = person(browser, "alice")
     page.goto(f"{BASE}/backups")
-    page.get_by_role("button", name="Prove the newest").click()
+    page.get_by_role("button", name="Verify the newest backup").click()
     expect(page.locator("main p").first).to_contain_text("done", timeout=120_000)
     page.goto(f"{BASE}/backups")
     expect(page.get_by_role("cell", name=re.compile("^State: VERIFIED|^VERIFIED")).first).to_be_visible()
@@ -112,21 +112,21 @@ def a_plan_shows_what_etcd_can_lose(browser):
     page.get_by_text("Replace a node").click()
     form = page.locator("form[action='/operations/replace-node']")
     form.locator("[name=node]").select_option("node3")
-    form.get_by_label("It is healthy").check()
+    form.get_by_label("Rebuild a healthy node").check()
     form.get_by_role("button", name="Show the plan").click()
-    expect(page.get_by_role("img", name=re.compile("members of etcd can be lost"))).to_be_visible(timeout=60_000)
+    expect(page.get_by_role("img", name=re.compile("etcd failure tolerance after each step"))).to_be_visible(timeout=60_000)
     page.screenshot(path=f"{PICTURES}/quorum-light.png", full_page=True)
 
 
 def a_run_is_ended(browser):
     page = person(browser, "alice")
     page.goto(f"{BASE}/schedules")
-    page.locator("section", has_text="slow").get_by_role("button", name="Once more, now").click()
+    page.locator("section", has_text="slow").get_by_role("button", name="Run now").click()
     page.goto(f"{BASE}/runs")
     link = page.get_by_role("link", name=re.compile("sleep 300"))
     expect(link.first).to_be_visible(timeout=30_000)
     link.first.click()
-    page.get_by_role("button", name="End it after this step").click()
+    page.get_by_role("button", name="Stop after the current step").click()
     expect(page.get_by_text("interrupted")).to_be_visible(timeout=60_000)
 
 
@@ -150,7 +150,7 @@ def the_page_says_that_etcd_is_gone(browser):
     for path in PAGES:
         assert page.goto(f"{BASE}{path}").status == 200, path
     page.goto(f"{BASE}/schedules")
-    expect(page.locator(".banner.bad")).to_contain_text("nothing is started")
+    expect(page.locator(".banner.bad")).to_contain_text("no scheduled job is started")
     expect(page.get_by_role("heading", name="greeting")).to_be_visible()
 
 
