@@ -10,7 +10,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release static deb book lab test test-long hostile demo cast runbook lint bench clean-lab
+.PHONY: help setup builders build programs release agents static deb book lab test test-long hostile root demo-build demo cast runbook lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -34,6 +34,12 @@ programs: setup
 release: builders  ## kopsrun for use: target/release/kopsrun, with its agent inside
 	cargo build --release
 
+agents: builders  ## the agents for x86_64 and ARM hosts, on an x86_64 machine: target/agent/*.packed
+	@command -v aarch64-linux-gnu-gcc >/dev/null || { echo 'make agents needs a linker for ARM: apt-get install gcc-aarch64-linux-gnu'; exit 1; }
+	rustup target add aarch64-unknown-linux-musl
+	cargo xtask agent
+	CARGO_TARGET_AARCH64_UNKNOWN_LINUX_MUSL_LINKER=aarch64-linux-gnu-gcc cargo xtask agent --target aarch64-unknown-linux-musl
+
 # The same wherever and whenever it is built: a library in C notes the date, names of symbols depend on the directory.
 static: builders  ## the same without any library, for containers and other distributions: target/*-linux-musl/release/kopsrun
 	@command -v musl-gcc >/dev/null || { echo 'make static needs musl-gcc: apt-get install musl-tools'; exit 1; }
@@ -53,8 +59,7 @@ lab: setup  ## what the machines of tests are made of: an image, etcd, Kubernete
 	@./lab/lab image; for version in 34 35 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes >/dev/null && ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
 
 # Real machines wait for each other more than they compute: two tests more than there are processors.
-test: programs lab  ## the tests; those on real machines make labs of their own (as root)
-	@[ "$$(id -u)" = 0 ] || { echo 'make test needs root: its tests make real machines'; exit 1; }
+test: root programs lab  ## the tests; those on real machines make labs of their own (as root)
 	@unset MAKEFLAGS MAKELEVEL MFLAGS; \
 	trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; \
 	export KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd; \
@@ -68,12 +73,34 @@ test-long: test  ## the same and more: operations are killed at every boundary b
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile
 
-demo: build  ## a cluster of real machines loses a member and gets it back (as root, a minute or two once built)
-	./lab/demo
+# The lab's machines run the controller's Debian release, so they need no static agent: this one shares all libraries with the program.
+# The pipe carries nothing. It runs both sides at once, waits for both, and Ctrl-C ends both.
+demo-build: builders
+	@echo 'Building kopsrun (once, a few minutes). Meanwhile the lab gets its image: target/demo-lab.log'
+	@mkdir -p target
+	@{ ./lab/lab image && ./lab/lab fetch-etcd $${ETCD:-35} || { tail -5 target/demo-lab.log >&3; exit 1; }; } 3>&2 >target/demo-lab.log 2>&1 | \
+	MALLOC_CONF=thp:always,metadata_thp:always cargo build --profile demo --package kopsrun --package kopsrun-agent --bins
+	@strip -o target/demo/kopsrun-agent-$$(uname -m) target/demo/kopsrun-agent
 
-cast: build  ## docs/demo.cast anew: the demo as a recording for asciinema (as root)
-	@command -v asciinema >/dev/null || apt-get install -qq -y asciinema >/dev/null
-	asciinema rec --quiet --overwrite --title 'kopsrun replaces a dead member of etcd' --cols 110 --rows 34 --command ./lab/demo docs/demo.cast
+# A clone that already has the libraries for tests doesn't build a second set.
+DEMO := $(if $(wildcard target/debug/kopsrun),debug,demo)
+DEMO_BUILD := $(if $(filter debug,$(DEMO)),build,demo-build)
+demo cast: export KOPSRUN_PROGRAM = $(CURDIR)/target/$(DEMO)/kopsrun
+
+root:
+	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS) needs root: it creates real machines'; exit 1; }
+
+demo: root $(DEMO_BUILD)  ## a cluster of real machines loses an etcd member and gets it back (as root)
+	@./lab/demo
+
+cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs/demo.svg for the README (as root)
+	@command -v asciinema >/dev/null && command -v termtosvg >/dev/null || apt-get install -qq -y --no-install-recommends asciinema termtosvg >/dev/null
+	rm -f target/demo.ok
+	PAUSE=3 asciinema rec --quiet --overwrite --title 'kopsrun replaces a dead etcd member' --cols 100 --rows 34 \
+	  --command './lab/demo && touch target/demo.ok' target/demo.cast
+	@[ -e target/demo.ok ] || { echo 'the demo failed: docs/ keeps the old recording'; exit 1; }
+	cp target/demo.cast docs/demo.cast
+	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
 
 runbook: build  ## docs/disaster-recovery.md anew: two of three real machines are destroyed and restored (as root, some minutes)
 	./lab/disaster >docs/disaster-recovery.md.new

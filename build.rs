@@ -1,4 +1,4 @@
-//! What the program carries besides its code: the scripts of the lab, and in release builds the agent for hosts.
+//! What the program carries besides its code: the scripts of the lab, and in release builds the agents for hosts.
 #![allow(
     clippy::disallowed_methods,
     reason = "cargo talks to build scripts by the environment"
@@ -12,14 +12,20 @@ use std::{env, fs, io};
 
 /// The agent that is there already, packed; otherwise it is built.
 const AGENT: &str = "KOPSRUN_AGENT_X86_64";
+/// The packed agent for ARM hosts. It needs a cross linker, so it is never built from here (`make agents` does it).
+const ARM_AGENT: &str = "KOPSRUN_AGENT_AARCH64";
 
 fn main() -> io::Result<()> {
     let root = PathBuf::from(variable("CARGO_MANIFEST_DIR"));
     lab(&root.join("lab"))?;
-    println!("cargo::rustc-check-cfg=cfg(embedded_agent)");
+    println!("cargo::rustc-check-cfg=cfg(embedded_agent, embedded_arm_agent)");
     println!("cargo::rerun-if-env-changed={AGENT}");
-    // Debug builds look for the agent beside them: it is built on its own, and less often.
-    if variable("PROFILE") == "release" {
+    println!("cargo::rerun-if-env-changed={ARM_AGENT}");
+    if env::var_os(ARM_AGENT).is_some() {
+        println!("cargo::rustc-cfg=embedded_arm_agent");
+    }
+    // Debug and demo builds look for the agent beside them: it is built on its own, and less often.
+    if variable("PROFILE") == "release" && variable("OPT_LEVEL") != "0" {
         let agent = env::var(AGENT).map_or_else(|_| agent(&root), Ok)?;
         println!("cargo::rustc-env={AGENT}={agent}");
         println!("cargo::rustc-cfg=embedded_agent");

@@ -1,9 +1,9 @@
-//! The static agent as a part of this program.
+//! The static agents as a part of this program.
 
-/// The agent for x86_64 hosts, packed: in release builds (build.rs). Debug builds look for it beside the program.
-pub fn embedded_agent() -> Option<&'static [u8]> {
+/// Packed agents by architecture: in release builds (build.rs). Other builds look for them beside the program.
+pub static EMBEDDED_AGENTS: &[(&str, &[u8])] = &[
     #[cfg(embedded_agent)]
-    return Some(include_bytes!(env!("KOPSRUN_AGENT_X86_64")));
-    #[cfg(not(embedded_agent))]
-    None
-}
+    ("x86_64", include_bytes!(env!("KOPSRUN_AGENT_X86_64"))),
+    #[cfg(embedded_arm_agent)]
+    ("aarch64", include_bytes!(env!("KOPSRUN_AGENT_AARCH64"))),
+];

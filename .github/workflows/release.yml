@@ -1,42 +1,86 @@
-# A tag makes a release: static programs for two architectures, Debian packages, checksums, a bill of materials, and a signed record of
-# where all of it comes from (https://docs.github.com/actions/security-for-github-actions/using-artifact-attestations).
+# A tag makes a release: archives for Linux and macOS, Debian packages, a container image, a Homebrew formula, checksums, a bill of
+# materials, and a signed record of their origin (https://docs.github.com/actions/security-for-github-actions/using-artifact-attestations).
+# Started by hand, the workflow builds all of it and publishes nothing.
 name: release
 on:
   push:
     tags: ['v*']
+  workflow_dispatch:
 
-# Who builds and runs what others have written may only read. One job publishes and signs, and runs nothing but these actions.
+# Jobs that build or run foreign code may only read. One job publishes and signs, and runs nothing that was built.
 permissions:
   contents: read
 
+defaults:
+  run: {shell: bash}
+
 jobs:
+  # Built once: every controller sends the same agent, so hosts keep one copy.
+  agents:
+    runs-on: ubuntu-24.04
+    steps:
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
+    - name: Check that the tag is the version, which download addresses contain
+      if: github.event_name == 'push'
+      run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+    - run: sudo apt-get update && sudo apt-get install -y gcc-aarch64-linux-gnu protobuf-compiler libprotobuf-dev
+    - run: make agents
+    - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
+      with: {name: dist-agents, path: 'target/agent/*.packed', if-no-files-found: error}
+
   build:
+    needs: agents
     strategy:
       matrix:
         include:
-        - {arch: x86_64, runner: ubuntu-24.04}
-        - {arch: aarch64, runner: ubuntu-24.04-arm}
+        - {target: x86_64-unknown-linux-musl, runner: ubuntu-24.04}
+        - {target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm}
+        - {target: aarch64-apple-darwin, runner: macos-15}
+        - {target: x86_64-apple-darwin, runner: macos-15-intel}
     runs-on: ${{ matrix.runner }}
+    env:
+      TARGET: ${{ matrix.target }}
+      PROGRAM: target/${{ matrix.target }}/release/kopsrun
+      KOPSRUN_AGENT_X86_64: ${{ github.workspace }}/target/agent/kopsrun-agent-x86_64.packed
+      KOPSRUN_AGENT_AARCH64: ${{ github.workspace }}/target/agent/kopsrun-agent-aarch64.packed
     steps:
     - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
-    - run: sudo apt-get update && sudo apt-get install -y musl-tools protobuf-compiler libprotobuf-dev
-    - run: rustup target add ${{ matrix.arch }}-unknown-linux-musl
-    # The agent for hosts of this architecture; that for x86_64 is a part of every program.
-    - if: matrix.arch != 'x86_64'
+    - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5
+      with: {name: dist-agents, path: target/agent}
+    - if: runner.os == 'Linux'
       run: |
-        cargo xtask agent --target ${{ matrix.arch }}-unknown-linux-musl
-        rustup target add x86_64-unknown-linux-musl
-        sudo apt-get install -y gcc-x86-64-linux-gnu
-        CARGO_TARGET_X86_64_UNKNOWN_LINUX_MUSL_LINKER=x86_64-linux-gnu-gcc cargo xtask agent --target x86_64-unknown-linux-musl
-        echo "KOPSRUN_AGENT_X86_64=$PWD/target/agent/kopsrun-agent-x86_64.packed" >>"$GITHUB_ENV"
-    - run: make static
-    - run: |
-        out=target/${{ matrix.arch }}-unknown-linux-musl/release
-        [ "${{ matrix.arch }}" = x86_64 ] || cp target/agent/kopsrun-agent-${{ matrix.arch }}.packed "$out/kopsrun-agent-${{ matrix.arch }}"
-        packaging/deb "$out/kopsrun" dist
-        tar -C "$out" --owner 0 --group 0 -czf dist/kopsrun-${{ matrix.arch }}.tar.gz $(cd "$out" && ls -d kopsrun kopsrun-agent-* 2>/dev/null | grep -v '\.')
+        sudo apt-get update && sudo apt-get install -y musl-tools protobuf-compiler libprotobuf-dev
+        make static
+        packaging/deb "$PROGRAM" dist
+    - if: runner.os == 'macOS'
+      run: |
+        brew install protobuf
+        CARGO_PROFILE_RELEASE_STRIP=symbols cargo build --release --locked --target "$TARGET"
+    - name: Run modules on the controller
+      run: |
+        "$PROGRAM" exec all -i localhost, -c local -m copy -a "content=works dest=$RUNNER_TEMP/smoke mode=0640"
+        "$PROGRAM" exec all -i localhost, -c local -m command -a "grep -x works $RUNNER_TEMP/smoke"
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
-      with: {name: '${{ matrix.arch }}', path: dist}
+      with: {name: '${{ matrix.target }}', path: '${{ env.PROGRAM }}', if-no-files-found: error}
+    - if: runner.os == 'Linux'
+      uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
+      with: {name: 'dist-deb-${{ matrix.target }}', path: dist, if-no-files-found: error}
+
+  package:
+    needs: build
+    runs-on: ubuntu-24.04
+    steps:
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
+    - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5
+      with: {pattern: '{x86_64,aarch64}-*', path: programs}
+    - run: |
+        SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
+        export SOURCE_DATE_EPOCH
+        for folder in programs/*; do packaging/tarball "$folder/kopsrun" "${folder##*/}" dist; done
+        packaging/formula dist >dist/kopsrun.rb
+        packaging/image dist
+    - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
+      with: {name: dist-packages, path: dist, if-no-files-found: error}
 
   bill:
     runs-on: ubuntu-24.04
@@ -44,21 +88,29 @@ jobs:
     - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
     - run: cargo install --locked cargo-cyclonedx && cargo cyclonedx --format json
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
-      with: {name: bill, path: kopsrun.cdx.json}
+      with: {name: dist-bill, path: kopsrun.cdx.json, if-no-files-found: error}
 
   publish:
-    needs: [build, bill]
+    if: github.event_name == 'push'
+    needs: [package, bill]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
       id-token: write
       attestations: write
     steps:
-    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
     - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5
-      with: {path: dist, merge-multiple: true}
+      with: {pattern: 'dist-*', path: dist, merge-multiple: true}
     - run: cd dist && sha256sum -- * >SHA256SUMS
     - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a  # v3
       with: {subject-path: 'dist/*'}
-    - run: gh release create "$GITHUB_REF_NAME" dist/* --generate-notes
-      env: {GH_TOKEN: '${{ github.token }}'}
+    # A version like 1.0.0-rc.1 doesn't become the latest.
+    - name: Publish the image and the release
+      env: {GH_TOKEN: '${{ github.token }}', GH_REPO: '${{ github.repository }}'}
+      run: |
+        tags=("${GITHUB_REF_NAME#v}") prerelease=true
+        [[ $GITHUB_REF_NAME == *-* ]] || { tags+=(latest); prerelease=false; }
+        skopeo login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+        for tag in "${tags[@]}"; do skopeo copy --all oci-archive:dist/kopsrun-image.tar "docker://ghcr.io/${GH_REPO,,}:$tag"; done
+        gh release create "$GITHUB_REF_NAME" dist/* --generate-notes --prerelease="$prerelease"

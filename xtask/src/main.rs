@@ -195,15 +195,20 @@ fn flags(target: &str) -> Vec<String> {
 }
 
 /// A program without any library, in one small segment.
-fn bare_flags(_target: &str) -> Vec<String> {
+fn bare_flags(target: &str) -> Vec<String> {
     let script = root().join("crates/agent-loader/program.ld");
-    vec![
+    let mut flags = vec![
         "-Ctarget-feature=+crt-static".to_owned(),
         "-Crelocation-model=static".to_owned(),
         "-Clink-args=-nostartfiles -nostdlib -static".to_owned(),
         "-Clink-arg=-Wl,-n,--build-id=none,--gc-sections,--no-eh-frame-hdr".to_owned(),
         format!("-Clink-arg=-Wl,-T,{}", script.display()),
-    ]
+    ];
+    // For musl, rustc itself adds the start files, which have a second `_start`.
+    if target.ends_with("-musl") {
+        flags.push("-Clink-self-contained=no".to_owned());
+    }
+    flags
 }
 
 /// Whether programs for this target can be started here.

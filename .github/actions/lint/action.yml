@@ -17,10 +17,10 @@ runs:
     run: |
       tag=$VERSION
       [ "$tag" != latest ] || tag=
-      gh release download $tag --repo kopsrun/kopsrun --pattern "kopsrun-$(uname -m).tar.gz" --dir "$RUNNER_TEMP" --clobber
+      gh release download $tag --repo kopsrun/kopsrun --pattern "kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --dir "$RUNNER_TEMP" --clobber
       # Made by the release of this very repository, and by nobody else.
-      gh attestation verify "$RUNNER_TEMP/kopsrun-$(uname -m).tar.gz" --repo kopsrun/kopsrun
-      tar -C "$RUNNER_TEMP" -xzf "$RUNNER_TEMP/kopsrun-$(uname -m).tar.gz"
+      gh attestation verify "$RUNNER_TEMP/kopsrun-$(uname -m)-unknown-linux-musl.tar.gz" --repo kopsrun/kopsrun
+      tar -C "$RUNNER_TEMP" -xzf "$RUNNER_TEMP/kopsrun-$(uname -m)-unknown-linux-musl.tar.gz"
   # Warnings don't hide the findings: they are shown first.
   - id: lint
     shell: bash
