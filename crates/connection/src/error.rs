@@ -6,7 +6,7 @@ use std::time::Duration;
 /// A key that some file of known hosts holds for a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownAs {
-    /// `SHA256:…`
+    /// `SHA256:…`; empty where the ssh program names only the line.
     pub fingerprint: String,
     /// `ssh-ed25519` and the like.
     pub algorithm: String,
@@ -60,7 +60,7 @@ pub enum LinkError {
         ours: Vec<String>,
         theirs: Vec<String>,
     },
-    #[error("{host}: the host key of {name} is not known: {algorithm} {fingerprint}")]
+    #[error("{host}: the host key of {name} is not known{}", optional(": ", &key(.algorithm, .fingerprint)))]
     UnknownHostKey {
         host: String,
         name: String,
@@ -68,7 +68,7 @@ pub enum LinkError {
         fingerprint: String,
         files: Vec<PathBuf>,
     },
-    #[error("{host}: THE HOST KEY OF {name} HAS CHANGED: expected {}, got {algorithm} {fingerprint}", known_as(.expected))]
+    #[error("{host}: THE HOST KEY OF {name} HAS CHANGED: expected {}{}", known_as(.expected), optional(", got ", &key(.algorithm, .fingerprint)))]
     HostKeyChanged {
         host: String,
         name: String,
@@ -99,7 +99,7 @@ pub enum LinkError {
         reason: String,
         hints: Vec<String>,
     },
-    #[error("{host}: {user} could not log in: tried {}; the host offers {}", list(.tried), list(.offered))]
+    #[error("{host}: {user} could not log in: tried {}{}", list(.tried), optional("; the host offers ", &.offered.join(", ")))]
     AuthFailed {
         host: String,
         user: String,
@@ -185,20 +185,33 @@ fn list(items: &[String]) -> String {
     }
 }
 
+/// The ssh program reports less than the built-in client. Its gaps are left out of the sentence.
+fn optional(lead: &str, text: &str) -> String {
+    match text {
+        "" => String::new(),
+        text => format!("{lead}{text}"),
+    }
+}
+
+fn key(algorithm: &str, fingerprint: &str) -> String {
+    match fingerprint {
+        "" => String::new(),
+        _ => format!("{algorithm} {fingerprint}").trim().to_owned(),
+    }
+}
+
 fn known_as(known: &[KnownAs]) -> String {
-    let each: Vec<_> = known
-        .iter()
-        .map(|k| {
-            format!(
-                "{} {} ({}:{})",
-                k.algorithm,
-                k.fingerprint,
-                k.file.display(),
-                k.line
-            )
-        })
-        .collect();
-    each.join(" or ")
+    let describe = |k: &KnownAs| {
+        let place = format!("{}:{}", k.file.display(), k.line);
+        match key(&k.algorithm, &k.fingerprint).as_str() {
+            "" => format!("the key in {place}"),
+            key => format!("{key} ({place})"),
+        }
+    };
+    match known {
+        [] => "the key in known_hosts".to_owned(),
+        known => known.iter().map(describe).collect::<Vec<_>>().join(" or "),
+    }
 }
 
 fn places(tried: &[(String, String)]) -> String {
@@ -269,6 +282,10 @@ impl LinkError {
             Self::NoCommonAlgorithm { kind, .. } => vec![format!(
                 "the host's sshd offers no {kind} algorithm that kopsrun supports; update sshd or add a modern host key (ssh-keygen -A on the host)"
             )],
+            Self::UnknownHostKey { host, fingerprint, .. } if fingerprint.is_empty() => vec![
+                "connect once with ssh and compare the fingerprint with the one on the machine's console".to_owned(),
+                format!("or trust the key without comparing it: --accept-new-host-key {host}"),
+            ],
             Self::UnknownHostKey { host, name, files, .. } => unknown_key_advice(host, name, files),
             Self::HostKeyChanged { host, name, .. } => vec![
                 "either the machine was replaced or reinstalled, or this is a man-in-the-middle attack: find out which before you continue".to_owned(),
@@ -316,11 +333,13 @@ impl LinkError {
 
 fn unknown_key_advice(host: &str, name: &str, files: &[PathBuf]) -> Vec<String> {
     let files: Vec<_> = files.iter().map(|f| f.display().to_string()).collect();
-    vec![
-        format!("searched for {name} in: {}", list(&files)),
+    let searched =
+        (!files.is_empty()).then(|| format!("searched for {name} in: {}", files.join(", ")));
+    let advice = [
         "compare the fingerprint with the one on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub".to_owned(),
         format!("if it matches: --accept-new-host-key {host}, or StrictHostKeyChecking accept-new for all new hosts"),
-    ]
+    ];
+    searched.into_iter().chain(advice).collect()
 }
 
 fn auth_advice(user: &str, notes: &[String]) -> Vec<String> {

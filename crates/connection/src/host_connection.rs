@@ -175,10 +175,10 @@ impl HostConnection {
                 let Some((last, before)) = hops.split_last() else {
                     return Err(self.config("no SSH address is configured"));
                 };
-                let _permit = pool.connects.acquire().await;
                 let via = pool.bastion(self.name(), before).await?;
                 // The agent's program is read and hashed while the host shakes hands.
-                let (ssh, _) = tokio::join!(pool.hop(self.name(), last, via), pool.programs());
+                let connecting = pool.hop(self.name(), self.name(), last, via);
+                let (ssh, _) = tokio::join!(connecting, pool.programs());
                 Ok(TransportKind::Ssh(Arc::new(ssh?)))
             }
         }

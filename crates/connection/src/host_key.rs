@@ -1,15 +1,15 @@
 //! Host keys: checked while connecting, shown without being trusted, and written down.
 
 use super::error::{KnownAs, LinkError};
+use super::host_key_questions::HostKeyQuestions;
 use super::known_hosts::{self, HostNames, KnownHosts, KnownHostsCache, KnownHostsMatch};
-use super::settings::{ConnectionSettings, HostKeyPolicy, HostKeyQuestion, SshPrompt};
+use super::settings::HostKeyPolicy;
 use super::ssh;
 use super::target::{ConnectionMethod, ConnectionTarget, HostKeyRules, SshHop};
 use russh::keys::{HashAlg, PublicKey, PublicKeyOrCertificate};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The key that a host shows.
@@ -44,11 +44,7 @@ pub(super) struct HostKeyInspector {
     pub(super) known: Arc<KnownHosts>,
     /// Look only: nothing is accepted or written.
     scan: bool,
-    prompt: Arc<dyn SshPrompt>,
-    /// One person can answer one question at a time, and two hops may have the same key.
-    questions: Arc<Mutex<()>>,
-    /// A person may be thinking.
-    busy: AtomicBool,
+    questions: Arc<HostKeyQuestions>,
 }
 
 /// What the inspection of one connection came to; shared with the connection's handler.
@@ -64,8 +60,7 @@ impl HostKeyInspector {
     pub(super) fn new(
         host: &str,
         hop: &SshHop,
-        settings: &ConnectionSettings,
-        questions: &Arc<Mutex<()>>,
+        questions: &Arc<HostKeyQuestions>,
         files: &KnownHostsCache,
     ) -> Result<Self, LinkError> {
         let rules = hop.host_key.clone();
@@ -78,17 +73,11 @@ impl HostKeyInspector {
             rules,
             known,
             scan: false,
-            prompt: Arc::clone(&settings.prompt),
             questions: Arc::clone(questions),
-            busy: AtomicBool::new(false),
         })
     }
 
-    pub(super) fn is_busy(&self) -> bool {
-        self.busy.load(Ordering::Relaxed)
-    }
-
-    /// Blocking: it may ask a person and write a file.
+    /// Blocking: it may write a file.
     pub(super) fn inspect(&self, shown: &PublicKeyOrCertificate) -> HostKeyInspection {
         let finding = match shown {
             PublicKeyOrCertificate::PublicKey { key, .. } => self.known.check_key(&self.names, key),
@@ -154,7 +143,7 @@ impl HostKeyInspector {
                 algorithm: algorithm.into(),
                 fingerprint,
             }),
-            KnownHostsMatch::Unknown if self.accepts_unknown(&algorithm, &fingerprint) => {
+            KnownHostsMatch::Unknown if self.accepts_unknown(&fingerprint) => {
                 if let Some(file) = self.rules.user_files.first() {
                     self.write(|| known_hosts::append(file, &name, key, self.rules.hash))?;
                 }
@@ -176,21 +165,12 @@ impl HostKeyInspector {
         }
     }
 
-    fn accepts_unknown(&self, algorithm: &str, fingerprint: &str) -> bool {
+    fn accepts_unknown(&self, fingerprint: &str) -> bool {
         match self.rules.policy {
             HostKeyPolicy::Strict => false,
             HostKeyPolicy::AcceptNew | HostKeyPolicy::Off => true,
             HostKeyPolicy::Ask => {
-                self.busy.store(true, Ordering::Relaxed);
-                let _one = self.questions.lock();
-                let answer = self.prompt.accept_host_key(&HostKeyQuestion {
-                    host: self.host.clone(),
-                    name: self.names.written.clone(),
-                    algorithm: algorithm.to_owned(),
-                    fingerprint: fingerprint.to_owned(),
-                });
-                self.busy.store(false, Ordering::Relaxed);
-                answer
+                self.questions.answer(&self.names.written, fingerprint) == Some(true)
             }
         }
     }

@@ -175,7 +175,7 @@ mod tests {
             self.0.get(index).map(|a| Secret::new((*a).to_owned()))
         }
 
-        fn accept_host_key(&self, _question: &crate::HostKeyQuestion) -> bool {
+        fn accept_host_keys(&self, _keys: &[crate::HostKeyQuestion]) -> bool {
             false
         }
     }

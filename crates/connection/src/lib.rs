@@ -11,6 +11,7 @@ mod error;
 mod file_content;
 mod host_connection;
 mod host_key;
+mod host_key_questions;
 mod keys;
 mod known_hosts;
 mod pattern;

@@ -5,15 +5,17 @@ use super::error::LinkError;
 use super::file_content::BlobSource;
 use super::host_connection::{HostConnection, TransportKind};
 use super::host_key::HostKeyInspector;
+use super::host_key_questions::HostKeyQuestions;
 use super::keys::KeyRing;
 use super::known_hosts::KnownHostsCache;
 use super::process;
-use super::settings::ConnectionSettings;
+use super::settings::{ConnectionSettings, HostKeyPolicy, HostKeyQuestion};
 use super::ssh::{self, ConnectContext, SshSession, lock};
 use super::target::{ConnectionMethod, ConnectionTarget, SshHop, SshProgram};
 use russh::ChannelOpenFailure;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OnceCell, Semaphore};
 
@@ -28,10 +30,10 @@ pub struct ConnectionPool(Arc<SharedPool>);
 pub(super) struct SharedPool {
     pub(super) settings: ConnectionSettings,
     keys: Arc<KeyRing>,
-    questions: Arc<Mutex<()>>,
+    questions: Arc<HostKeyQuestions>,
     known_hosts: KnownHostsCache,
     /// Hosts that are being connected to.
-    pub(super) connects: Semaphore,
+    connects: Semaphore,
     /// By address or bastion.
     handshakes: Mutex<HashMap<String, Arc<Semaphore>>>,
     /// By the way to them and the share of hosts.
@@ -82,9 +84,9 @@ impl ConnectionPool {
     pub fn new(settings: ConnectionSettings) -> Self {
         Self(Arc::new(SharedPool {
             connects: Semaphore::new(settings.parallel.max(1)),
+            questions: Arc::new(HostKeyQuestions::new(Arc::clone(&settings.prompt))),
             settings,
             keys: Arc::default(),
-            questions: Arc::default(),
             known_hosts: KnownHostsCache::default(),
             handshakes: Mutex::default(),
             bastions: Mutex::default(),
@@ -103,6 +105,11 @@ impl ConnectionPool {
         let link = self.lazy_link(target);
         link.connect().await?;
         Ok(link)
+    }
+
+    /// None: `work` takes longer than `limit`. The time in which a person checks host keys doesn't count.
+    pub async fn limit_time<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        self.0.questions.limit_time(limit, work).await
     }
 
     /// The link to a host that connects with its first use.
@@ -163,7 +170,7 @@ impl SharedPool {
             let ssh = match ready {
                 Some(ssh) => ssh,
                 None => self
-                    .hop(host, hop, via)
+                    .hop(host, "(bastion)", hop, via)
                     .await
                     .map(Arc::new)
                     .map_err(|error| LinkError::Jump {
@@ -193,21 +200,46 @@ impl SharedPool {
     }
 
     fn inspector(&self, host: &str, hop: &SshHop) -> Result<HostKeyInspector, LinkError> {
-        HostKeyInspector::new(
-            host,
-            hop,
-            &self.settings,
-            &self.questions,
-            &self.known_hosts,
-        )
+        HostKeyInspector::new(host, hop, &self.questions, &self.known_hosts)
     }
 
+    /// Connects and logs in. `label` names the server in the question about its unknown key.
     pub(super) async fn hop(
+        &self,
+        host: &str,
+        label: &str,
+        hop: &SshHop,
+        via: Option<Arc<SshSession>>,
+    ) -> Result<SshSession, LinkError> {
+        let first = self.try_hop(host, hop, via.clone()).await;
+        let key = match &first {
+            Err(LinkError::UnknownHostKey {
+                name,
+                algorithm,
+                fingerprint,
+                ..
+            }) if hop.host_key.policy == HostKeyPolicy::Ask => HostKeyQuestion {
+                host: label.to_owned(),
+                name: name.clone(),
+                algorithm: algorithm.to_string(),
+                fingerprint: fingerprint.clone(),
+            },
+            _ => return first,
+        };
+        match self.questions.ask(key).await {
+            true => self.try_hop(host, hop, via).await,
+            false => first,
+        }
+    }
+
+    async fn try_hop(
         &self,
         host: &str,
         hop: &SshHop,
         via: Option<Arc<SshSession>>,
     ) -> Result<SshSession, LinkError> {
+        let _attempt = self.questions.begin_attempt();
+        let _permit = self.connects.acquire().await;
         let inspector = self.inspector(host, hop)?;
         let most = self.settings.parallel_per_address.max(1);
         let handshakes = Arc::clone(

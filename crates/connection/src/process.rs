@@ -1,7 +1,7 @@
 //! Agents and commands in child processes: `connection: local`, and the ssh program where our own SSH can't do what was
 //! asked for.
 
-use super::error::LinkError;
+use super::error::{KnownAs, LinkError};
 use super::pool::{ExecOutput, HostTunnel};
 use super::settings::LocalAgent;
 use super::ssh::ChannelExit;
@@ -203,25 +203,34 @@ pub(super) fn ssh_error(host: &str, program: &SshProgram, said: &str) -> LinkErr
     } else if has("REMOTE HOST IDENTIFICATION HAS CHANGED") {
         LinkError::HostKeyChanged {
             host: name,
-            name: address,
-            expected: Vec::new(),
-            algorithm: "key".into(),
+            name: extract_part(said, "Host key for ", " has changed")
+                .map_or(address, str::to_owned),
+            expected: offending_key(said).into_iter().collect(),
+            algorithm: extract_part(said, "The fingerprint for the ", " key")
+                .unwrap_or_default()
+                .into(),
             fingerprint: fingerprint.to_owned(),
         }
     } else if has("Host key verification failed") {
         LinkError::UnknownHostKey {
             host: name,
-            name: address,
-            algorithm: "key".into(),
+            name: extract_part(said, "host key is known for ", " and")
+                .map_or(address, str::to_owned),
+            algorithm: Box::default(),
             fingerprint: fingerprint.to_owned(),
             files: Vec::new(),
         }
     } else if has("Permission denied") || has("Too many authentication failures") {
+        let methods = extract_part(said, "Permission denied (", ")");
+        let offered = methods.into_iter().flat_map(|list| list.split(','));
         LinkError::AuthFailed {
             host: name,
             user: program.user.clone(),
-            tried: vec![format!("the ssh program ({reason})")],
-            offered: Vec::new(),
+            tried: vec![match methods {
+                Some(_) => "the ssh program".to_owned(),
+                None => format!("the ssh program ({reason})"),
+            }],
+            offered: offered.map(str::to_owned).collect(),
             notes: Box::default(),
         }
     } else if has("Connection refused") {
@@ -242,6 +251,23 @@ pub(super) fn ssh_error(host: &str, program: &SshProgram, said: &str) -> LinkErr
             reason: format!("ssh: {reason}"),
         }
     }
+}
+
+fn extract_part<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+    Some(text.split_once(before)?.1.split_once(after)?.0)
+}
+
+/// From `Offending ED25519 key in /root/.ssh/known_hosts:3`.
+fn offending_key(said: &str) -> Option<KnownAs> {
+    let named = said.lines().find_map(|l| l.strip_prefix("Offending "))?;
+    let (algorithm, place) = named.split_once(" key in ")?;
+    let (file, line) = place.trim().rsplit_once(':')?;
+    Some(KnownAs {
+        fingerprint: String::new(),
+        algorithm: algorithm.to_owned(),
+        file: file.into(),
+        line: line.parse().ok()?,
+    })
 }
 
 /// Gives a password to ssh without argv, environment or a file that keeps it: ssh calls a script, which reads a pipe.

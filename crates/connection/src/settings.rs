@@ -157,9 +157,9 @@ pub struct LocalAgent {
 }
 
 /// A host key that a person is asked about.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostKeyQuestion {
-    /// Name in the inventory.
+    /// Name in the inventory, or `(bastion)`.
     pub host: String,
     /// Name under which the key would be written down (`node1`, `[10.0.0.1]:2222`).
     pub name: String,
@@ -171,8 +171,12 @@ pub struct HostKeyQuestion {
 pub trait SshPrompt: Send + Sync {
     /// None: nobody can answer, or doesn't want to.
     fn passphrase(&self, key: &Path, wrong_before: bool) -> Option<Secret<String>>;
-    /// True: write the key down and go on.
-    fn accept_host_key(&self, question: &HostKeyQuestion) -> bool;
+    /// True: write all these keys down and go on. They are unknown; a key that has changed is never among them.
+    fn accept_host_keys(&self, keys: &[HostKeyQuestion]) -> bool;
+    /// False: nobody answers, so keys aren't collected for a question.
+    fn is_interactive(&self) -> bool {
+        true
+    }
 }
 
 /// Nobody is there.
@@ -183,7 +187,11 @@ impl SshPrompt for NoPrompt {
         None
     }
 
-    fn accept_host_key(&self, _question: &HostKeyQuestion) -> bool {
+    fn accept_host_keys(&self, _keys: &[HostKeyQuestion]) -> bool {
+        false
+    }
+
+    fn is_interactive(&self) -> bool {
         false
     }
 }

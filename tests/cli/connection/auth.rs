@@ -14,7 +14,7 @@ impl SshPrompt for PassphrasePrompt {
         Some(Secret::new(self.0.to_owned()))
     }
 
-    fn accept_host_key(&self, _question: &HostKeyQuestion) -> bool {
+    fn accept_host_keys(&self, _keys: &[HostKeyQuestion]) -> bool {
         false
     }
 }

@@ -50,8 +50,9 @@ impl SshPrompt for PromptAnswer {
         None
     }
 
-    fn accept_host_key(&self, question: &HostKeyQuestion) -> bool {
-        self.1.lock().unwrap().push(question.fingerprint.clone());
+    fn accept_host_keys(&self, keys: &[HostKeyQuestion]) -> bool {
+        let shown = keys.iter().map(|key| key.fingerprint.clone());
+        self.1.lock().unwrap().extend(shown);
         self.0
     }
 }

@@ -3,6 +3,7 @@
 mod agents;
 mod auth;
 mod connections;
+mod first_contact;
 mod host_keys;
 mod sshd;
 mod transfers;

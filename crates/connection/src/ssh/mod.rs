@@ -222,29 +222,19 @@ async fn exchange(
     });
     let socket = socket::open(host, hop, via).await?;
     let stream = WatchedSocket::new(socket, heard.clone());
-    // A person who is asked about a host key takes longer than a network.
     let limit = hop.connect_timeout;
-    let shaking = client::connect_stream(config, stream, handler);
-    tokio::pin!(shaking);
-    loop {
-        match timeout(limit, &mut shaking).await {
-            Ok(result) => return result.map_err(|error| exchange_error(host, hop, heard, error)),
-            Err(_) if inspector.is_busy() => {}
-            Err(_) if !heard.anything() => {
-                return Err(LinkError::Frozen {
-                    host: host.to_owned(),
-                    address: address(hop),
-                    limit,
-                });
-            }
-            Err(_) => {
-                return Err(LinkError::Timeout {
-                    host: host.to_owned(),
-                    address: address(hop),
-                    limit,
-                });
-            }
-        }
+    match timeout(limit, client::connect_stream(config, stream, handler)).await {
+        Ok(result) => result.map_err(|error| exchange_error(host, hop, heard, error)),
+        Err(_) if !heard.anything() => Err(LinkError::Frozen {
+            host: host.to_owned(),
+            address: address(hop),
+            limit,
+        }),
+        Err(_) => Err(LinkError::Timeout {
+            host: host.to_owned(),
+            address: address(hop),
+            limit,
+        }),
     }
 }
 
