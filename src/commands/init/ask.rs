@@ -4,6 +4,7 @@ use super::{InstallerKind, read};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::language::inventory::import::{self, ImportedInventory, ImportedMachine};
+use crate::output::result_text::escape_control;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -76,19 +77,23 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
     }
     Ok(ImportedInventory {
         machines,
-        notes: Vec::new(),
+        ..ImportedInventory::default()
     })
 }
 
-fn answer(question: &str) -> Result<String, CliFailure> {
-    let mut line = String::new();
-    let read = write!(io::stderr(), "{question}").and_then(|()| io::stdin().read_line(&mut line));
-    match read {
-        Ok(0) => Err(CliFailure::new(
+/// Progress and choices go where the questions go.
+pub(super) fn show(text: &str) {
+    let _closed = write!(io::stderr(), "{}", escape_control(text));
+}
+
+pub(super) fn answer(question: &str) -> Result<String, CliFailure> {
+    use io::ErrorKind::{Interrupted, UnexpectedEof};
+    match crate::cli::prompt::ask_line(question) {
+        Err(error) if matches!(error.kind(), Interrupted | UnexpectedEof) => Err(CliFailure::new(
             ExitKind::Interrupted,
             "nothing was written",
         )),
-        Ok(_) => Ok(line.trim().to_owned()),
+        Ok(line) => Ok(line.trim().to_owned()),
         Err(error) => Err(CliFailure::new(
             ExitKind::Broken,
             format!("the terminal can't be read: {error}"),

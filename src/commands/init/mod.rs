@@ -1,6 +1,10 @@
 //! `kopsrun init`: the first inventory, from a cluster that is there already.
 
 mod ask;
+mod kubeconfig;
+mod live_cluster;
+mod logins;
+mod summary;
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -8,12 +12,10 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{self, ImportedInventory};
-use crate::language::value::{TextOrigin, Value};
 use crate::language::yaml::{self, YamlNode};
-use crate::operations::{checks::discover, node::PLANES};
 use clap::{Args, ValueEnum};
 use host::files::FileAttributes;
-use indexmap::IndexMap;
+use logins::HostLogins;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 /// Who made the cluster.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum InstallerKind {
-    /// Read the running cluster through the control-plane node in --host
+    /// Read the running cluster through your kubeconfig, or through --host
     Kubeadm,
     /// Use a kubespray checkout or inventory unchanged
     Kubespray,
@@ -33,23 +35,28 @@ enum InstallerKind {
 
 /// Create an inventory for an existing cluster
 ///
-/// The hosts come from another tool's files, from the running cluster, or from your answers.
+/// The hosts come from another tool's files, from the running cluster, or from your answers. Unknown host keys are shown in one table, with one question.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun init  # detects files in this directory, or asks\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root  # reads its nodes and etcd members\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray  # shows which inventory to use\n\nThen: kopsrun doctor"
+    after_help = "Examples:\n  kopsrun init  # detects files in this directory, or asks\n  kopsrun init --from kubeadm -u root  # reads the cluster of your kubeconfig\n  kopsrun init --from kubeadm --host 10.0.0.11 -u root  # the same without a kubeconfig\n  kopsrun init --from rke cluster.yml\n  kopsrun init --from kubespray ~/kubespray  # shows which inventory to use\n\nThen: kopsrun doctor"
 )]
 pub(crate) struct InitArgs {
     /// Tool that installed the cluster
     ///
-    /// By default it is detected from the files in this directory. If that fails, you are asked for the hosts.
+    /// By default it is detected from the files in this directory. If that fails, you are asked for a cluster of your kubeconfig, or for the hosts.
     #[arg(long)]
     from: Option<InstallerKind>,
     /// Configuration file or directory of that tool
     #[arg(value_name = "PATH", required_if_eq_any([("from", "rke"), ("from", "k0sctl"), ("from", "kubespray")]))]
     path: Option<PathBuf>,
-    /// SSH address of a control-plane node
-    #[arg(long, value_name = "ADDRESS", required_if_eq("from", "kubeadm"))]
+    /// SSH address of a control-plane node, instead of a kubeconfig
+    #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
+    /// Kubeconfig context of the cluster to read
+    ///
+    /// The kubeconfig is --kubeconfig, $KUBECONFIG or ~/.kube/config. If it has several contexts, you are asked.
+    #[arg(long, value_name = "NAME", conflicts_with = "host")]
+    context: Option<String>,
     /// Inventory file to write (must not exist yet)
     #[arg(long, value_name = "FILE", default_value = "inventory.yml")]
     to: PathBuf,
@@ -69,18 +76,20 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     let path = args.path.as_deref().map(|path| context.path(path));
     let (tool, path) = match args.from {
         Some(from) => (Some(from), path),
+        None if args.host.is_some() || args.context.is_some() => {
+            (Some(InstallerKind::Kubeadm), None)
+        }
         None => ask::find_installer_files(path.as_deref().unwrap_or(&context.directory)).unzip(),
     };
     if !matches!(tool, Some(InstallerKind::Kubespray)) {
         must_be_free()?;
     }
     let path = path.as_deref().unwrap_or(Path::new(""));
+    let mut logins = HostLogins::default();
     let (draft, from) = match tool {
-        None => (ask::prompt_for_hosts(context)?, "your answers".to_owned()),
         Some(InstallerKind::Kubespray) => return kubespray(path, context),
-        Some(InstallerKind::Kubeadm) => {
-            let host = args.host.as_deref().unwrap_or_default();
-            (live(args, host, context)?, format!("the cluster of {host}"))
+        None | Some(InstallerKind::Kubeadm) => {
+            read_cluster(args, tool.is_some(), &mut logins, context)?
         }
         Some(InstallerKind::Rke) => (
             read(path, import::rke, "nodes")?,
@@ -91,6 +100,73 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
             path.display().to_string(),
         ),
     };
+    // To read a cluster takes its time.
+    must_be_free()?;
+    let inventory = write_inventory(&draft, &from, &to)?;
+    // A login needs no privilege escalation, and its password may have been asked for already.
+    let mut operation = args.operation.clone();
+    operation.escalation.ask_become_pass = false;
+    let site = operation.site_of(Arc::new(inventory), "init".to_owned(), context)?;
+    // A script that converts a file may have no way to the hosts.
+    if context.interactive || matches!(tool, Some(InstallerKind::Kubeadm)) {
+        until_interrupt(context, async {
+            logins.try_new_hosts(&site).await;
+            Ok(())
+        })?;
+    }
+    let file = args.to.display().to_string();
+    context.print(&summary::text(&site, (&file, &from), &draft.notes, &logins))?;
+    Ok(0)
+}
+
+/// The hosts where no tool's file has them, and their source in words. `is_wanted`: a running cluster was asked for.
+fn read_cluster(
+    args: &InitArgs,
+    is_wanted: bool,
+    logins: &mut HostLogins,
+    context: &CommandContext,
+) -> Result<(ImportedInventory, String), CliFailure> {
+    if let Some(host) = &args.host {
+        let draft = live_cluster::read_through_host(args, host, context)?;
+        return Ok((draft, format!("the cluster of {host}")));
+    }
+    let chosen = match is_wanted || context.interactive {
+        true => kubeconfig::choose_context(args, is_wanted, context)?,
+        false => None,
+    };
+    match chosen {
+        Some(chosen) => {
+            let from = chosen.label.clone();
+            let draft = live_cluster::read_through_kubeconfig(args, chosen, logins, context)?;
+            Ok((draft, from))
+        }
+        None if is_wanted => Err(CliFailure::new(
+            ExitKind::Usage,
+            "no cluster was found or chosen in $KUBECONFIG or ~/.kube/config",
+        )
+        .hint("specify a kubeconfig: --kubeconfig FILE")
+        .hint("or a control-plane node: --host ADDRESS -u USER")),
+        None => Ok((ask::prompt_for_hosts(context)?, "your answers".to_owned())),
+    }
+}
+
+/// `init` changes nothing on hosts, so Ctrl-C waits for nothing.
+fn until_interrupt<T>(
+    context: &CommandContext,
+    work: impl Future<Output = Result<T, CliFailure>>,
+) -> Result<T, CliFailure> {
+    block_on(context, async {
+        let result = context.cancel.run_until_cancelled(Box::pin(work)).await;
+        result.unwrap_or_else(|| Err(CliFailure::new(ExitKind::Interrupted, "interrupted")))
+    })
+}
+
+/// Writes the file and reads it back.
+fn write_inventory(
+    draft: &ImportedInventory,
+    from: &str,
+    to: &Path,
+) -> Result<Inventory, CliFailure> {
     let mut names = std::collections::BTreeSet::new();
     if let Some(twice) = draft
         .machines
@@ -106,26 +182,19 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
         )
         .hint("give each machine a unique hostname"));
     }
-    // To read a cluster takes its time.
-    must_be_free()?;
-    host::files::write(&to, draft.text(&from).as_bytes(), FileAttributes::default())
-        .map_err(|error| file_failure(&to, &error.to_string()))?;
-    let read_back = Inventory::load(std::slice::from_ref(&to));
-    if !read_back.is_ok_and(|read| {
+    host::files::write(to, draft.text(from).as_bytes(), FileAttributes::default())
+        .map_err(|error| file_failure(to, &error.to_string()))?;
+    let is_complete = |read: &Inventory| {
         read.hosts().len() == names.len() && names.iter().all(|name| read.has_host(name))
-    }) {
-        fs::remove_file(&to).map_err(|error| file_failure(&to, &error.to_string()))?;
-        let why = format!("{from}: the resulting inventory is not valid; nothing was written");
-        return Err(CliFailure::new(ExitKind::Input, why).hint(
-            "host names may contain only letters, digits, dots and dashes, and the file name must end in .yml",
-        ));
+    };
+    if let Some(read) = Inventory::load(&[to.to_owned()]).ok().filter(is_complete) {
+        return Ok(read);
     }
-    let file = args.to.display();
-    context.print(&format!(
-        "{file}: {} hosts\nCheck the cluster: kopsrun doctor -i {file}\n",
-        draft.machines.len()
-    ))?;
-    Ok(0)
+    fs::remove_file(to).map_err(|error| file_failure(to, &error.to_string()))?;
+    let why = format!("{from}: the resulting inventory is not valid; nothing was written");
+    Err(CliFailure::new(ExitKind::Input, why).hint(
+        "host names may contain only letters, digits, dots and dashes, and the file name must end in .yml",
+    ))
 }
 
 /// What another tool's file says.
@@ -137,42 +206,6 @@ fn read(
     let text = fs::read_to_string(path).map_err(|error| file_failure(path, &error.to_string()))?;
     let root = yaml::parse_one(&text, &Arc::from(path), &mut Vec::new())?;
     tool(&root).ok_or_else(|| file_failure(path, &format!("there is no `{key}` in it")))
-}
-
-/// What the cluster itself says.
-fn live(
-    args: &InitArgs,
-    host: &str,
-    context: &CommandContext,
-) -> Result<ImportedInventory, CliFailure> {
-    let mut inventory = Inventory::default();
-    let text = |text: &str| Value::from_operator(text, TextOrigin::CommandLine);
-    let vars = IndexMap::from([("ansible_host".to_owned(), text(host))]);
-    inventory.add_host(host, vars)?;
-    for group in [PLANES[0], crate::operations::etcd::GROUP] {
-        inventory.add_to_group(group, host)?;
-    }
-    let site = args
-        .operation
-        .site_of(Arc::new(inventory), host.to_owned(), context)?;
-    let found = block_on(context, async { Ok(discover::discover(&site).await) })?;
-    let mut draft = found.map_err(|why| {
-        let failure = CliFailure::new(ExitKind::Failed, why.message);
-        why.hints.into_iter().fold(failure, CliFailure::hint)
-    })?;
-    // The others are entered in the same way.
-    let way = &args.operation.connection;
-    let key = way.private_key.as_deref().map(|key| context.path(key));
-    for machine in &mut draft.machines {
-        *machine = std::mem::take(machine)
-            .with_variable("ansible_user", way.user.clone())
-            .with_variable(
-                "ansible_ssh_private_key_file",
-                key.as_ref().map(|key| key.display().to_string()),
-            )
-            .with_variable("ansible_ssh_common_args", way.ssh_common_args.clone());
-    }
-    Ok(draft)
 }
 
 /// Its inventories work as they are: says which there are.

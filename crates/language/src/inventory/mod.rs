@@ -84,24 +84,48 @@ impl Inventory {
         sources: &[PathBuf],
         settings: InventorySettings,
     ) -> Result<Inventory, Diagnostic> {
-        Self::read(Arc::from(sources), Arc::new(settings))
+        Self::read(&Arc::from(sources), Arc::new(settings))
     }
 
     /// The inventory as its sources are now. Hosts that were added to this one are not in it.
     pub fn reload(&self) -> Result<Inventory, Diagnostic> {
-        let inventory = Self::read(Arc::clone(&self.sources), Arc::clone(&self.settings))?;
+        let inventory = Self::read(&self.sources, Arc::clone(&self.settings))?;
         match &self.beside_playbook {
             Some(files) => inventory.with_playbook_dir(files.dir()),
             None => Ok(inventory),
         }
     }
 
+    /// Only hosts and groups. No program is run, and `group_vars/` and `host_vars/`, which may be encrypted, aren't read.
+    pub fn load_names(sources: &[PathBuf]) -> Result<Inventory, Diagnostic> {
+        let settings = InventorySettings {
+            broken: BrokenSourcePolicy::Warns,
+            program: None,
+            ..InventorySettings::default()
+        };
+        Self::read_sources(&Arc::from(sources), Arc::new(settings))
+    }
+
     fn read(
-        sources: Arc<[PathBuf]>,
+        sources: &Arc<[PathBuf]>,
+        settings: Arc<InventorySettings>,
+    ) -> Result<Inventory, Diagnostic> {
+        let mut inventory = Self::read_sources(sources, settings)?;
+        for source in sources.iter() {
+            if let Some(dir) = reader::base_dir(source) {
+                inventory.beside_sources.push(VarFiles::new(dir));
+            }
+        }
+        inventory.refresh()?;
+        Ok(inventory)
+    }
+
+    fn read_sources(
+        sources: &Arc<[PathBuf]>,
         settings: Arc<InventorySettings>,
     ) -> Result<Inventory, Diagnostic> {
         let mut inventory = Self {
-            sources: Arc::clone(&sources),
+            sources: Arc::clone(sources),
             settings,
             ..Self::default()
         };
@@ -139,12 +163,6 @@ impl Inventory {
             inventory.graph.reconcile();
         }
         inventory.warn_of_conflicts();
-        for source in sources.iter() {
-            if let Some(dir) = reader::base_dir(source) {
-                inventory.beside_sources.push(VarFiles::new(dir));
-            }
-        }
-        inventory.refresh()?;
         Ok(inventory)
     }
 

@@ -6,12 +6,17 @@ use crate::etcd::status;
 use crate::node;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_language::inventory::import::{ImportedInventory, ImportedMachine};
 
-/// Reads nodes and members of etcd through the hosts that `site` has in its groups.
-pub async fn discover(site: &ClusterSite) -> Result<ImportedInventory, StepFailure> {
-    let kube = node::open(site).await?;
+/// kubeadm keeps its settings there, and needs them for `join` and `upgrade`.
+const KUBEADM_CONFIG: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+
+/// Reads the nodes from `kube`, and the etcd members through the hosts that `site` has in the group `etcd`.
+pub async fn discover(
+    site: &ClusterSite,
+    kube: &KubeClient,
+) -> Result<ImportedInventory, StepFailure> {
     let all = kube.nodes().await?;
     let mut draft = ImportedInventory::default();
     let members = match status::etcd(site).await {
@@ -24,21 +29,28 @@ pub async fn discover(site: &ClusterSite) -> Result<ImportedInventory, StepFailu
         Err(why) => {
             draft.notes.push(format!(
                 "etcd is unreachable ({}): add its hosts to the group etcd.",
-                why.message.replace('\n', " ")
+                why.message
             ));
             Vec::new()
         }
     };
     draft.machines = machines(&all, &members);
+    match kube.object(KUBEADM_CONFIG).await {
+        Ok(Some(_)) => draft.vars.push(("provisioner", "kubeadm".to_owned())),
+        _ => draft.notes.push(
+            "The ConfigMap kubeadm-config was not found: set the variable provisioner before an upgrade."
+                .to_owned(),
+        ),
+    }
     Ok(draft)
 }
 
-/// Every node, and the members of etcd that are no nodes.
-fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
+/// Every node, and the etcd members that are no nodes.
+pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
     for node in all {
-        let addresses: Vec<&str> = node::addresses(node).collect();
+        let addresses: Vec<&str> = node::addresses(node).filter(|at| is_plain(at)).collect();
         let before = left.len();
         left.retain(|member| !address(member).is_some_and(|at| addresses.contains(&at)));
         let plane = node::is_plane(node);
@@ -51,12 +63,22 @@ fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
         });
     }
     machines.extend(left.into_iter().filter_map(|member| {
+        let at = address(member).filter(|at| is_plain(at))?;
+        let name = Some(member.name.as_str()).filter(|name| is_plain(name));
         Some(ImportedMachine {
             etcd: true,
-            ..ImportedMachine::new(member.label(), address(member)?, None)
+            ..ImportedMachine::new(name.unwrap_or(at), at, None)
         })
     }));
+    // No real API server accepts other names.
+    machines.retain(|machine| is_plain(&machine.name));
     machines
+}
+
+/// A host name or an IP address. A node writes its addresses itself, and in an inventory `{{ … }}` would run on the controller.
+fn is_plain(text: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
+    !text.is_empty() && !text.starts_with('-') && text.chars().all(allowed)
 }
 
 /// Where the others find it: the host of its peer URL.
@@ -107,5 +129,15 @@ mod tests {
                 ("b", false, true, false)
             ]
         );
+        for hostile in ["{{ lookup('pipe', 'id') }}", "-oProxyCommand=id"] {
+            let found = machines(&[node("w", hostile, json!({}))], &[]);
+            assert_eq!(
+                found,
+                [ImportedMachine {
+                    worker: true,
+                    ..ImportedMachine::new("w", "w", None)
+                }]
+            );
+        }
     }
 }

@@ -23,6 +23,8 @@ pub struct ImportedMachine {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImportedInventory {
     pub machines: Vec<ImportedMachine>,
+    /// Variables of all hosts, also of those that are added later.
+    pub vars: Vec<(&'static str, String)>,
     /// What a person should know before it is used, a sentence each.
     pub notes: Vec<String>,
 }
@@ -53,11 +55,18 @@ impl ImportedMachine {
 impl ImportedInventory {
     /// The file, in YAML. `from`: what it was made from.
     pub fn text(&self, from: &str) -> String {
-        let mut text = format!("# Hosts from {from}, in kubespray's groups.\n");
+        let mut text = comment(&format!("Hosts from {from}, in kubespray's groups."));
         for note in &self.notes {
-            text += &format!("# {note}\n");
+            text += &comment(note);
         }
-        text += "all:\n  hosts:\n";
+        text += "all:\n";
+        if !self.vars.is_empty() {
+            text += "  vars:\n";
+        }
+        for (name, value) in &self.vars {
+            text += &format!("    {name}: {}\n", scalar(value));
+        }
+        text += "  hosts:\n";
         for machine in &self.machines {
             text += &format!("    {}:\n", scalar(&machine.name));
             for (name, value) in &machine.vars {
@@ -78,6 +87,12 @@ impl ImportedInventory {
         }
         text
     }
+}
+
+/// One line, whatever a host has put into the text: a second one would be the operator's YAML.
+fn comment(text: &str) -> String {
+    let is_break = |c: char| c.is_control() || c.is_whitespace();
+    format!("# {}\n", text.replace(is_break, " "))
 }
 
 /// A text that is read as this text again.
@@ -209,7 +224,8 @@ mod tests {
         let machines = names.iter().map(machine).collect();
         let draft = ImportedInventory {
             machines,
-            notes: Vec::new(),
+            vars: vec![("provisioner", "kubeadm".to_owned())],
+            notes: vec!["a host's error\rbroken: [".to_owned()],
         };
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("inventory.yml");

@@ -39,5 +39,6 @@ pub fn rke(root: &YamlNode) -> Option<ImportedInventory> {
             "RKE runs etcd in Docker, where kopsrun does not manage it: the group etcd stays empty.".to_owned(),
             "To reach Kubernetes, pass the file that RKE wrote: --kubeconfig kube_config_cluster.yml".to_owned(),
         ],
+        ..ImportedInventory::default()
     })
 }

@@ -1,0 +1,156 @@
+//! The hosts of a running cluster: read through one control-plane node, or through a kubeconfig.
+
+use super::kubeconfig::ChosenContext;
+use super::logins::{self, HostLogins};
+use super::{InitArgs, ask};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cluster::kube::{KubeClient, Node};
+use crate::language::inventory::Inventory;
+use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
+use crate::language::value::{TextOrigin, Value};
+use crate::operations::engine::StepFailure;
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::{checks::discover, etcd, node};
+use std::sync::Arc;
+
+const USE_HOST: &str = "or read the cluster over SSH: kopsrun init --host ADDRESS -u USER";
+
+pub(super) fn read_through_host(
+    args: &InitArgs,
+    host: &str,
+    context: &CommandContext,
+) -> Result<ImportedInventory, CliFailure> {
+    let first = ImportedMachine {
+        plane: true,
+        ..ImportedMachine::new(host, host, None)
+    };
+    let site = temporary_site(args, &[first], context)?;
+    super::until_interrupt(context, async {
+        let kube = node::open(&site).await.map_err(failure)?;
+        read_hosts(args, &site, &kube, context).await
+    })
+}
+
+/// Also connects to every node, because etcd is read over SSH: so one question covers all host keys.
+pub(super) fn read_through_kubeconfig(
+    args: &InitArgs,
+    chosen: ChosenContext,
+    logins: &mut HostLogins,
+    context: &CommandContext,
+) -> Result<ImportedInventory, CliFailure> {
+    let ChosenContext { config, label } = chosen;
+    ask::show(&format!("Reading the cluster of {label}\n"));
+    super::until_interrupt(context, async {
+        let unreadable = |why| {
+            CliFailure::new(ExitKind::Failed, format!("{label}: {why}"))
+                .hint("check the kubeconfig: kubectl get nodes")
+                .hint(USE_HOST)
+        };
+        let kube = KubeClient::from_kubeconfig(config).await;
+        let kube = kube.map_err(unreadable)?;
+        let nodes = kube.nodes().await.map_err(unreadable)?;
+        let mut site = temporary_site(args, &discover::machines(&nodes, &[]), context)?;
+        site.kubeconfig = None;
+        logins.try_new_hosts(&site).await;
+        require_control_plane(&site, logins)?;
+        require_same_cluster(&site, &nodes, &label).await?;
+        read_hosts(args, &site, &kube, context).await
+    })
+}
+
+/// Otherwise the inventory would lack the etcd members, and be in the way of a second try. Managed clusters have no such nodes.
+fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), CliFailure> {
+    let planes = node::planes(site);
+    let errors: Option<Vec<_>> = planes.iter().map(|host| logins.error(host)).collect();
+    let Some(first) = errors.as_ref().and_then(|errors| errors.first()) else {
+        return Ok(());
+    };
+    let message = "no control-plane node is reachable over SSH; nothing was written";
+    let hints = logins::explain(first).into_iter();
+    Err(hints
+        .fold(CliFailure::new(ExitKind::Failed, message), CliFailure::hint)
+        .hint(USE_HOST))
+}
+
+/// Private addresses repeat: from the controller, those of the nodes may lead to another cluster.
+async fn require_same_cluster(
+    site: &ClusterSite,
+    nodes: &[Node],
+    label: &str,
+) -> Result<(), CliFailure> {
+    let Ok(over_ssh) = node::open(site).await else {
+        return Ok(());
+    };
+    let theirs = over_ssh.nodes().await.map_err(|why| failure(why.into()))?;
+    let is_shared = |node: &Node| {
+        nodes
+            .iter()
+            .any(|own| own.metadata.uid == node.metadata.uid)
+    };
+    if theirs.iter().any(is_shared) {
+        return Ok(());
+    }
+    let message =
+        format!("{label}: its node addresses lead to another cluster; nothing was written");
+    Err(CliFailure::new(ExitKind::Refused, message)
+        .hint("if the nodes are behind a bastion: --ssh-common-args '-J BASTION'"))
+}
+
+async fn read_hosts(
+    args: &InitArgs,
+    site: &ClusterSite,
+    kube: &KubeClient,
+    context: &CommandContext,
+) -> Result<ImportedInventory, CliFailure> {
+    let mut draft = discover::discover(site, kube).await.map_err(failure)?;
+    // Later commands connect in the same way.
+    let way = &args.operation.connection;
+    let key = way.private_key.as_deref();
+    let key = key.map(|key| context.directory.join(context.path(key)));
+    let typed = [
+        ("ansible_user", way.user.clone()),
+        (
+            "ansible_ssh_private_key_file",
+            key.map(|key| key.display().to_string()),
+        ),
+        ("ansible_ssh_common_args", way.ssh_common_args.clone()),
+    ];
+    let typed = typed.into_iter();
+    draft
+        .vars
+        .extend(typed.filter_map(|(name, value)| Some((name, value?))));
+    Ok(draft)
+}
+
+/// etcd is looked for on the control-plane nodes.
+fn temporary_site(
+    args: &InitArgs,
+    machines: &[ImportedMachine],
+    context: &CommandContext,
+) -> Result<ClusterSite, CliFailure> {
+    let mut inventory = Inventory::default();
+    for machine in machines {
+        // `discover` lets only plain names and addresses through.
+        let vars = machine.vars.iter().map(|(name, text)| {
+            (
+                (*name).to_owned(),
+                Value::from_operator(text.as_str(), TextOrigin::CommandLine),
+            )
+        });
+        inventory.add_host(&machine.name, vars.collect())?;
+        if machine.plane {
+            inventory.add_to_group(node::PLANES[0], &machine.name)?;
+            inventory.add_to_group(etcd::GROUP, &machine.name)?;
+        }
+    }
+    args.operation
+        .site_of(Arc::new(inventory), "init".to_owned(), context)
+}
+
+fn failure(why: StepFailure) -> CliFailure {
+    CliFailure {
+        kind: ExitKind::Failed,
+        ..why.into()
+    }
+}

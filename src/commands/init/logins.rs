@@ -1,0 +1,75 @@
+//! The first contact: an SSH login on all hosts side by side. Nothing is run or copied there.
+
+use super::ask;
+use crate::connection::LinkError;
+use crate::operations::engine::StepFailure;
+use crate::operations::engine::cluster_site::{ClusterSite, LinkFailure};
+use futures::future::join_all;
+use indexmap::IndexMap;
+use std::mem::{Discriminant, discriminant};
+
+/// The hosts that were tried, each once: nobody is asked again about a key that was refused.
+#[derive(Default)]
+pub(super) struct HostLogins(IndexMap<String, Option<LinkFailure>>);
+
+impl HostLogins {
+    pub(super) async fn try_new_hosts(&mut self, site: &ClusterSite) {
+        let mut hosts: Vec<String> = site
+            .inventory
+            .hosts()
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        hosts.retain(|host| !self.0.contains_key(host));
+        if hosts.is_empty() {
+            return;
+        }
+        ask::show(&format!("Connecting to {}\n", count_hosts(hosts.len())));
+        let results = join_all(hosts.iter().map(|host| site.host(host))).await;
+        let errors = results.into_iter().map(Result::err);
+        self.0.extend(hosts.into_iter().zip(errors));
+    }
+
+    pub(super) fn error(&self, host: &str) -> Option<&LinkFailure> {
+        self.0.get(host)?.as_ref()
+    }
+
+    /// None: no host was tried.
+    pub(super) fn summary(&self) -> Option<String> {
+        let reachable = self.0.values().filter(|error| error.is_none()).count();
+        let tried = count_hosts(self.0.len());
+        (!self.0.is_empty()).then(|| format!("login works on {reachable} of {tried}"))
+    }
+
+    /// Each cause once, with its hosts and the error of the first.
+    pub(super) fn failures_by_cause(&self) -> Vec<(Vec<&str>, &LinkFailure)> {
+        let mut causes: IndexMap<Option<Discriminant<LinkError>>, (Vec<&str>, &LinkFailure)> =
+            IndexMap::new();
+        for (host, error) in &self.0 {
+            let Some(error) = error else { continue };
+            let cause = match error {
+                LinkFailure::Link(error) => Some(discriminant(error)),
+                LinkFailure::Config(_) => None,
+            };
+            causes
+                .entry(cause)
+                .or_insert((Vec::new(), error))
+                .0
+                .push(host);
+        }
+        causes.into_values().collect()
+    }
+}
+
+/// The message, then its hints.
+pub(super) fn explain(error: &LinkFailure) -> Vec<String> {
+    let StepFailure { message, hints } = error.clone().into();
+    [vec![message], hints].concat()
+}
+
+pub(super) fn count_hosts(count: usize) -> String {
+    match count {
+        1 => "1 host".to_owned(),
+        _ => format!("{count} hosts"),
+    }
+}

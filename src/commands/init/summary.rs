@@ -1,0 +1,55 @@
+//! What `init` has written, as later commands will read it.
+
+use super::logins::{self, HostLogins};
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::{etcd, node};
+
+/// More names than these are counted.
+const NAMES: usize = 6;
+
+/// `site` is made from the file, not from what was meant to be in it.
+pub(super) fn text(
+    site: &ClusterSite,
+    (file, from): (&str, &str),
+    notes: &[String],
+    logins: &HostLogins,
+) -> String {
+    let hosts = site.inventory.hosts();
+    let mut text = format!(
+        "{file}: {}, from {from}\n",
+        logins::count_hosts(hosts.len())
+    );
+    let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<15}{value}\n"));
+    let members = site.inventory.group_hosts(etcd::GROUP).unwrap_or_default();
+    line("control plane", &list_names(&node::planes(site)));
+    line("etcd", &list_names(&members));
+    line("workers", &list_names(&node::workers(site)));
+    let provisioner = hosts
+        .first()
+        .and_then(|host| (site.variable)(host, "provisioner"));
+    line("provisioner", provisioner.as_deref().unwrap_or("not set"));
+    if let Some(summary) = logins.summary() {
+        line("SSH", &summary);
+    }
+    for (hosts, error) in logins.failures_by_cause() {
+        text += &format!("No SSH login on {}:\n", list_names(&hosts));
+        for line in logins::explain(error) {
+            text += &format!("  {line}\n");
+        }
+    }
+    for note in notes {
+        text += &format!("{note}\n");
+    }
+    text + &format!(
+        "See the cluster: kopsrun status -i {file}\nCheck the cluster: kopsrun doctor -i {file}\n"
+    )
+}
+
+fn list_names(names: &[impl AsRef<str>]) -> String {
+    let shown: Vec<&str> = names.iter().take(NAMES).map(AsRef::as_ref).collect();
+    match names.len() {
+        0 => "none".to_owned(),
+        1..=NAMES => shown.join(", "),
+        count => format!("{} and {} more", shown.join(", "), count - NAMES),
+    }
+}
