@@ -1,5 +1,7 @@
 //! What can go wrong when speaking to etcd, told apart by what can follow.
 
+use crate::RemoteHostError;
+use crate::common_cause::describe_causes;
 use std::error::Error;
 use std::time::Duration;
 use tonic::Code;
@@ -7,8 +9,10 @@ use tonic::Code;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EtcdError {
     /// No host gives access to the cluster.
-    #[error("can't reach etcd through any host: {}", reasons(.closed))]
-    NoWayIn { closed: Vec<(String, String)> },
+    #[error("can't reach etcd through any host{}", reasons(.closed))]
+    NoWayIn {
+        closed: Vec<(String, RemoteHostError)>,
+    },
     /// No connection to a member; the text says to which address.
     #[error("{0}")]
     Unreachable(String),
@@ -26,12 +30,11 @@ pub enum EtcdError {
     Refused(String),
 }
 
-pub(crate) fn reasons(closed: &[(String, String)]) -> String {
-    closed
-        .iter()
-        .map(|(host, reason)| format!("{host} ({reason})"))
-        .collect::<Vec<_>>()
-        .join(", ")
+pub(crate) fn reasons(closed: &[(String, RemoteHostError)]) -> String {
+    match closed {
+        [] => String::new(),
+        closed => format!(": {}", describe_causes(closed).join("; ")),
+    }
 }
 
 impl EtcdError {

@@ -1,6 +1,7 @@
 //! Typed clients of what runs on the hosts: etcd's members, Kubernetes' nodes and pods. No policy: what may be done is decided
 //! in `operations`; here is how it is done and counted.
 
+pub mod common_cause;
 mod error;
 pub mod etcd;
 pub mod failover_dialer;

@@ -28,6 +28,31 @@ impl From<LinkError> for RemoteHostError {
     }
 }
 
+/// Keeps the advice of a connection failure that came through [`HostAccess`].
+impl From<io::Error> for RemoteHostError {
+    fn from(error: io::Error) -> Self {
+        match error.downcast::<LinkError>() {
+            Ok(error) => error.into(),
+            Err(error) => Self::new(error.to_string()),
+        }
+    }
+}
+
+impl RemoteHostError {
+    pub fn new(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            hints: Vec::new(),
+        }
+    }
+}
+
+impl AsRef<str> for RemoteHostError {
+    fn as_ref(&self) -> &str {
+        &self.message
+    }
+}
+
 /// A value inside single quotes of a shell.
 pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))

@@ -27,6 +27,8 @@ pub enum LoadError {
     },
     #[error("there is no run '{id}'{}", list_known_runs(.known))]
     NoSuchRun { id: String, known: Vec<String> },
+    #[error("'{id}' matches {} runs, give more of the id: {}", .matches.len(), .matches.join(", "))]
+    AmbiguousRun { id: String, matches: Vec<String> },
 }
 
 fn list_known_runs(known: &[String]) -> String {
@@ -341,7 +343,12 @@ pub fn find(root: &Path, id: &str) -> Result<String, RunError> {
     };
     match matching.as_slice() {
         [one] => Ok(one.meta.id.clone()),
-        _ => Err(LoadError::NoSuchRun {
+        [_, _, ..] => Err(LoadError::AmbiguousRun {
+            id: id.to_owned(),
+            matches: matching.iter().map(|r| r.meta.id.clone()).collect(),
+        }
+        .into()),
+        [] => Err(LoadError::NoSuchRun {
             id: id.to_owned(),
             known: runs
                 .iter()

@@ -34,6 +34,21 @@ fn finished() -> RunEvent {
 }
 
 #[test]
+fn an_ambiguous_short_id_names_its_runs() {
+    let root = tempfile::tempdir().expect("a directory");
+    let ids = ["20261120-224000-aaxy", "20261121-224000-bbxy"];
+    for id in ids {
+        let mut meta = RunMeta::new("play", &[], Vec::new());
+        id.clone_into(&mut meta.id);
+        RecordedRun::create(root.path(), meta, None).expect("a run");
+    }
+    let error = find(root.path(), "xy").expect_err("two match").to_string();
+    assert!(error.starts_with("'xy' matches 2 runs"), "{error}");
+    assert!(ids.iter().all(|id| error.contains(id)), "{error}");
+    assert_eq!(find(root.path(), "bxy").expect("one matches"), ids[1]);
+}
+
+#[test]
 fn records_go_when_their_process_has_ended() {
     let root = tempfile::tempdir().expect("a directory");
     let run = RecordedRun::create(root.path(), RunMeta::new("play", &[], Vec::new()), None)

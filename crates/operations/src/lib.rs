@@ -9,6 +9,7 @@ pub mod etcd;
 pub mod node;
 pub mod recovery;
 pub mod tunnel;
+pub mod wording;
 
 use crate::etcd::upgrade as etcd_upgrade;
 use crate::node::patch;
@@ -50,6 +51,21 @@ pub async fn run<O>(
     }
     Ok(report)
 }
+
+/// The commands whose runs [`resume`] continues.
+pub const RESUMABLE: [&str; 11] = [
+    replace::COMMAND,
+    restore_etcd::COMMAND,
+    add::COMMAND,
+    remove::REMOVE,
+    remove::DRAIN,
+    recover::COMMAND,
+    start_all::COMMAND,
+    renew::COMMAND,
+    upgrade::COMMAND,
+    patch::COMMAND,
+    etcd_upgrade::COMMAND,
+];
 
 /// Go on with a run that was reopened: the same look at the live cluster, the same steps, whatever is true is skipped.
 ///

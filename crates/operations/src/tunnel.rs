@@ -78,10 +78,9 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
 async fn planes(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
     let (accesses, closed) = node::accesses(site).await?;
     match accesses.is_empty() {
-        true => Err(closed.iter().fold(
-            StepFailure::new("all control-plane hosts are unreachable"),
-            |failure, (host, why)| failure.hint(format!("{host}: {why}")),
-        )),
+        true => {
+            Err(StepFailure::new("all control-plane hosts are unreachable").with_causes(&closed))
+        }
         false => Ok(accesses),
     }
 }

@@ -1,5 +1,6 @@
 //! Speaking to etcd through the hosts: every call goes over a door, with certificates that were read from the host.
 
+use crate::RemoteHostError;
 use crate::error::EtcdError;
 use crate::etcd::etcd_settings::{self, EtcdCredentials, EtcdSettings};
 use crate::etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
@@ -39,7 +40,7 @@ pub struct EtcdHost {
 pub struct EtcdCluster {
     pub(crate) gates: Vec<Arc<EtcdHost>>,
     /// Hosts through which it can't be reached, and why.
-    pub closed: Vec<(String, String)>,
+    pub closed: Vec<(String, RemoteHostError)>,
     /// Open connections by client URL.
     pub(crate) clients: Mutex<HashMap<String, Client>>,
     /// The gate that answered last; the next call begins there.
@@ -56,7 +57,10 @@ impl EtcdCluster {
             match timeout(READ, gate(host_access)).await {
                 Ok(Ok(gate)) => Ok(Arc::new(gate)),
                 Ok(Err(reason)) => Err((name, reason)),
-                Err(_) => Err((name, format!("no answer within {} s", READ.as_secs()))),
+                Err(_) => {
+                    let reason = format!("no answer within {} s", READ.as_secs());
+                    Err((name, RemoteHostError::new(reason)))
+                }
             }
         }))
         .await;
@@ -383,17 +387,16 @@ impl EtcdCluster {
     }
 }
 
-async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, String> {
+async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, RemoteHostError> {
     let settings = etcd_settings::settings(host_access.as_ref())
-        .await
-        .map_err(|e| e.to_string())?
-        .ok_or("etcd is not configured")?;
+        .await?
+        .ok_or_else(|| RemoteHostError::new("etcd is not configured"))?;
     let credentials = etcd_settings::credentials(host_access.as_ref(), &settings)
-        .await
-        .map_err(|e| e.to_string())?
-        .ok_or("no etcd client certificate found")?;
+        .await?
+        .ok_or_else(|| RemoteHostError::new("no etcd client certificate found"))?;
     if settings.client_urls().is_empty() {
-        return Err(format!("{} has no advertised client URL", settings.file));
+        let reason = format!("{} has no advertised client URL", settings.file);
+        return Err(RemoteHostError::new(reason));
     }
     Ok(EtcdHost {
         host_access,

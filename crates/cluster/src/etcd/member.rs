@@ -1,5 +1,6 @@
 //! Members of an etcd cluster and what they say of themselves.
 
+use crate::etcd::hex_id;
 use crate::etcd::quorum::VoterCount;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 /// One line of the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdMember {
-    #[serde(with = "hex")]
+    #[serde(with = "hex_id")]
     pub id: u64,
     /// Empty until the member has started for the first time.
     pub name: String,
@@ -32,25 +33,12 @@ impl EtcdMember {
     }
 }
 
-/// Member ids are shown as etcdctl shows them.
-mod hex {
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(id: &u64, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&format!("{id:x}"))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-        let text = String::deserialize(from)?;
-        u64::from_str_radix(&text, 16).map_err(serde::de::Error::custom)
-    }
-}
-
 /// What a member answers when it is asked for its status. Sizes are bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     pub version: String,
     /// Id of the member that it takes for the leader; 0: it knows none.
+    #[serde(with = "hex_id")]
     pub leader: u64,
     pub raft_term: u64,
     pub raft_index: u64,
@@ -113,9 +101,11 @@ impl ObservedMember {
 /// The whole cluster at one moment, never from a cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterView {
+    #[serde(with = "hex_id")]
     pub cluster_id: u64,
     pub members: Vec<ObservedMember>,
     /// Id of the leader on which all healthy members agree.
+    #[serde(default, with = "hex_id::optional")]
     pub leader: Option<u64>,
     /// `NOSPACE on node1`, `CORRUPT on node2`.
     pub alarms: Vec<String>,
@@ -147,6 +137,16 @@ impl ClusterView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_that_were_numbers_are_read_and_become_text() {
+        let old = r#"{"cluster_id":14841639068965178418,"members":[],"leader":10276657743932975437,"alarms":[],"stale":false}"#;
+        let view: ClusterView = serde_json::from_str(old).expect("readable");
+        let new = serde_json::to_value(&view).expect("json");
+        assert_eq!(new["cluster_id"], "cdf818194e3a8c32");
+        assert_eq!(new["leader"], "8e9e05c52164694d");
+        assert_eq!(serde_json::from_value::<ClusterView>(new).ok(), Some(view));
+    }
 
     #[test]
     fn ids_are_written_as_etcdctl_writes_them() {

@@ -7,6 +7,7 @@ pub(crate) mod etcd_endpoint;
 pub mod etcd_settings;
 pub mod fact_store;
 pub(crate) mod foreign_cluster;
+pub mod hex_id;
 pub mod ids;
 pub mod kube_object;
 pub(crate) mod leader_key;

@@ -25,6 +25,18 @@ pub enum MembershipChange {
     Promote,
 }
 
+impl fmt::Display for MembershipChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::RemoveHealthy => "remove the old member",
+            Self::RemoveDead => "remove the dead member",
+            Self::AddLearner => "add a learner",
+            Self::RemoveLearner => "remove the learner",
+            Self::Promote => "promote the learner",
+        })
+    }
+}
+
 /// Why a change is not made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsafeChange {

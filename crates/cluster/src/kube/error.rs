@@ -1,5 +1,6 @@
 //! What can go wrong when speaking to an API server, told apart by what can follow.
 
+use crate::RemoteHostError;
 use crate::error::{EtcdError, reasons};
 use kube::core::Status;
 use std::error::Error;
@@ -8,8 +9,10 @@ use std::time::Duration;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum KubeError {
     /// No host gives access to the cluster.
-    #[error("can't reach the Kubernetes API through any host: {}", reasons(.closed))]
-    NoWayIn { closed: Vec<(String, String)> },
+    #[error("can't reach the Kubernetes API through any host{}", reasons(.closed))]
+    NoWayIn {
+        closed: Vec<(String, RemoteHostError)>,
+    },
     #[error("the kubeconfig can't be used: {0}")]
     Config(String),
     #[error("failed to {what}: no API server answers: {reason}")]

@@ -2,6 +2,7 @@
 //! programs, read files of this machine, connect elsewhere. So only keys, certificates and the port are taken, and kubeconfigs are made anew.
 
 use super::{NAME, PORT};
+use crate::RemoteHostError;
 use crate::host_access::HostAccess;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kopsrun_language::yaml::{self, YamlNode};
@@ -40,14 +41,17 @@ pub struct AdminCredentials {
 
 impl AdminCredentials {
     /// The administrator of a host.
-    pub(super) async fn read_from_host(host_access: &dyn HostAccess) -> Result<Self, String> {
+    pub(super) async fn read_from_host(
+        host_access: &dyn HostAccess,
+    ) -> Result<Self, RemoteHostError> {
         for path in PLACES {
-            if let Some(content) = host_access.read(path).await.map_err(|e| e.to_string())? {
+            if let Some(content) = host_access.read(path).await? {
                 let text = String::from_utf8_lossy(content.expose());
-                return Self::read(&text).map_err(|why| format!("{path}: {why}"));
+                return Self::read(&text)
+                    .map_err(|why| RemoteHostError::new(format!("{path}: {why}")));
             }
         }
-        Err("no admin kubeconfig found".to_owned())
+        Err(RemoteHostError::new("no admin kubeconfig found"))
     }
 
     fn read(text: &str) -> Result<Self, String> {

@@ -30,6 +30,7 @@ pub use optimistic_write::WriteResult;
 pub use pod::{DisruptionBudget, EvictionResult, controller, node_of, pod_is_ready};
 pub use temporary_account::TemporaryAccount;
 
+use crate::RemoteHostError;
 use crate::failover_dialer::FailoverDialer;
 use crate::host_access::HostAccess;
 use kube::client::ClientBuilder;
@@ -86,8 +87,12 @@ impl KubeClient {
 
     /// With a kubeconfig of this machine, straight to the server that it names.
     pub async fn direct(kubeconfig: &Path) -> Result<Self, KubeError> {
-        let parsed = Kubeconfig::read_from(kubeconfig).map_err(KubeError::config)?;
-        Self::connect_directly(config(parsed).await?).await
+        Self::from_kubeconfig(Kubeconfig::read_from(kubeconfig).map_err(KubeError::config)?).await
+    }
+
+    /// The same with one that has been read: its current context counts.
+    pub async fn from_kubeconfig(kubeconfig: Kubeconfig) -> Result<Self, KubeError> {
+        Self::connect_directly(config(kubeconfig).await?).await
     }
 
     /// From a pod of the cluster, as its service account.
@@ -235,7 +240,7 @@ pub async fn first_admin(accesses: &[Arc<dyn HostAccess>]) -> Result<AdminCreden
         {
             Ok(Ok(administrator)) => return Ok(administrator),
             Ok(Err(why)) => why,
-            Err(_) => format!("no answer within {} s", READ.as_secs()),
+            Err(_) => RemoteHostError::new(format!("no answer within {} s", READ.as_secs())),
         };
         closed.push((host_access.host().to_owned(), why));
     }

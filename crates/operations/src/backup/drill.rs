@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::wording::count_of;
 use crate::{backup::backup_locations, checks::cluster_identity, etcd::snapshot, etcd::status};
 use jiff::Timestamp;
 use kopsrun_backup::manifest::SnapshotManifest;
@@ -151,8 +152,10 @@ async fn compare(
     // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
     if (revision, keys) != (told.summary.revision.max(1), told.summary.keys) {
         return Err(StepFailure::new(format!(
-            "the restored etcd has {keys} keys at revision {revision}, but the backup set has {} at revision {}",
-            told.summary.keys, told.summary.revision
+            "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
+            count_of(keys, "key"),
+            told.summary.keys,
+            told.summary.revision
         )));
     }
     let same_minor =

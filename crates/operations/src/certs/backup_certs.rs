@@ -3,6 +3,7 @@
 use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions};
@@ -158,8 +159,8 @@ pub async fn restore(
     }
     if !what.yes {
         let question = format!(
-            "Write these {} files from {name} to {}?",
-            changed.len(),
+            "Write {} from {name} to {}?",
+            count_of(changed.len(), "file"),
             what.node
         );
         if !site.confirm(question, changed.clone()).await {

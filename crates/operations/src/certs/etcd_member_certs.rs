@@ -102,7 +102,7 @@ async fn read_certificate(
         Some(path) => host_access
             .read(path)
             .await
-            .map_err(|error| StepFailure::new(format!("{}: {error}", host_access.host()))),
+            .map_err(|error| StepFailure::from_host_io(host_access.host(), error)),
         None => Ok(None),
     };
     let Some(certificate) = read(Some(&wanted.path)).await? else {

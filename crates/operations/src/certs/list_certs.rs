@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::PATHS;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{self, FoundCertificate, HostFile, KeyState, certificates};
+use kopsrun_cluster::common_cause::{group_by_cause, merge_hints};
 use kopsrun_cluster::{RemoteHost, RemoteHostError, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
 use serde::Serialize;
@@ -66,6 +67,8 @@ pub struct CertificateLine {
 pub struct CertificateListing {
     pub certificates: Vec<CertificateLine>,
     pub unread: Vec<(String, String)>,
+    /// What to do about the nodes that couldn't be read.
+    pub advice: Vec<String>,
 }
 
 impl CertificateListing {
@@ -77,6 +80,14 @@ impl CertificateListing {
         };
         !self.unread.is_empty() || self.certificates.iter().any(bad)
     }
+}
+
+/// A sentence for each reason why nodes couldn't be read.
+pub fn describe_unread(unread: &[(String, String)]) -> Vec<String> {
+    let causes = group_by_cause(unread.iter().map(|(node, why)| (&**node, &**why))).into_iter();
+    causes
+        .map(|cause| format!("{} can't be read: {}", cause.hosts.join(", "), cause.reason))
+        .collect()
 }
 
 /// Read the certificates of these hosts. Private keys are compared in memory and forgotten.
@@ -101,9 +112,13 @@ pub async fn list(
                     .into_iter()
                     .map(|found| line(node, found, now, limits)),
             ),
-            Err(why) => listing.unread.push((node.clone(), why.message)),
+            Err(why) => {
+                listing.unread.push((node.clone(), why.message));
+                listing.advice.extend(why.hints);
+            }
         }
     }
+    listing.advice = merge_hints(&listing.advice);
     listing.certificates.sort_by(|a, b| {
         (a.found.certificate.not_after, &a.node).cmp(&(b.found.certificate.not_after, &b.node))
     });

@@ -79,6 +79,11 @@ pub(crate) async fn note_seen(
 
 /// What is known of the cluster that the inventory means: live where it answers, else as it was seen last.
 pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>, StepFailure> {
+    // Begun now, so that a host that is off costs its timeout beside etcd's, not after them.
+    let remotes = tokio::spawn({
+        let site = site.clone();
+        async move { status::remotes(&site).await }
+    });
     // One member that answers is enough, so nobody waits for a host that is off.
     if let Ok((etcd, _)) = status::open_within(site, Duration::from_secs(4)).await
         && let Ok(view) = etcd.cluster_view().await
@@ -86,7 +91,7 @@ pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>
     {
         return of_live(site, &etcd, &view).await.map(Some);
     }
-    last_seen(site, &on_disks(&status::remotes(site).await).await)
+    last_seen(site, &on_disks(&remotes.await.unwrap_or_default()).await)
 }
 
 /// The same for who has looked already.

@@ -15,6 +15,7 @@ use crate::node;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::common_cause::merge_hints;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
 };
@@ -39,6 +40,9 @@ pub struct ClusterOverview {
     pub runs: Vec<RunningOperation>,
     /// What is wrong, or can't be seen.
     pub problems: Vec<String>,
+    /// What to do about the problems.
+    #[serde(default)]
+    pub advice: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -104,12 +108,19 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         status::etcd(site),
         list_certs::list(site, &planes, &[], limits)
     );
-    let mut problems = Vec::new();
-    let mut seen = |what: &str, why: StepFailure| problems.push(format!("{what}: {}", why.message));
-    let kubernetes = kubernetes.map_err(|why| seen("Kubernetes", why)).ok();
-    let etcd = etcd.map_err(|why| seen("etcd", why)).ok();
-    let unread = listing.unread.iter();
-    problems.extend(unread.map(|(host, why)| format!("{host} can't be read: {why}")));
+    let mut problems = list_certs::describe_unread(&listing.unread);
+    let mut advice = listing.advice.clone();
+    // If none of its hosts can be read, that is the whole reason why a part can't be seen.
+    let is_unread = |host: &str| listing.unread.iter().any(|(name, _)| name == host);
+    let mut report = |part: &str, hosts: &[String], why: StepFailure| {
+        if hosts.is_empty() || !hosts.iter().all(|host| is_unread(host)) {
+            problems.push(format!("{part}: {}", why.message));
+            advice.extend(why.hints);
+        }
+    };
+    let kubernetes = kubernetes.map_err(|why| report("Kubernetes", &api_hosts(site), why));
+    let etcd = etcd.map_err(|why| report("etcd", &etcd_hosts(site), why));
+    let (kubernetes, etcd) = (kubernetes.ok(), etcd.ok());
     problems.extend(
         kubernetes
             .iter()
@@ -117,6 +128,12 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
             .filter_map(node_problem),
     );
     problems.extend(etcd.iter().flat_map(ailing));
+    if etcd
+        .as_ref()
+        .is_some_and(|etcd| !etcd.view.voters().has_quorum())
+    {
+        advice.push("recover etcd with the least data loss: kopsrun recover".to_owned());
+    }
     let soon = |line: &&CertificateLine| line.state > CertificateState::Fine;
     let sets = meant
         .clone()
@@ -148,19 +165,34 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         backup,
         runs: latest(&runs).filter_map(open).collect(),
         problems,
+        advice: merge_hints(&advice),
     };
     (overview, listing)
 }
 
 /// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.
-pub(super) fn servers(site: &ClusterSite) -> Vec<String> {
+pub fn servers(site: &ClusterSite) -> Vec<String> {
     let mut hosts = node::planes(site);
-    for host in site.inventory.group_hosts(GROUP).unwrap_or_default() {
-        if !hosts.iter().any(|known| known == host.as_ref()) {
-            hosts.push(host.to_string());
+    for host in etcd_hosts(site) {
+        if !hosts.contains(&host) {
+            hosts.push(host);
         }
     }
     hosts
+}
+
+/// Hosts through which etcd is reached.
+pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
+    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    group.iter().map(ToString::to_string).collect()
+}
+
+/// Hosts through which the API server is reached: none with a kubeconfig.
+pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
+    match site.kubeconfig {
+        Some(_) => Vec::new(),
+        None => node::planes(site),
+    }
 }
 
 async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailure> {
@@ -222,13 +254,17 @@ fn ailing(status: &EtcdStatus) -> Vec<String> {
         .members
         .iter()
         .filter(|seen| !ObservedMember::healthy(seen));
+    // Without a quorum every member is unhealthy: those that run are not the cause.
+    let has_quorum = status.view.voters().has_quorum();
+    let sick = sick.filter(|seen| has_quorum || seen.status.is_none());
     let sick = sick.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
+    let lost = (!has_quorum).then(|| "etcd has lost its quorum: no writes are possible".to_owned());
     let alarms = status
         .view
         .alarms
         .iter()
         .map(|a| format!("etcd alarm: {a}"));
-    sick.chain(alarms).collect()
+    lost.into_iter().chain(sick).chain(alarms).collect()
 }
 
 /// Of sets in their order, the oldest first.
@@ -269,8 +305,8 @@ fn open(run: &kopsrun_journal::RunSummary) -> Option<RunningOperation> {
         RunState::Killed | RunState::Ended(kopsrun_journal::RunEnd::Stuck) => true,
         RunState::Ended(_) => return None,
     };
-    // A play isn't gone on with: nobody has to do anything about one that was killed.
-    if waits && run.meta.command == "play" {
+    // Nobody has to do anything about a play or a mere plan that was killed.
+    if waits && (run.meta.is_repeated() || run.meta.only_plans()) {
         return None;
     }
     Some(RunningOperation {

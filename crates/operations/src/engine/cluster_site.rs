@@ -106,7 +106,7 @@ impl ClusterSite {
     ) -> Option<Result<RemoteHost, LinkFailure>> {
         let (site, name) = (self.clone(), name.to_owned());
         let attempt = tokio::spawn(async move { site.host(&name).await });
-        tokio::time::timeout(limit, attempt).await.ok()?.ok()
+        self.pool.limit_time(limit, attempt).await?.ok()
     }
 
     pub fn places(&self) -> BackupLocations {

@@ -7,6 +7,7 @@ pub mod cluster_site;
 pub(crate) mod driver;
 pub mod hooks;
 pub(crate) mod locks;
+mod no_access;
 pub mod playbook_path;
 pub(crate) mod poll;
 pub mod report;
@@ -50,12 +51,23 @@ impl StepFailure {
         self.hints.push(hint.into());
         self
     }
+
+    /// Adds "did you mean" where a known name resembles the wrong one.
+    #[must_use]
+    pub fn suggest<S: AsRef<str>>(self, wrong: &str, known: &[S]) -> Self {
+        let near = host::suggestions::nearest(wrong, known.iter().map(AsRef::as_ref), 3);
+        match near.is_empty() {
+            true => self,
+            false => self.hint(format!("did you mean {}?", near.join(" or "))),
+        }
+    }
 }
 
 impl From<kopsrun_cluster::EtcdError> for StepFailure {
     fn from(error: kopsrun_cluster::EtcdError) -> Self {
         let failure = Self::new(error.to_string());
         match error {
+            kopsrun_cluster::EtcdError::NoWayIn { closed } => Self::no_access("etcd", &[], closed),
             kopsrun_cluster::EtcdError::Unreachable(_) => failure
                 .hint("if etcd is down, recover it with the least data loss: kopsrun recover"),
             // Under this alarm not even the lock can be taken.

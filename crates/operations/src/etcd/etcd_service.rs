@@ -32,8 +32,8 @@ impl EtcdService {
         let pod = settings.file.starts_with(KUBERNETES);
         let file = if pod { settings.file.as_str() } else { UNIT };
         let content = host_access.read(file).await;
-        let content = content
-            .map_err(|error| StepFailure::new(format!("{}: {error}", host_access.host())))?;
+        let content =
+            content.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
         let text = content.map(|text| String::from_utf8_lossy(text.expose()).into_owned());
         Ok(Self {
             pod,

@@ -4,6 +4,7 @@ use crate::certs::etcd_member_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status;
+use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 use kopsrun_cluster::{
     ClusterLock, ClusterView, EtcdCluster, EtcdMember, LeaseError, ObservedMember,
@@ -66,13 +67,7 @@ pub async fn prepare(
     sink: &dyn EventSink,
 ) -> Result<CheckedChange, StepFailure> {
     let (etcd, closed) = status::open(site).await?;
-    for (host, why) in closed {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("no access to etcd through this host: {why}"),
-            host: Some(host),
-        });
-    }
+    status::warn_of_closed_hosts(&closed, sink);
     let view = etcd.cluster_view().await?;
     let plan = check_rules(&view, &member_change)?;
     Ok(CheckedChange {
@@ -154,8 +149,8 @@ fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<Stri
         .step(change)
         .map_err(|why| StepFailure::new(why.to_string()))?;
     Ok(format!(
-        "afterwards: {} voters, {} healthy, {} needed, {} more may fail",
-        then.total,
+        "afterwards: {}, {} healthy, {} needed, {} more may fail",
+        count_of(then.total, "voter"),
         then.healthy,
         then.quorum(),
         then.tolerance()
@@ -209,9 +204,9 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
     }
     if seen.healthy() && voters.total <= 3 {
         return Err(StepFailure::new(format!(
-            "{} is healthy, and {} voters would be left, with a failure tolerance of 0",
+            "{} is healthy, and {} would be left, with a failure tolerance of 0",
             seen.member.label(),
-            voters.total - 1
+            count_of(voters.total - 1, "voter")
         ))
         .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
     }
@@ -415,12 +410,13 @@ fn find_member<'a>(view: &'a ClusterView, name: &str) -> Result<&'a ObservedMemb
             "several members are called {name}: use the member id instead"
         ))),
         (None, _) => {
-            let all: Vec<String> = view
-                .members
-                .iter()
-                .map(|s| describe_member(&s.member))
-                .collect();
+            // etcd lists them by id, which is random.
+            let mut members: Vec<&EtcdMember> = view.members.iter().map(|s| &s.member).collect();
+            members.sort_by(|a, b| a.name.cmp(&b.name));
+            let all: Vec<String> = members.iter().copied().map(describe_member).collect();
+            let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
             Err(StepFailure::new(format!("there is no member {name}"))
+                .suggest(name, &names)
                 .hint(format!("the members are {}", all.join(", "))))
         }
     }

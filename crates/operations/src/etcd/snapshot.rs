@@ -45,13 +45,7 @@ pub(crate) async fn choose(
     sink: &dyn EventSink,
 ) -> Result<(EtcdCluster, SnapshotMember), StepFailure> {
     let (etcd, closed) = status::open(site).await?;
-    for (host, why) in closed {
-        sink.emit(note(
-            MessageLevel::Warning,
-            format!("no access to etcd through this host: {why}"),
-            Some(host),
-        ));
-    }
+    status::warn_of_closed_hosts(&closed, sink);
     let view = etcd.cluster_view().await?;
     for alarm in &view.alarms {
         sink.emit(note(

@@ -4,9 +4,10 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::GROUP;
 use futures::future::join_all;
+use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember, RemoteHost, holder};
-use kopsrun_journal::LockHolder;
+use kopsrun_journal::{EventSink, LockHolder, MessageLevel, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -110,7 +111,18 @@ pub async fn open(site: &ClusterSite) -> Result<(EtcdCluster, Vec<(String, Strin
     open_within(site, Duration::MAX).await
 }
 
-/// The same for those who share it, and want a sentence where it fails.
+/// One warning for each cause, however many hosts have it.
+pub(crate) fn warn_of_closed_hosts(closed: &[(String, String)], sink: &dyn EventSink) {
+    for cause in describe_causes(closed) {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: format!("no access to etcd through {cause}"),
+            host: None,
+        });
+    }
+}
+
+/// [`open`] for those who share it, and want a sentence where it fails.
 pub async fn connect_shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, String> {
     let opened = open_within(&site, Duration::from_secs(4)).await;
     opened
@@ -134,19 +146,19 @@ pub async fn open_within(
     for (name, result) in group.iter().zip(connected) {
         match result {
             Some(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
-            Some(Err(why)) => closed.push((name.to_string(), StepFailure::from(why).message)),
+            Some(Err(why)) => closed.push((name.to_string(), why.into())),
             None => closed.push((
                 name.to_string(),
-                "the host didn't answer in time".to_owned(),
+                StepFailure::new("the host didn't answer in time"),
             )),
         }
     }
-    let etcd = EtcdCluster::open(accesses).await.map_err(|error| {
-        let failure = StepFailure::from(error);
-        closed
-            .iter()
-            .fold(failure, |f, (host, why)| f.hint(format!("{host}: {why}")))
-    })?;
-    closed.extend(etcd.closed.iter().cloned());
+    let etcd = EtcdCluster::open(accesses).await;
+    let etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
+    let unusable = etcd.closed.iter().cloned();
+    let closed = closed.into_iter().map(|(host, why)| (host, why.message));
+    let closed = closed
+        .chain(unusable.map(|(host, why)| (host, why.message)))
+        .collect();
     Ok((etcd, closed))
 }

@@ -16,7 +16,7 @@ use kopsrun_cluster::{ObservedMember, RemoteHost};
 
 /// The host, when etcd is set up there.
 pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
-    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+    let failed = |error| StepFailure::from_host_io(&remote.name, error);
     let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
         return Ok(None);
     };

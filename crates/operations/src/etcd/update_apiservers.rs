@@ -8,6 +8,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::api_route;
 use crate::node::{self, api};
+use crate::wording::count_of;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::EtcdCluster;
@@ -122,8 +123,8 @@ impl UpdateApiServers {
             }
         }
         Ok(StepCheck::Done(format!(
-            "up to date ({} members)",
-            members.len()
+            "up to date ({})",
+            count_of(members.len(), "member")
         )))
     }
 

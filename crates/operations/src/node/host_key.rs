@@ -6,21 +6,42 @@ use crate::engine::driver::PlanPart;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_connection::{HostKeyVerdict, LinkError};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEvent};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
 
 const COMPARE: &str =
     "compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
 
+/// The file of a plan's run record that holds its [`UnconfirmedKey`].
+const FILE: &str = "host-key.json";
+
+/// Which new host key the command line confirms.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum KeyConsent {
+    #[default]
+    None,
+    /// `--accept-new-host-key`
+    AnyKey,
+    /// `--host-key`
+    Fingerprint(String),
+}
+
 /// A key that nobody has confirmed. Only a run that shows a plan gets this far with one.
-#[derive(Debug, Clone)]
-pub(crate) struct UnconfirmedKey {
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct UnconfirmedKey {
     host: String,
-    /// Algorithm and fingerprint.
+    /// Fingerprint and algorithm.
     presented: String,
     /// The same for the keys in `known_hosts`.
     known: Vec<String>,
 }
 
 impl UnconfirmedKey {
+    /// The key that the plan recorded in this directory has shown.
+    pub fn from_record(dir: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
+    }
+
     /// One below the other, so that they can be compared.
     fn fingerprints(&self) -> Vec<String> {
         let known = self
@@ -40,12 +61,14 @@ impl UnconfirmedKey {
         let host = &self.host;
         let mut notes = self.fingerprints();
         notes.push(format!(
-            "{host} is not inspected until its host key is confirmed"
+            "{host} is not inspected yet: the plan assumes a new, empty machine"
         ));
         let title = format!("Confirm the host key of {host}");
         let step = PlannedStep {
             id: "confirm-host-key".to_owned(),
-            sentence: title.clone(),
+            sentence:
+                "compare the new host key with the one on the machine's console, then store it"
+                    .to_owned(),
             title,
             done: false,
             point_of_no_return: false,
@@ -70,16 +93,20 @@ impl UnconfirmedKey {
     }
 }
 
-/// Connects to the new machine of `host`. `accepts`: `--accept-new-host-key` names it.
+/// Connects to the new machine of `host`.
 ///
 /// # Errors
-/// Its key is revoked, or the operator doesn't confirm it.
+/// Its key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
 pub(crate) async fn enter(
     site: &ClusterSite,
     run: &RecordedRun,
     host: &str,
-    accepts: bool,
+    consent: &KeyConsent,
 ) -> Result<(Result<RemoteHost, LinkFailure>, Option<UnconfirmedKey>), StepFailure> {
+    // Before any connection: neither a key that is known nor a lax policy may let another machine in.
+    if let KeyConsent::Fingerprint(_) = consent {
+        confirm(site, run, host, consent).await?;
+    }
     let entered = site.host(host).await;
     let is_about_key = |error: &LinkError| {
         matches!(
@@ -90,7 +117,7 @@ pub(crate) async fn enter(
     if !matches!(&entered, Err(LinkFailure::Link(error)) if is_about_key(error)) {
         return Ok((entered, None));
     }
-    Ok(match confirm(site, run, host, accepts).await? {
+    Ok(match confirm(site, run, host, consent).await? {
         None => (site.host(host).await, None),
         unconfirmed => (entered, unconfirmed),
     })
@@ -100,10 +127,20 @@ async fn confirm(
     site: &ClusterSite,
     run: &RecordedRun,
     host: &str,
-    accepts: bool,
+    consent: &KeyConsent,
 ) -> Result<Option<UnconfirmedKey>, StepFailure> {
     let target = (site.target)(host)?;
     let scanned = kopsrun_connection::scan_host_key(&target, &site.pool).await?;
+    if let KeyConsent::Fingerprint(confirmed) = consent
+        && *confirmed != scanned.fingerprint
+    {
+        return Err(StepFailure::new(format!(
+            "{host} presents a different host key than the confirmed one"
+        ))
+        .hint(format!("confirmed host key: {confirmed}"))
+        .hint(format!("presented host key: {}", scanned.fingerprint))
+        .hint(COMPARE));
+    }
     let known = match &scanned.verdict {
         HostKeyVerdict::Known => return Ok(None),
         HostKeyVerdict::Revoked => {
@@ -124,11 +161,18 @@ async fn confirm(
         known,
     };
     let pinned = (site.variable)(host, "kopsrun_host_key");
-    let by = if accepts {
+    let by = if let KeyConsent::Fingerprint(_) = consent {
+        "--host-key"
+    } else if let KeyConsent::AnyKey = consent {
         "--accept-new-host-key"
     } else if pinned.as_deref() == Some(scanned.fingerprint.as_str()) {
         "the inventory (kopsrun_host_key)"
     } else if run.meta().only_plans() {
+        // For the web page, which must not pick a fingerprint out of sentences.
+        let text = serde_json::to_vec(&key).unwrap_or_default();
+        run.write_file(FILE, &text).map_err(|error| {
+            StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
+        })?;
         return Ok(Some(key));
     } else {
         let question = format!("Is the machine at {} the new {host}?", scanned.name);
@@ -139,15 +183,12 @@ async fn confirm(
         "the operator"
     };
     kopsrun_connection::replace_known_host(&target, &scanned)?;
-    let replaced = key.known.iter().map(|old| format!("; previous key: {old}"));
-    run.emit(RunEvent::Note {
-        level: MessageLevel::Info,
-        text: format!(
-            "new host key {} confirmed by {by}{}",
-            key.presented,
-            replaced.collect::<String>()
-        ),
-        host: Some(host.to_owned()),
-    });
+    let confirmed = format!("new host key {} confirmed by {by}", key.presented);
+    let replaced =
+        (key.known.iter()).map(|old| (MessageLevel::Debug, format!("previous key: {old}")));
+    for (level, text) in std::iter::once((MessageLevel::Info, confirmed)).chain(replaced) {
+        let host = Some(host.to_owned());
+        run.emit(RunEvent::Note { level, text, host });
+    }
     Ok(None)
 }

@@ -6,7 +6,7 @@ pub(crate) mod control_plane;
 pub(crate) mod copy_binary;
 pub mod disruption_budget;
 pub mod drain;
-pub(crate) mod host_key;
+pub mod host_key;
 pub(crate) mod kubelet;
 pub(crate) mod kubespray;
 pub(crate) mod provisioner;
@@ -49,7 +49,7 @@ const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
 impl From<KubeError> for StepFailure {
     fn from(error: KubeError) -> Self {
-        Self::new(error.to_string())
+        Self::from_kube(error, &[])
     }
 }
 
@@ -78,7 +78,7 @@ fn hosts_of(site: &ClusterSite, groups: [&str; 2]) -> Vec<String> {
 /// Hands on the control plane's hosts that can be entered, and why the others can't.
 pub async fn accesses(
     site: &ClusterSite,
-) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, String)>), StepFailure> {
+) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
     let planes = planes(site);
     if planes.is_empty() {
         return Err(StepFailure::new(format!(
@@ -92,7 +92,7 @@ pub async fn accesses(
     for (name, result) in planes.into_iter().zip(connected) {
         match result {
             Ok(remote) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
-            Err(why) => closed.push((name, StepFailure::from(why).message)),
+            Err(why) => closed.push((name, why.into())),
         }
     }
     Ok((accesses, closed))
@@ -104,12 +104,8 @@ pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
         return Ok(KubeClient::direct(path).await?);
     }
     let (accesses, closed) = accesses(site).await?;
-    KubeClient::open(accesses).await.map_err(|error| {
-        let failure = StepFailure::from(error);
-        closed
-            .iter()
-            .fold(failure, |f, (host, why)| f.hint(format!("{host}: {why}")))
-    })
+    let opened = KubeClient::open(accesses).await;
+    opened.map_err(|error| StepFailure::from_kube(error, &closed))
 }
 
 /// The same, where the inventory's hosts run Kubernetes at all: without a control plane there, or a kubeconfig on it, there is none.
@@ -206,6 +202,7 @@ pub fn require_node<'a>(
     find(site, nodes, host).ok_or_else(|| {
         let all: Vec<&str> = nodes.iter().map(name).collect();
         StepFailure::new(format!("there is no node {host}"))
+            .suggest(host, &all)
             .hint(format!("the cluster's nodes: {}", all.join(", ")))
     })
 }

@@ -59,6 +59,7 @@ pub(super) async fn gather(
         leaves: Vec::new(),
         authorities: Vec::new(),
     };
+    let mut unread = Vec::new();
     for (host, result) in all.iter().map(ToString::to_string).zip(read) {
         match result {
             Ok((remote, files)) => {
@@ -67,18 +68,20 @@ pub(super) async fn gather(
             }
             // The key of an authority may lie there, but who signs is found without it, or not at all.
             Err(_) if !options.hosts.contains(&host) => {}
-            Err(why) => {
-                return Err(StepFailure::new(format!(
-                    "{host} can't be read, and would keep its old certificates: {}",
-                    why.message
-                ))
-                .hint(format!(
-                    "make the host reachable; or skip it: --limit 'all:!{host}'"
-                )));
-            }
+            Err(why) => unread.push((host, why)),
         }
     }
-    Ok(ground)
+    if unread.is_empty() {
+        return Ok(ground);
+    }
+    let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
+    let (names, skipped) = (hosts.join(", "), hosts.join(":!"));
+    let failure = StepFailure::new(format!(
+        "{names} can't be read, so old certificates would stay"
+    ));
+    Err(failure.with_causes(&unread).hint(format!(
+        "or renew only the other hosts: --limit 'all:!{skipped}'"
+    )))
 }
 
 impl RenewAccess {

@@ -6,6 +6,7 @@ use super::processes;
 use super::renew_context::RenewContext;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::control_plane::{self, ControlPlane};
+use crate::wording::count_of;
 use indexmap::IndexMap;
 use jiff::Timestamp;
 use kopsrun_backup::find_certificates::BEFORE;
@@ -125,7 +126,7 @@ impl RenewContext {
     /// An address at which the etcd of this node shows another certificate than that of its file, although its file is one
     /// of those that were made anew. Where nobody answers, nothing is shown.
     async fn stale_endpoint(&self, remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
-        let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+        let failed = |error| StepFailure::from_host_io(&remote.name, error);
         let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
         };
@@ -171,7 +172,7 @@ impl RenewContext {
             None => {
                 let count = self.places(host).count();
                 let health = self.health.gate(false).await?;
-                StepCheck::Done(format!("{count} files renewed; {health}"))
+                StepCheck::Done(format!("{} renewed; {health}", count_of(count, "file")))
             }
         })
     }
@@ -279,6 +280,9 @@ impl RenewContext {
         }
         // Files have the times that they had, so whoever has read the new ones meanwhile doesn't show: those that were
         // ended for them have read a certificate that is good too.
-        Ok(format!("old certificates restored in {count} files"))
+        Ok(format!(
+            "old certificates restored in {}",
+            count_of(count, "file")
+        ))
     }
 }

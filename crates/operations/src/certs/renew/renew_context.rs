@@ -4,6 +4,7 @@ use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
 use crate::certs::sign_certs;
 use crate::engine::{StepCheck, StepFailure};
+use crate::wording::count_of;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
@@ -109,10 +110,13 @@ impl RenewContext {
             false => target.not_after,
         });
         let sentence = format!(
-            "renewed {} certificates in {} files on {} hosts, the first expires on {}; {health}",
-            self.targets.len(),
-            self.targets.iter().map(|t| t.places.len()).sum::<usize>(),
-            hosts.len(),
+            "renewed {} in {} on {}, the first expires on {}; {health}",
+            count_of(self.targets.len(), "certificate"),
+            count_of(
+                self.targets.iter().map(|t| t.places.len()).sum::<usize>(),
+                "file"
+            ),
+            count_of(hosts.len(), "host"),
             first
                 .min()
                 .map_or_else(String::new, |at| at.strftime("%F").to_string())

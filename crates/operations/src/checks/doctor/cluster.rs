@@ -1,13 +1,16 @@
 //! What is wrong with the cluster as a whole: etcd, Kubernetes, certificates, backups, and what was left undone.
 
-use super::{CLUSTER, DoctorFinding, FindingState};
+use super::{CLUSTER, DoctorFinding, FindingState, without_host};
 use crate::certs::list_certs::{CertificateLine, CertificateListing, CertificateState as Ending};
-use crate::checks::cluster_status::{BackupOverview, ClusterOverview, KubernetesOverview, SOON};
+use crate::checks::cluster_status::{
+    BackupOverview, ClusterOverview, KubernetesOverview, SOON, api_hosts, etcd_hosts,
+};
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::GROUP;
 use crate::etcd::status::EtcdStatus;
 use crate::node;
 use crate::node::upgrade::is_supported_skew;
+use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::{MemberHealth, ObservedMember};
@@ -32,8 +35,11 @@ pub(super) fn check_cluster(
             .group_hosts(group)
             .is_some_and(|g| !g.is_empty())
     };
+    let is_cut_off = |hosts: Vec<String>| !hosts.is_empty() && !hosts.iter().any(|h| entered(h));
+    let mut unchecked = Vec::new();
     match &overview.etcd {
         Some(etcd) => findings.extend(members(etcd, &entered)),
+        None if is_cut_off(etcd_hosts(site)) => unchecked.push("etcd"),
         None if has(GROUP) => findings.push(
             of_all(
                 "etcd",
@@ -53,6 +59,7 @@ pub(super) fn check_cluster(
     }
     match &overview.kubernetes {
         Some(kubernetes) => findings.extend(nodes_of(site, kubernetes)),
+        None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
         None if !node::planes(site).is_empty() || site.kubeconfig.is_some() => findings.push(
             of_all(
                 "kubernetes",
@@ -70,6 +77,18 @@ pub(super) fn check_cluster(
             .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
         ),
     }
+    // Backup sets are matched to the cluster by its identity, which its hosts have.
+    let is_unidentified = unchecked.contains(&"etcd") && overview.backup.is_none();
+    if is_unidentified {
+        unchecked.push("backups");
+    }
+    if !unchecked.is_empty() {
+        let told = format!(
+            "not checked, because no host is usable: {}",
+            unchecked.join(", ")
+        );
+        findings.push(of_all("access", FindingState::Warning, told));
+    }
     findings.extend(expiry_findings(certificates));
     for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
         findings.push(
@@ -77,21 +96,25 @@ pub(super) fn check_cluster(
                 host,
                 "certificates",
                 FindingState::Warning,
-                format!("the certificates can't be read: {why}"),
+                format!(
+                    "the certificates can't be read: {}",
+                    without_host(host, why)
+                ),
             )
             .advise("see the details: kopsrun certs list"),
         );
     }
-    findings.push(match problem(overview, "backups") {
-        Some(why) => of_all(
+    findings.extend(match problem(overview, "backups") {
+        Some(why) => Some(of_all(
             "backup",
             FindingState::Bad,
             format!("the backup sets on the controller can't be read: {why}"),
         )
         .advise(
             "check the owner and permissions of the backup directory, then: kopsrun backup list",
-        ),
-        None => backup(overview.backup.as_ref(), Timestamp::now()),
+        )),
+        None if is_unidentified => None,
+        None => Some(backup(overview.backup.as_ref(), Timestamp::now())),
     });
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
         let told = format!("kopsrun {} was started and has not finished", run.command);
@@ -115,7 +138,14 @@ fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
 fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFinding> {
     let (view, voters) = (&etcd.view, etcd.view.voters());
     let mut findings = Vec::new();
-    for seen in view.members.iter().filter(|seen| !seen.healthy()) {
+    // Without a quorum every member is unhealthy: those that run are not the cause.
+    let is_cause = |seen: &&ObservedMember| voters.has_quorum() || seen.status.is_none();
+    for seen in view
+        .members
+        .iter()
+        .filter(|seen| !seen.healthy())
+        .filter(is_cause)
+    {
         let label = seen.member.label();
         let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
         let (told, advice) = match &seen.health {
@@ -148,7 +178,10 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
         );
         findings.push(of_all("etcd", FindingState::Bad, told).advise(RECOVER));
     } else if voters.total < 3 {
-        let told = format!("{} voters tolerate no failure", voters.total);
+        let told = format!(
+            "with {}, etcd tolerates no failure",
+            count_of(voters.total, "voter")
+        );
         findings.push(
             of_all("etcd", FindingState::Warning, told)
                 .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
@@ -187,7 +220,7 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
         findings.push(of_all("etcd", FindingState::Warning, told).advise(reclaim));
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
-        let told = format!("etcd is unreachable through this host: {why}");
+        let told = format!("no access to etcd: {}", without_host(host, why));
         findings.push(
             DoctorFinding::new(host, "etcd", FindingState::Bad, told)
                 .advise("check the host's certificates: kopsrun certs check NODE"),
@@ -216,7 +249,7 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
             "True" => {}
             "False" => findings.push(
                 finding(FindingState::Bad, "the node is NotReady".to_owned())
-                    .advise(format!("see why: kubectl describe node {name}")),
+                    .advise(format!("see why: kubectl describe node {}", node.name)),
             ),
             _ => findings.push(
                 finding(FindingState::Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
@@ -266,7 +299,7 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
         }
     }
     if findings.is_empty() {
-        let told = format!("{} nodes, all Ready", kubernetes.nodes.len());
+        let told = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
         findings.push(of_all("kubernetes", FindingState::Fine, told));
     }
     findings
@@ -293,7 +326,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             (Ending::Fine, Some(problem)) => (FindingState::Warning, format!("{place}: {problem}")),
             _ => (
                 FindingState::Warning,
-                format!("{place} expires in {} days", line.days),
+                format!("{place} expires in {}", count_of(line.days, "day")),
             ),
         };
         findings.push(
@@ -319,7 +352,7 @@ fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
         return of_all(
             "backup",
             FindingState::Warning,
-            format!("the newest backup is {days} days old"),
+            format!("the newest backup is {} old", count_of(days, "day")),
         )
         .advise("take one every night: kopsrun schedule add etcd-backup --every 1d --drill");
     }

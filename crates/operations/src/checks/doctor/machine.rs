@@ -28,7 +28,7 @@ exit 0
 pub(super) struct MachineReadings {
     /// By how much its clock is ahead of ours, as far as the way there lets us know.
     ahead: SignedDuration,
-    root: bool,
+    pub(super) root: bool,
     id: String,
     name: String,
     container: bool,

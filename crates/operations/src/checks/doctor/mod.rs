@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::json;
 
 /// How a thing stands, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingState {
     Fine,
@@ -60,9 +60,7 @@ impl DoctorFinding {
     }
 
     fn from_failure(about: &str, what: &'static str, why: StepFailure) -> Self {
-        // The host has a column of its own.
-        let own = format!("{about}: ");
-        let told = why.message.strip_prefix(&own).unwrap_or(&why.message);
+        let told = without_host(about, &why.message);
         Self {
             advice: why.hints,
             ..Self::new(
@@ -73,6 +71,13 @@ impl DoctorFinding {
             )
         }
     }
+}
+
+/// A finding names its host itself.
+fn without_host<'a>(host: &str, message: &'a str) -> &'a str {
+    message
+        .strip_prefix(&format!("{host}: "))
+        .unwrap_or(message)
 }
 
 /// Look at all hosts and the cluster at once. The worst comes first.
@@ -98,7 +103,8 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
         }
     }
     findings.extend(machine::compare_machines(&seen));
-    let entered = |host: &str| seen.iter().any(|(name, _)| name == host);
+    // Without root every other check of the host fails too, for the same reason.
+    let entered = |host: &str| seen.iter().any(|(name, m)| name == host && m.root);
     // Where none answers, Kubernetes itself is what is wrong.
     if overview.kubernetes.is_some() {
         let serving = planes

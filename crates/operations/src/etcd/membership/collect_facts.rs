@@ -65,12 +65,12 @@ pub(super) async fn connect(
     for name in [options.node.as_str(), options.target_host()] {
         if !site.inventory.has_host(name) {
             let known: Vec<&str> = group.iter().map(AsRef::as_ref).collect();
-            return Err(
-                StepFailure::new(format!("{name} is not in the inventory")).hint(format!(
+            return Err(StepFailure::new(format!("{name} is not in the inventory"))
+                .suggest(name, &site.inventory.hosts())
+                .hint(format!(
                     "hosts of the group '{GROUP}' are: {}",
                     known.join(", ")
-                )),
-            );
+                )));
         }
     }
     let mut names: Vec<String> = group.iter().map(ToString::to_string).collect();
@@ -81,10 +81,10 @@ pub(super) async fn connect(
     }
     let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
     // Side by side: a host that is down costs its timeout once.
-    let (home, accepts) = (options.target_host(), options.accept_new_host_key);
+    let (home, consent) = (options.target_host(), &options.key_consent);
     let others = names.iter().filter(|name| *name != home);
     let others = join_all(others.map(async |name| (name.clone(), site.host(name).await)));
-    let (entered, others) = join(host_key::enter(site, run, home, accepts), others).await;
+    let (entered, others) = join(host_key::enter(site, run, home, consent), others).await;
     let (entered, new_key) = entered?;
     for (name, result) in others.into_iter().chain([(home.to_owned(), entered)]) {
         match result {
@@ -96,13 +96,9 @@ pub(super) async fn connect(
         .values()
         .map(|remote| Arc::new(remote.clone()) as Arc<dyn HostAccess>)
         .collect();
-    let etcd = EtcdCluster::open(accesses).await.map_err(|error| {
-        let mut failure = StepFailure::from(error);
-        for (host, why) in &closed {
-            failure = failure.hint(format!("{host}: {}", why.message));
-        }
-        failure
-    })?;
+    let etcd = EtcdCluster::open(accesses)
+        .await
+        .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
     let mut moved = None;
     if let Some((gate, remote)) = etcd
         .gates()
@@ -179,12 +175,8 @@ impl ClusterAccess {
             })
             .find(|g| healthy(&g.settings))
             .ok_or_else(|| {
-                let mut failure =
-                    StepFailure::new("no other host with a healthy etcd member is reachable");
-                for (host, why) in &self.closed {
-                    failure = failure.hint(format!("{host}: {}", why.message));
-                }
-                failure
+                StepFailure::new("no other host with a healthy etcd member is reachable")
+                    .with_causes(&Vec::from_iter(self.closed.clone()))
             })?;
         let host = gate.host_access.host().to_owned();
         let remote = self

@@ -27,6 +27,7 @@ use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::{self, replace};
+use crate::wording::count_of;
 use facts::{CertificateSource, MachineState, MembershipFacts, MembershipOrder};
 use futures::future::BoxFuture;
 use kopsrun_cluster::ClusterLock;
@@ -52,7 +53,7 @@ pub(crate) struct MembershipRequest {
     pub(crate) adds: bool,
     pub(crate) in_place: bool,
     pub(crate) discard_data: bool,
-    pub(crate) accept_new_host_key: bool,
+    pub(crate) key_consent: crate::node::host_key::KeyConsent,
     /// How old a verified backup may be; none: there needn't be one.
     pub(crate) backup_age: Option<Duration>,
     pub(crate) manner: RunManner,
@@ -307,8 +308,8 @@ async fn describe_state(work: &MembershipContext) -> String {
                 Some(_) => format!("{} is a voter", work.home.host),
             };
             format!(
-                "now: {home}; {} voters, {} healthy, {} needed, {} more may fail",
-                voters.total,
+                "now: {home}; {}, {} healthy, {} needed, {} more may fail",
+                count_of(voters.total, "voter"),
                 voters.healthy,
                 voters.quorum(),
                 voters.tolerance()

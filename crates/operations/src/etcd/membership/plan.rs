@@ -4,8 +4,9 @@ use super::facts::{
     CertificateSource, DataDirState, HostsByMember, MachineState, MembershipFacts,
     MembershipIntent, MembershipOrder,
 };
-use super::steps::{self, MemberStep, PlanInput, StepForecast};
+use super::steps::{self, MembershipStep, PlanInput, StepForecast};
 use crate::engine::StepFailure;
+use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{UnsafeChange, VoterCount};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
 use kopsrun_journal::QuorumTolerance;
@@ -27,7 +28,7 @@ pub struct MembershipOverrides {
 /// A step and the failure tolerance after it.
 #[derive(Debug, Clone, Copy)]
 pub struct MembershipPlanStep {
-    pub(super) step: MemberStep,
+    pub(super) step: MembershipStep,
     /// True already, as far as the facts show.
     pub done: bool,
     pub after: QuorumTolerance,
@@ -469,8 +470,8 @@ fn notes(
     let node = &facts.node.host;
     let voters = facts.view.voters();
     notes.push(format!(
-        "now: {} voters, {} healthy, {} needed, {} more may fail",
-        voters.total,
+        "now: {}, {} healthy, {} needed, {} more may fail",
+        count_of(voters.total, "voter"),
         voters.healthy,
         voters.quorum(),
         voters.tolerance()

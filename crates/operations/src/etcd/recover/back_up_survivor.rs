@@ -7,6 +7,7 @@ use crate::backup::{self, CreateBackupOptions};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::StepFileRun;
+use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
 use kopsrun_backup::snapshot::{FILE, check};
 use kopsrun_backup::{SnapshotSource, UnpackDirectory};
@@ -103,8 +104,9 @@ pub(super) async fn rescue(
     run.emit(RunEvent::Note {
         level: MessageLevel::Info,
         text: format!(
-            "the data on {name} has {} keys at revision {}",
-            told.summary.keys, told.summary.revision
+            "the data on {name} has {} at revision {}",
+            count_of(told.summary.keys, "key"),
+            told.summary.revision
         ),
         host: None,
     });

@@ -165,6 +165,7 @@ struct RescuedSet {
     set: String,
     /// Whose data they were, of which cluster, and how far their log went.
     host: String,
+    #[serde(with = "kopsrun_cluster::etcd::hex_id")]
     cluster: u64,
     index: u64,
 }

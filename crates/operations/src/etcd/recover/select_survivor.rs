@@ -181,7 +181,8 @@ fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
     let minutes = Timestamp::now().duration_since(seen.at).as_mins();
     match seen.revision - revision {
         lost @ 1.. => format!(
-            "LOST: up to {lost} changes, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
+            "LOST: up to {}, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
+            crate::wording::count_of(lost, "change"),
             seen.revision
         ),
         _ => format!(

@@ -228,7 +228,7 @@ async fn homes(
             "{} is given as --fenced, but it is reachable, so it is not powered off",
             remote.name
         ))
-        .hint("omit --fenced for this host: kopsrun stops its etcd and moves its data aside, as on the other hosts"));
+        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
     }
     let mut hosts = Vec::new();
     let mut first_lack = None;
@@ -297,7 +297,7 @@ async fn read_host(
     set: Option<&BackupSet>,
     remote: &RemoteHost,
 ) -> Result<RestoreHost, StepFailure> {
-    let failed = |error: std::io::Error| StepFailure::new(format!("{}: {error}", remote.name));
+    let failed = |error| StepFailure::from_host_io(&remote.name, error);
     let there = settings_of::settings(remote).await.map_err(failed)?;
     let archived = match (&there, set) {
         (None, Some(set)) => open_node_archive(site, set, &remote.name)?,

@@ -255,7 +255,7 @@ pub(crate) async fn start_control_planes(
 /// Old data that restores have moved aside there, and how many bytes each holds.
 pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
     let settings = etcd_settings::settings(remote).await;
-    let settings = settings.map_err(|e| StepFailure::new(format!("{}: {e}", remote.name)))?;
+    let settings = settings.map_err(|e| StepFailure::from_host_io(&remote.name, e))?;
     let data_dir = settings.as_ref().and_then(EtcdSettings::data_dir);
     let script = format!(
         r#"for d in {}/member.before-*; do [ -d "$d" ] && echo "$(du -sk "$d" | cut -f 1) $d"; done; exit 0"#,

@@ -3,6 +3,7 @@
 use super::facts::{RestoreFacts, RestoreIntent, RestoreMachine, RestoreOverrides};
 use crate::engine::StepFailure;
 use crate::etcd::etcd_service::no_kubelet;
+use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 
@@ -126,11 +127,8 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             && revision < facts.set_revision
             && facts.foreign.is_none()
         {
-            return Err(StepFailure::new(format!(
-                "the running etcd has restarted empty or from older data: it has {keys} keys at revision {revision}, but {} has \
-                 {} keys at revision {}",
-                facts.set, facts.set_keys, facts.set_revision
-            ))
+            return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it has {} at revision {revision}, but {} has \
+                 {} at revision {}", count_of(keys, "key"), facts.set, count_of(facts.set_keys, "key"), facts.set_revision))
             .hint("if this etcd is in use, a restore would lose everything written to it; check: kopsrun etcd status")
             .hint(format!(
                 "if it lost its disk and started empty: {STOP}"
@@ -288,8 +286,11 @@ fn notes(
     let lost = facts.seen_revision - facts.set_revision;
     let mut notes = vec![match lost {
         lost if lost > 0 => format!(
-            "LOST: {lost} changes, from revision {} in the backup to revision {} ({})",
-            facts.set_revision, facts.seen_revision, facts.seen_where
+            "LOST: {}, from revision {} in the backup to revision {} ({})",
+            count_of(lost, "change"),
+            facts.set_revision,
+            facts.seen_revision,
+            facts.seen_where
         ),
         _ => format!(
             "no known data loss: the backup has the latest known revision, {} ({})",
@@ -306,7 +307,8 @@ fn notes(
     });
     let members = intent.members.len();
     notes.push(format!(
-        "the new cluster will have {members} members, a quorum of {} and the id {:x}",
+        "the new cluster will have {}, a quorum of {} and the id {:x}",
+        count_of(members, "member"),
         quorum(members),
         intent.cluster_id()
     ));

@@ -18,6 +18,7 @@ use crate::engine::report::OperationStop;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::status;
 use crate::node::readiness;
+use crate::wording::count_of;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::RecordedRun;
@@ -189,8 +190,8 @@ pub async fn run(
         )
         .await?;
         let done = format!(
-            "{} members run etcd {goal}, all healthy, with equal hashes",
-            work.members.len()
+            "etcd {goal} runs on {}, all healthy, with equal hashes",
+            count_of(work.members.len(), "member")
         );
         let next = vec![
             "take a backup with this version: kopsrun backup create".to_owned(),

@@ -129,11 +129,25 @@ fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -
             "{name} is the only node with its role: its settings are copied without a comparison"
         )),
         Some((_, paths)) if paths.is_empty() => {}
-        Some((other, paths)) => notes.push(format!(
-            "the settings of {name} differ from those of {}: {}",
-            name_of(*other),
-            Vec::from_iter(paths.clone()).join(", ")
-        )),
+        Some((other, paths)) => {
+            // Files of one directory share its name: a directory of certificates would fill the screen.
+            let mut by_directory = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+            for path in paths {
+                let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
+                by_directory.entry(directory).or_default().push(file);
+            }
+            let listed = by_directory
+                .iter()
+                .map(|(directory, files)| match files.len() {
+                    ..=3 => format!("{directory}/{}", files.join(&format!(", {directory}/"))),
+                    count => format!("{count} files in {directory}"),
+                });
+            notes.push(format!(
+                "the settings of {name} differ from those of {}: {}",
+                name_of(*other),
+                listed.collect::<Vec<_>>().join(", ")
+            ));
+        }
     }
     notes
 }

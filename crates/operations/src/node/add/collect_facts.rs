@@ -12,12 +12,13 @@ use crate::node::api_route::move_endpoint::{EndpointChange, LeavingPlane};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::{self, api_route};
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
+use kopsrun_journal::RecordedRun;
 use std::collections::BTreeSet;
 
 /// Gives our copy of the template's settings the API server that the new nodes are to ask.
 pub(super) async fn set_endpoint(
     site: &ClusterSite,
-    kube: &KubeClient,
+    (kube, run): (&KubeClient, &RecordedRun),
     (hosts, plane): (&[String], bool),
     before: Option<&ReplacedNode>,
     peer: &mut TemplateNode,
@@ -28,7 +29,7 @@ pub(super) async fn set_endpoint(
     {
         let stays = hosts.contains(&before.node);
         let former = match stays {
-            true => before.former_addresses(site).await,
+            true => before.former_addresses(site, run).await,
             false => BTreeSet::new(),
         };
         let leaving = LeavingPlane {

@@ -80,6 +80,7 @@ pub async fn run(
     let kube = node::open(site).await?;
     let work = async {
         let steps = node_steps(site, options, false, (run, stop), &kube).await?;
+        let steps = add_hooks(site, options, run, steps)?;
         let part = steps
             .before
             .followed_by(steps.after)
@@ -117,12 +118,31 @@ async fn with_member(
     };
     let plan_node: NodePlanner<'_> = Box::new(|kube, is_unconfirmed| {
         Box::pin(async move {
-            // The node of a machine that is gone is replaced, whichever command was typed.
             let nodes = kube.nodes().await?;
-            if node::find(site, &nodes, host).is_some() && replace::lacks_node(site, host).await {
-                return replace::steps_for_lost_machine(site, options, (run, stop), &kube).await;
-            }
-            node_steps(site, options, is_unconfirmed, (run, stop), &kube).await
+            let now = node::find(site, &nodes, host);
+            let before = state_before_replacement(site, run, host, now);
+            // The node of a machine that is gone is replaced, whichever command was typed. An earlier run may have deleted it.
+            let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
+                Some(uid) if *uid == before.uid => {
+                    is_unconfirmed || replace::lacks_node(site, host).await
+                }
+                _ => !before.uid.is_empty(),
+            };
+            let (course, limit) = ((run, stop), options.ready_timeout);
+            let steps = match is_lost {
+                true => {
+                    replace::steps_for_lost_machine(
+                        site,
+                        (host, is_unconfirmed),
+                        limit,
+                        course,
+                        &kube,
+                    )
+                    .await?
+                }
+                false => node_steps(site, options, is_unconfirmed, course, &kube).await?,
+            };
+            add_hooks(site, options, run, steps)
         })
     });
     membership::run(site, &request, (run, stop), plan_node).await
@@ -169,6 +189,15 @@ async fn node_steps(
         steps.before = endpoint.followed_by(steps.before);
         steps.after = steps.after.ends_with(Some(balancers.step()));
     }
+    Ok(steps)
+}
+
+fn add_hooks(
+    site: &ClusterSite,
+    options: &AddOptions,
+    run: &Arc<RecordedRun>,
+    mut steps: NodeSteps,
+) -> Result<NodeSteps, StepFailure> {
     for host in &options.nodes {
         let hook = |moment| hooks::step(&options.hooks, moment, site, run, (COMMAND, host));
         let first = PlanPart::default().ends_with(hook(HookMoment::Before)?);
@@ -219,6 +248,7 @@ pub(crate) async fn build_steps(
     if let Some(unknown) = hosts.iter().find(|host| !site.inventory.has_host(host)) {
         return Err(
             StepFailure::new(format!("{unknown} is not in the inventory"))
+                .suggest(unknown, &site.inventory.hosts())
                 .hint("add it to the inventory first, with its address and in the group kube_node"),
         );
     }
@@ -226,12 +256,15 @@ pub(crate) async fn build_steps(
     let plane = plan::joins_control_plane(hosts, replaced, &node::planes(site))?;
     let (mut peer, peer_node, compared) =
         choose_template::choose_template(site, hosts, (plane, replaced), all).await?;
-    collect_facts::set_endpoint(site, kube, (hosts, plane), before, &mut peer).await?;
+    collect_facts::set_endpoint(site, (kube, run), (hosts, plane), before, &mut peer).await?;
     let provisioner = NodeProvisioner::for_host(site, &hosts[0], CHOICES)?;
-    let provisioner = provisioner.unwrap_or(match peer.kubeadm && !plane {
-        true => NodeProvisioner::Kubeadm,
-        false => NodeProvisioner::Binaries,
-    });
+    let provisioner = match provisioner {
+        // kubeadm only joins workers here. `provisioner: kubeadm` is set for all hosts, because `upgrade` needs it.
+        Some(NodeProvisioner::Kubeadm) if plane => NodeProvisioner::Binaries,
+        Some(configured) => configured,
+        None if peer.kubeadm && !plane => NodeProvisioner::Kubeadm,
+        None => NodeProvisioner::Binaries,
+    };
     let marks = match before {
         Some(before) if !before.uid.is_empty() => before.marks.clone(),
         _ => {

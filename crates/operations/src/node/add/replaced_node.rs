@@ -29,15 +29,13 @@ pub(crate) struct ReplacedNode {
 pub(crate) fn state_before_replacement(
     site: &ClusterSite,
     run: &RecordedRun,
-    command: &str,
     node: &str,
     now: Option<&Node>,
 ) -> ReplacedNode {
     let runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
-    let mine = runs
-        .iter()
-        .rev()
-        .filter(|other| run_identity::is_try(&other.meta, &[command], run));
+    let mine = runs.iter().rev().filter(|other| {
+        run_identity::is_try(&other.meta, &[super::COMMAND, node::replace::COMMAND], run)
+    });
     let earlier = mine
         .filter_map(|other| {
             let file = site.runs.entry(&other.meta.id).join(BEFORE);
@@ -68,9 +66,17 @@ pub(crate) fn state_before_replacement(
 
 impl ReplacedNode {
     /// Those that it had, if the machine that has its name now has others.
-    pub(crate) async fn former_addresses(&self, site: &ClusterSite) -> BTreeSet<String> {
+    pub(crate) async fn former_addresses(
+        &self,
+        site: &ClusterSite,
+        run: &RecordedRun,
+    ) -> BTreeSet<String> {
         match site.host(&self.node).await {
             Ok(machine) => former_address::find(site, &machine, self.addresses.clone()).await,
+            // Its host key may be unconfirmed: the plan goes by the inventory.
+            Err(_) if run.meta().only_plans() => {
+                former_address::keep_if_unlisted(site, self.addresses.clone())
+            }
             Err(_) => BTreeSet::new(),
         }
     }

@@ -14,14 +14,8 @@ pub(crate) async fn find(
     machine: &RemoteHost,
     addresses: impl IntoIterator<Item = String>,
 ) -> BTreeSet<String> {
-    let is_plain = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
-    let mut former: BTreeSet<String> = addresses.into_iter().collect();
-    former.retain(|address| address.parse().is_ok_and(is_plain));
-    let is_listed = |host: &str| !super::names_of(site, host).is_disjoint(&former);
-    if former.is_empty()
-        || is_listed(&machine.name)
-        || site.inventory.hosts().iter().any(|host| is_listed(host))
-    {
+    let former = keep_if_unlisted(site, addresses);
+    if former.is_empty() || !super::names_of(site, &machine.name).is_disjoint(&former) {
         return BTreeSet::new();
     }
     let own = machine.script("ip -o addr").await;
@@ -32,5 +26,20 @@ pub(crate) async fn find(
     match is_gone && !join_all(serves).await.contains(&true) {
         true => former,
         false => BTreeSet::new(),
+    }
+}
+
+/// All of `addresses` if the inventory gives none of them to a host, else none.
+pub(crate) fn keep_if_unlisted(
+    site: &ClusterSite,
+    addresses: impl IntoIterator<Item = String>,
+) -> BTreeSet<String> {
+    let is_plain = |ip: IpAddr| !ip.is_loopback() && !ip.is_unspecified();
+    let mut former: BTreeSet<String> = addresses.into_iter().collect();
+    former.retain(|address| address.parse().is_ok_and(is_plain));
+    let is_listed = |host: &str| !super::names_of(site, host).is_disjoint(&former);
+    match site.inventory.hosts().iter().any(|host| is_listed(host)) {
+        true => BTreeSet::new(),
+        false => former,
     }
 }

@@ -7,10 +7,22 @@ use std::collections::BTreeMap;
 
 /// Processor in thousandths, memory in bytes, number of pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct ResourceAmount {
-    cpu: f64,
-    memory: f64,
-    pods: f64,
+pub struct ResourceAmount {
+    pub cpu: f64,
+    pub memory: f64,
+    pub pods: f64,
+}
+
+/// The requests of all of these pods that have not finished.
+pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
+    let mut sum = ResourceAmount::default();
+    for pod in pods.iter().filter(|pod| !has_finished(pod)) {
+        let requests = resource_requests(pod);
+        sum.cpu += requests.cpu;
+        sum.memory += requests.memory;
+        sum.pods += requests.pods;
+    }
+    sum
 }
 
 /// The pods among `moving` that fit on no other node, the largest placed first. `all` are the pods of the cluster.
@@ -62,7 +74,7 @@ fn has_finished(pod: &Pod) -> bool {
     matches!(phase, Some("Succeeded" | "Failed"))
 }
 
-fn allocatable(node: &Node) -> ResourceAmount {
+pub fn allocatable(node: &Node) -> ResourceAmount {
     let status = node.status.as_ref();
     status
         .and_then(|s| s.allocatable.as_ref())

@@ -8,6 +8,7 @@ use crate::etcd::membership::remove_member::MemberRemoval;
 use crate::{etcd::members, etcd::status};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not told the API servers yet.
 pub(super) struct EtcdMembership {
@@ -32,6 +33,10 @@ impl MemberRemoval for RemoveContext {
     fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
         let membership = self.membership.as_ref()?;
         Some((&membership.etcd, membership.id?))
+    }
+
+    fn stop_token(&self) -> &CancellationToken {
+        &self.stop
     }
 
     /// Others may have died since the plan was made.

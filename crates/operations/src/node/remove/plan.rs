@@ -6,6 +6,7 @@ use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::etcd::membership::remove_member;
+use crate::wording::count_of;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
 
@@ -79,8 +80,8 @@ pub(super) fn plan(
     concurrent_maintenance::refuse(&facts.others_at_work, options.despite_others)?;
     if facts.evict > 0 && facts.others_take_pods == 0 {
         return Err(StepFailure::new(format!(
-            "{} pods must be evicted from {node}, but no other node is schedulable",
-            facts.evict
+            "{} must be evicted from {node}, but no other node is schedulable",
+            count_of(facts.evict, "pod")
         ))
         .hint("check the nodes: kopsrun status"));
     }

@@ -34,8 +34,8 @@ pub(super) async fn former_addresses(
     }
     let nodes = kube.nodes().await?;
     let now = node::find(site, &nodes, &options.node);
-    let before = add::state_before_replacement(site, run, COMMAND, &options.node, now);
-    Ok(before.former_addresses(site).await)
+    let before = add::state_before_replacement(site, run, &options.node, now);
+    Ok(before.former_addresses(site, run).await)
 }
 
 /// The steps before all others, and the one after them. The API server of a node that leaves may end with its member of etcd.

@@ -1,7 +1,7 @@
 //! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
 //! in its place with its labels and taints.
 
-use super::{COMMAND, NewMachine, ReplaceOptions, api_routes};
+use super::{NewMachine, ReplaceOptions, api_routes};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
@@ -42,10 +42,15 @@ pub(super) async fn build_steps(
     let mut all = kube.nodes().await?;
     let now = node::find(site, &all, &options.node).cloned();
     let now = now.as_ref();
-    if member && now.is_none() && !add::is_meant_as_node(site, &all, &options.node) {
+    let before = add::state_before_replacement(site, run, &options.node, now);
+    let is_meant = |host| add::is_meant_as_node(site, &all, host);
+    if member
+        && before.uid.is_empty()
+        && !is_meant(&options.node)
+        && !is_meant(options.target_host())
+    {
         return Ok(with_balancers(Default::default()));
     }
-    let before = add::state_before_replacement(site, run, COMMAND, &options.node, now);
     // An earlier run may have brought the new one in already.
     let old = now.filter(|node| node.metadata.uid.as_deref() == Some(before.uid.as_str()));
     let home = options.target_host().to_owned();

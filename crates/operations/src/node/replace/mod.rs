@@ -39,6 +39,9 @@ pub struct ReplaceOptions {
     pub discard_data: bool,
     /// The machine's new host key was confirmed on the command line.
     pub accept_new_host_key: bool,
+    /// The fingerprint of the only host key that the new machine may present.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_key: Option<String>,
     pub drain: drain::DrainSettings,
     pub hooks: HookFiles,
     /// How old a proven backup may be; none: there needn't be one.
@@ -58,6 +61,14 @@ impl ReplaceOptions {
     /// Where the new member will live.
     pub fn target_host(&self) -> &str {
         self.with.as_deref().unwrap_or(&self.node)
+    }
+
+    fn key_consent(&self) -> host_key::KeyConsent {
+        match &self.host_key {
+            Some(fingerprint) => host_key::KeyConsent::Fingerprint(fingerprint.clone()),
+            None if self.accept_new_host_key => host_key::KeyConsent::AnyKey,
+            None => host_key::KeyConsent::None,
+        }
     }
 }
 
@@ -127,7 +138,7 @@ async fn attempt(
         adds: false,
         in_place: options.in_place,
         discard_data: options.discard_data,
-        accept_new_host_key: options.accept_new_host_key,
+        key_consent: options.key_consent(),
         backup_age: options.backup_age,
         manner,
     };
@@ -153,19 +164,19 @@ struct NewMachine {
 /// For `add-node` of an etcd member whose Kubernetes node is still that of an earlier machine.
 pub(crate) async fn steps_for_lost_machine(
     site: &ClusterSite,
-    add: &node::add::AddOptions,
+    (host, is_unconfirmed): (&str, bool),
+    ready_timeout: readiness::ReadyTimeout,
     course: (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
 ) -> Result<NodeSteps, StepFailure> {
     let options = ReplaceOptions {
-        node: add.nodes[0].clone(),
-        hooks: add.hooks.clone(),
-        ready_timeout: add.ready_timeout,
+        node: host.to_owned(),
+        ready_timeout,
         ..ReplaceOptions::default()
     };
     let machine = NewMachine {
         has_member: true,
-        is_unconfirmed: false,
+        is_unconfirmed,
     };
     node_steps(site, &options, machine, course, kube).await
 }
@@ -205,7 +216,7 @@ async fn without_member(
     kube: &KubeClient,
 ) -> Result<OperationReport, OperationStop> {
     let (node, home) = (&options.node, options.target_host());
-    let (_, key) = host_key::enter(site, run, home, options.accept_new_host_key).await?;
+    let (_, key) = host_key::enter(site, run, home, &options.key_consent()).await?;
     let work = async {
         let machine = NewMachine {
             has_member: false,

@@ -1,12 +1,12 @@
 //! A learner doesn't count for the quorum.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
 use kopsrun_cluster::etcd::quorum::MembershipChange;
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "add-learner",
     foresee: |input| {
         StepForecast::Changes(MembershipChange::AddLearner).unless(input.new.is_some())

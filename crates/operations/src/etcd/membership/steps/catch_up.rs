@@ -1,6 +1,6 @@
 //! The learner gets all data before it votes.
 
-use super::{BETWEEN, MemberStep, StepForecast, StepNames};
+use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
@@ -13,7 +13,7 @@ const SAMPLES: u32 = 3;
 /// How long a learner may take without coming any nearer.
 const STALLED: Duration = Duration::from_secs(120);
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "catch-up",
     foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
     define,

@@ -1,6 +1,6 @@
 //! From the machine, from a backup, or newly issued.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::CertificateSource;
@@ -10,10 +10,11 @@ use crate::node::add::credentials;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "certificates",
     foresee: |input| {
         StepForecast::Needed
@@ -99,10 +100,28 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     };
     // Compared with the live authority when the plan was made.
     let live = BTreeMap::new();
-    kopsrun_backup::restore(set, &work.remote, &live, &options, &work.run)
+    kopsrun_backup::restore(set, &work.remote, &live, &options, &DetailSink(&work.run))
         .await
         .map(drop)
         .map_err(|halfway| halfway.error.into())
+}
+
+/// A note for each file belongs in the record, and on the screen only with `-v`.
+struct DetailSink<'a>(&'a dyn EventSink);
+
+impl EventSink for DetailSink<'_> {
+    fn emit(&self, mut event: RunEvent) {
+        if let RunEvent::Note { level, .. } = &mut event
+            && *level == MessageLevel::Info
+        {
+            *level = MessageLevel::Debug;
+        }
+        self.0.emit(event);
+    }
+
+    fn emit_synced(&self, event: RunEvent) -> std::io::Result<()> {
+        self.0.emit_synced(event)
+    }
 }
 
 /// Files that etcd's settings name.

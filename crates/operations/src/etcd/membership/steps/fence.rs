@@ -1,12 +1,12 @@
 //! No earlier etcd can come back on the machine.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
 use crate::etcd::membership::step_rules;
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "fence",
     foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
     define,

@@ -19,16 +19,16 @@ use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::time::Duration;
 
 /// The cluster notices nothing of these.
-const PREPARE: &[MemberStep] = &[fence::STEP, prepare::STEP, certificates::STEP];
-const JOIN: &[MemberStep] = &[
+const PREPARE: &[MembershipStep] = &[fence::STEP, prepare::STEP, certificates::STEP];
+const JOIN: &[MembershipStep] = &[
     add_learner::STEP,
     start::STEP,
     catch_up::STEP,
     promote::STEP,
 ];
-const LEAVE: &[MemberStep] = &[remove_member::STEP];
+const LEAVE: &[MembershipStep] = &[remove_member::STEP];
 
-pub(super) fn in_order(order: MembershipOrder) -> Vec<MemberStep> {
+pub(super) fn in_order(order: MembershipOrder) -> Vec<MembershipStep> {
     match order {
         MembershipOrder::RemoveFirst => [PREPARE, LEAVE, JOIN, &[verify::STEP]],
         MembershipOrder::LearnerFirst => [PREPARE, JOIN, LEAVE, &[retire::STEP, verify::STEP]],
@@ -39,7 +39,7 @@ pub(super) fn in_order(order: MembershipOrder) -> Vec<MemberStep> {
 
 /// A step as the plan knows it, before any host is connected.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct MemberStep {
+pub(super) struct MembershipStep {
     pub(super) id: &'static str,
     pub(super) foresee: fn(&PlanInput<'_>) -> StepForecast,
     pub(super) define: fn(&StepNames) -> StepDefinition<MembershipContext>,

@@ -1,6 +1,6 @@
 //! The machine gets what the other members have.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
@@ -8,7 +8,7 @@ use crate::node::copy_binary;
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::JoinName;
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "prepare",
     foresee: |input| StepForecast::Needed.unless(input.is_promoted()),
     define,

@@ -1,12 +1,12 @@
 //! A voter is only taken away again by a removal that has to be judged anew.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
 use kopsrun_cluster::etcd::quorum::MembershipChange;
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "promote",
     foresee: |input| StepForecast::Changes(MembershipChange::Promote).unless(input.is_promoted()),
     define,

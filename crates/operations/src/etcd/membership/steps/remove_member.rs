@@ -1,6 +1,6 @@
 //! A member leaves, for `remove-node` and for `replace-node`. A removed id never comes back.
 
-use super::{BETWEEN, MemberStep, StepForecast};
+use super::{BETWEEN, MembershipStep, StepForecast};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::members;
@@ -10,11 +10,12 @@ use crate::etcd::membership::step_rules;
 use kopsrun_cluster::etcd::quorum::{self, MembershipChange};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 /// How long a cluster that can't bear a removal is asked again.
 const PASSES: Duration = Duration::from_secs(15);
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "remove-member",
     foresee: |input| match input.old {
         None if input.adds => StepForecast::Omitted,
@@ -30,6 +31,9 @@ pub(super) const STEP: MemberStep = MemberStep {
 pub(crate) trait MemberRemoval: Send + Sync + 'static {
     /// The cluster and the member's id; none: an earlier run has removed it.
     fn leaving_member(&self) -> Option<(&EtcdCluster, u64)>;
+
+    /// Cancelled by Ctrl-C.
+    fn stop_token(&self) -> &CancellationToken;
 
     /// The last check before the removal, against a view taken just now.
     fn check_removal(
@@ -50,7 +54,10 @@ async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
     let Some((etcd, id)) = work.leaving_member() else {
         return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
-    let view = wait_for_view(etcd, |_| true).await?;
+    let view = wait_for_view(etcd, work.stop_token(), |_| true).await?;
+    if view.stale {
+        return Ok(StepCheck::Blocked(quorum_lost()));
+    }
     let result = format!("{id:x} is not in the member list");
     Ok(StepCheck::done_if(view.by_id(id).is_none(), result))
 }
@@ -61,12 +68,18 @@ async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
         return Ok(());
     };
     // A member that has just become a voter may cost the others a moment.
-    let view = wait_for_view(etcd, |view| {
+    let view = wait_for_view(etcd, work.stop_token(), |view| {
         view.by_id(id).is_none_or(|seen| {
             seen.member.learner || quorum::may_remove(view.voters(), !seen.healthy()).is_ok()
         })
     })
     .await?;
+    if work.stop_token().is_cancelled() {
+        return Err(StepFailure::stopped_by_operator());
+    }
+    if view.stale {
+        return Err(quorum_lost());
+    }
     let Some(member) = view.by_id(id) else {
         return Ok(());
     };
@@ -74,29 +87,33 @@ async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
     members::remove_by_id(etcd, &view, id).await
 }
 
-/// A view that the quorum confirms: the first that `is_settled`, or else the last.
+fn quorum_lost() -> StepFailure {
+    StepFailure::new("quorum is lost: the member list can't be confirmed")
+}
+
+/// The first view that the quorum confirms and that `is_settled`, or else the last one.
 async fn wait_for_view(
     etcd: &EtcdCluster,
+    stop: &CancellationToken,
     is_settled: impl Fn(&ClusterView) -> bool,
 ) -> Result<ClusterView, StepFailure> {
     let begin = Instant::now();
     loop {
         let view = etcd.cluster_view().await?;
-        match (view.stale, begin.elapsed() > PASSES) {
-            (false, is_late) if is_late || is_settled(&view) => return Ok(view),
-            (true, true) => {
-                return Err(StepFailure::new(
-                    "quorum is lost: the member list can't be confirmed",
-                ));
-            }
-            _ => tokio::time::sleep(BETWEEN * 5).await,
+        if !view.stale && is_settled(&view) || begin.elapsed() > PASSES || stop.is_cancelled() {
+            return Ok(view);
         }
+        tokio::time::sleep(BETWEEN * 5).await;
     }
 }
 
 impl MemberRemoval for MembershipContext {
     fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
         Some((&self.etcd, self.old.as_ref()?.id))
+    }
+
+    fn stop_token(&self) -> &CancellationToken {
+        &self.stop
     }
 
     async fn check_removal(

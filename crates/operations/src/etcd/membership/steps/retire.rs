@@ -1,13 +1,13 @@
 //! The etcd of the removed member ends.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::{DataDirState, MembershipOrder};
 use crate::etcd::membership::inspect_machine;
 use crate::etcd::membership::membership_context::MembershipContext;
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "retire",
     foresee: |_| StepForecast::Needed,
     define,

@@ -1,6 +1,6 @@
 //! The new member starts and joins.
 
-use super::{MemberStep, StepForecast, StepNames};
+use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::DataDirState;
@@ -15,7 +15,7 @@ const START: Duration = Duration::from_secs(90);
 const START_POD: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "start",
     foresee: |input| {
         StepForecast::Needed

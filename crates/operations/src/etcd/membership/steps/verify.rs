@@ -1,16 +1,17 @@
 //! The proof: all members serve the same data.
 
-use super::{BETWEEN, MemberStep, StepForecast, StepNames, label};
+use super::{BETWEEN, MembershipStep, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
+use crate::wording::count_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
 use std::time::{Duration, Instant};
 
 /// How long the cluster may take to be well again after the last change.
 const SETTLE: Duration = Duration::from_secs(60);
 
-pub(super) const STEP: MemberStep = MemberStep {
+pub(super) const STEP: MembershipStep = MembershipStep {
     id: "verify",
     foresee: |_| StepForecast::Needed,
     define,
@@ -64,8 +65,9 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
     }
     if voters.total != work.voters {
         return no(format!(
-            "the cluster has {} voters, expected {}",
-            voters.total, work.voters
+            "the cluster has {}, expected {}",
+            count_of(voters.total, "voter"),
+            work.voters
         ));
     }
     if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
@@ -100,8 +102,8 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
         .hint("compare the members before you change anything else: kopsrun etcd status"));
     }
     Ok(format!(
-        "{} voters, all healthy, {} more may fail, leader {}, equal hashes at revision {revision}",
-        voters.total,
+        "{}, all healthy, {} more may fail, leader {}, equal hashes at revision {revision}",
+        count_of(voters.total, "voter"),
         voters.tolerance(),
         label(view, leader)
     ))

@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use crate::node;
+use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_journal::MessageLevel;
 use std::collections::BTreeSet;
@@ -55,7 +56,7 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
             ),
         );
     }
-    Ok(format!("restarted on {count} nodes"))
+    Ok(format!("restarted on {}", count_of(count, "node")))
 }
 
 /// Such as those of an autoscaler.

@@ -6,6 +6,7 @@ use crate::etcd::etcd_service::UNIT;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use crate::node::copy_binary::SHA256;
+use crate::wording::count_of;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
 use kopsrun_cluster::host_access::HostAccess;
@@ -157,8 +158,8 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     work.note(
         MessageLevel::Info,
         format!(
-            "restored {} files from the backup set to {name}",
-            written.len()
+            "restored {} from the backup set to {name}",
+            count_of(written.len(), "file")
         ),
     );
     Ok(())

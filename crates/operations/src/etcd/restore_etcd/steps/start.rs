@@ -4,6 +4,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::wording::count_of;
 use futures::future::try_join_all;
 use kopsrun_journal::{EventSink, RunEvent};
 use std::time::{Duration, Instant};
@@ -32,7 +33,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     };
     Ok(match etcd.cluster_view().await {
         Ok(view) if work.why_not_formed(&view).is_none() => {
-            StepCheck::Done(format!("{} members are healthy", members.len()))
+            StepCheck::Done(format!("{} healthy", count_of(members.len(), "member")))
         }
         _ => StepCheck::Needed,
     })

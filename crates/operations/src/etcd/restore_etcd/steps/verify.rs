@@ -3,6 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_backup::{KnownCluster, KnownClusters};
 use kopsrun_cluster::ClusterView;
@@ -37,8 +38,9 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let (_, keys) = etcd.count().await?;
     let wanted = work.set.manifest.snapshot.as_ref().map(|s| s.summary.keys);
     let sentence = format!(
-        "{} members serve the same {keys} keys at revision {revision} (the backup has {})",
-        members.len(),
+        "{} with the same {} at revision {revision} (the backup has {})",
+        count_of(members.len(), "member"),
+        count_of(keys, "key"),
         wanted.unwrap_or_default()
     );
     // Nobody but kopsrun has written since, unless a try before this one has started it.

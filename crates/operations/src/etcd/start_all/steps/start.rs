@@ -6,6 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::start_all::ColdstartContext;
 use crate::etcd::status;
+use crate::wording::count_of;
 use futures::future::try_join_all;
 use kopsrun_journal::{EventSink, RunEvent};
 use std::time::Duration;
@@ -56,7 +57,7 @@ async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Needed);
     }
     Ok(match why_not_formed(work).await {
-        None => StepCheck::Done(format!("{} members are healthy", work.hosts.len())),
+        None => StepCheck::Done(format!("{} healthy", count_of(work.hosts.len(), "member"))),
         Some(_) => StepCheck::Needed,
     })
 }

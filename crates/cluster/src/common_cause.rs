@@ -1,0 +1,98 @@
+//! Failures of many hosts, grouped so that each cause and each hint is reported once.
+
+use indexmap::{IndexMap, IndexSet};
+use std::fmt;
+
+/// Hosts that fail for the same reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommonCause {
+    pub hosts: Vec<String>,
+    pub reason: String,
+}
+
+impl fmt::Display for CommonCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.hosts.join(", "), self.reason)
+    }
+}
+
+/// Groups pairs of host and reason, in the order of their first appearance. Each host's own address makes no difference.
+pub fn group_by_cause<'a>(
+    failures: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Vec<CommonCause> {
+    let mut causes: IndexMap<String, CommonCause> = IndexMap::new();
+    for (host, reason) in failures {
+        let own_name = format!("{host}: ");
+        let reason = reason.strip_prefix(&own_name).unwrap_or(reason).trim();
+        let general = without_addresses(reason);
+        let cause = causes.entry(general.clone()).or_insert(CommonCause {
+            hosts: Vec::new(),
+            reason: reason.to_owned(),
+        });
+        if cause.reason != reason {
+            cause.reason = general;
+        }
+        if !cause.hosts.iter().any(|known| known == host) {
+            cause.hosts.push(host.to_owned());
+        }
+    }
+    causes.into_values().collect()
+}
+
+/// A line for each cause: `node1, node2: reason`.
+pub fn describe_causes(failures: &[(String, impl AsRef<str>)]) -> Vec<String> {
+    let failures = failures.iter().map(|(host, why)| (&**host, why.as_ref()));
+    let causes = group_by_cause(failures);
+    causes.iter().map(ToString::to_string).collect()
+}
+
+/// Each hint once, also those that differ only in an address.
+pub fn merge_hints<'a>(hints: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    let hints: IndexSet<&String> = hints.into_iter().collect();
+    let causes = group_by_cause(hints.into_iter().map(|hint| ("", hint.as_str())));
+    causes.into_iter().map(|cause| cause.reason).collect()
+}
+
+/// Replaces `10.0.0.1:22` and `node1.example:22`. URLs, lines of files and fingerprints stay.
+fn without_addresses(text: &str) -> String {
+    let generalize = |word: &str| {
+        let bare = word.trim_end_matches([':', ',']);
+        let is_address = bare.rsplit_once(':').is_some_and(|(name, port)| {
+            !name.is_empty() && !name.contains('/') && port.parse::<u16>().is_ok()
+        });
+        match is_address {
+            true => word.replacen(bare, "the address", 1),
+            false => word.to_owned(),
+        }
+    };
+    let words: Vec<String> = text.split(' ').map(generalize).collect();
+    words.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_share_a_cause_whatever_their_addresses_are() {
+        let failures = [
+            ("a", "a: no answer from 10.0.0.1:22 within 10 s"),
+            ("b", "b: 10.0.0.2:22 refused the connection"),
+            ("c", "c: no answer from [fd00::3]:2222 within 10 s"),
+            ("d", "bastion jump:22 is down"),
+            ("e", "bastion jump:22 is down"),
+            ("f", "unknown key SHA256:abc"),
+            ("g", "unknown key SHA256:def"),
+        ];
+        assert_eq!(
+            describe_causes(&failures.map(|(host, why)| (host.to_owned(), why))),
+            [
+                "a, c: no answer from the address within 10 s",
+                "b: 10.0.0.2:22 refused the connection",
+                "d, e: bastion jump:22 is down",
+                "f: unknown key SHA256:abc",
+                "g: unknown key SHA256:def",
+            ]
+        );
+    }
+}
