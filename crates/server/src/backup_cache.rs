@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use kopsrun_backup::{BackupSet, DrillVerification};
 use kopsrun_operations::backup::backup_locations::{self, BackupLocations};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -28,13 +29,41 @@ pub struct BackupSummary {
     pub places: Vec<String>,
     /// Nodes that are missing from it.
     pub missing: Vec<String>,
+    #[serde(skip)]
+    pub contents: BackupContents,
+}
+
+/// What the page of one set shows in addition.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct BackupContents {
+    kubernetes_version: Option<String>,
+    etcd_version: Option<String>,
+    /// The etcd member that the snapshot is from.
+    member: Option<String>,
+    without_quorum: bool,
+    /// Number of keys by resource.
+    resources: BTreeMap<String, u64>,
+    /// Node, files, bytes.
+    archives: Vec<(String, usize, u64)>,
 }
 
 impl BackupSummary {
     fn new(set: &BackupSet, place: &str) -> Self {
         let manifest = &set.manifest;
         let snapshot = manifest.snapshot.as_ref();
+        let archives = manifest.nodes.iter();
+        let archives = archives.map(|one| (one.node.clone(), one.files.len(), one.size));
         Self {
+            contents: BackupContents {
+                kubernetes_version: manifest.kubernetes_version.clone(),
+                etcd_version: snapshot.map(|s| s.etcd_version.clone()),
+                member: snapshot.map(|s| s.member.clone()),
+                without_quorum: snapshot.is_some_and(|s| s.without_majority),
+                resources: snapshot
+                    .map(|s| s.summary.resources.clone())
+                    .unwrap_or_default(),
+                archives: archives.collect(),
+            },
             set: manifest.set.clone(),
             taken: manifest.taken,
             nodes: manifest.nodes.len(),

@@ -2,6 +2,7 @@
 
 use axum::body::Bytes;
 use jiff::Timestamp;
+use kopsrun_cluster::kube::KubeClient;
 use kopsrun_healing::state_store::{HealingStateStore, HealingStatus};
 use kopsrun_operations::certs::list_certs::CertificateListing;
 use kopsrun_operations::checks::cluster_status::{self, ClusterOverview};
@@ -25,6 +26,9 @@ pub struct ClusterSnapshot {
     pub healing_hidden: Option<String>,
     #[serde(skip)]
     pub certificates: CertificateListing,
+    /// For pages that read more: a new connection would wait for every control-plane node that is down.
+    #[serde(skip)]
+    pub kube: Option<KubeClient>,
     /// How long looking took.
     pub seconds: f64,
     /// The same as JSON, made once: it may be asked for often, and a thousand nodes are long.
@@ -62,20 +66,24 @@ impl ClusterCache {
         self.again.notify_one();
     }
 
-    async fn healing(&self) -> Result<HealingStatus, String> {
+    async fn read_healing(&self) -> (Option<KubeClient>, Result<HealingStatus, String>) {
+        let kube = match node::open(&self.site).await {
+            Ok(kube) => kube,
+            Err(why) => return (None, Err(why.message)),
+        };
         let healing_store = HealingStateStore {
-            kube: node::open(&self.site).await.map_err(|why| why.message)?,
+            kube: kube.clone(),
             namespace: self.namespace.clone(),
         };
-        healing_store.fleet().await
+        (Some(kube), healing_store.fleet().await)
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
         let looking = async {
             loop {
                 let begin = Instant::now();
-                let (healing, (overview, certificates)) = tokio::join!(
-                    self.healing(),
+                let ((kube, healing), (overview, certificates)) = tokio::join!(
+                    self.read_healing(),
                     cluster_status::with_certificates(&self.site)
                 );
                 let (healing, healing_hidden) = match healing {
@@ -88,6 +96,7 @@ impl ClusterCache {
                     healing,
                     healing_hidden,
                     certificates,
+                    kube,
                     seconds: begin.elapsed().as_secs_f64(),
                     json: Bytes::new(),
                 };

@@ -6,6 +6,7 @@
 pub mod api;
 mod backup_cache;
 mod cluster_cache;
+mod cluster_name;
 mod event_stream;
 pub mod http;
 mod metrics;
@@ -25,5 +26,6 @@ mod store;
 pub use http::users::new_token;
 pub use pages::{WrittenReport, report};
 pub use run_processes::{BY, SpawnKopsrun};
+pub use service::LocalHealing;
 pub use settings::{ServerSettings, read};
 pub use startup::{RunningServer, ServerDependencies, start};

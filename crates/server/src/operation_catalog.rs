@@ -43,6 +43,10 @@ pub enum FieldKind {
     Flag,
     /// A number of days.
     Days,
+    /// The name of a backup set.
+    BackupSet,
+    /// `SHA256:…` of a host key.
+    Fingerprint,
 }
 
 struct BuiltinOperation {
@@ -65,11 +69,38 @@ const KNOWN: &[BuiltinOperation] = &[
     },
     BuiltinOperation {
         name: "backup-drill",
-        title: "Verify the newest backup",
+        title: "Verify a backup",
         about: "Restores the backup into a temporary etcd and checks its data.",
         words: &["backup", "drill"],
-        fields: &[],
+        fields: &[(
+            "set",
+            "Backup set (default: the newest)",
+            FieldKind::BackupSet,
+            false,
+        )],
         plans: false,
+    },
+    BuiltinOperation {
+        name: "restore-etcd",
+        title: "Restore etcd",
+        about: "Only after etcd has lost its quorum. Everything written since the backup will be lost.",
+        words: &["restore", "etcd"],
+        fields: &[
+            ("set", "Backup set", FieldKind::BackupSet, true),
+            (
+                "fenced",
+                "Unreachable host that is confirmed to be powered off",
+                FieldKind::OtherHost,
+                false,
+            ),
+            (
+                "unverified",
+                "Allow a backup that is not verified",
+                FieldKind::Flag,
+                false,
+            ),
+        ],
+        plans: true,
     },
     BuiltinOperation {
         name: "drain",
@@ -94,6 +125,14 @@ const KNOWN: &[BuiltinOperation] = &[
         plans: true,
     },
     BuiltinOperation {
+        name: "cordon",
+        title: "Cordon a node",
+        about: "Keeps new pods off the node. Running pods stay.",
+        words: &["node", "cordon"],
+        fields: &[("node", "Node", FieldKind::Host, true)],
+        plans: false,
+    },
+    BuiltinOperation {
         name: "uncordon",
         title: "Uncordon a node",
         about: "Allows new pods on the node again.",
@@ -108,7 +147,18 @@ const KNOWN: &[BuiltinOperation] = &[
         words: &["replace-node"],
         fields: &[
             ("node", "Node", FieldKind::Host, true),
-            ("with", "Replacement host", FieldKind::OtherHost, false),
+            (
+                "with",
+                "Replacement host (if it is another one)",
+                FieldKind::OtherHost,
+                false,
+            ),
+            (
+                "host-key",
+                "Fingerprint of the new host key",
+                FieldKind::Fingerprint,
+                false,
+            ),
             (
                 "in-place",
                 "Rebuild a healthy node on the same machine",
@@ -265,6 +315,14 @@ impl OperationForm {
                 }
                 FieldKind::Days if value.parse::<u16>().is_ok() => Some(option),
                 FieldKind::Days => return Err(format!("'{value}' is not a number of days")),
+                FieldKind::BackupSet if is_set_name(value) => Some(value.to_owned()),
+                FieldKind::BackupSet => {
+                    return Err(format!("'{value}' is not the name of a backup set"));
+                }
+                FieldKind::Fingerprint if kopsrun_backup::is_fingerprint(value) => Some(option),
+                FieldKind::Fingerprint => {
+                    return Err(format!("'{value}' is not a fingerprint like SHA256:…"));
+                }
                 // A file could be named, and what is in it shown.
                 FieldKind::Limit if !value.contains('@') => Some(option),
                 FieldKind::Limit => {
@@ -278,6 +336,12 @@ impl OperationForm {
         }
         Ok(line)
     }
+}
+
+/// Neither an option nor a path.
+fn is_set_name(text: &str) -> bool {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.".contains(c);
+    text.starts_with(char::is_alphanumeric) && text.chars().all(is_plain)
 }
 
 fn is_version(text: &str) -> bool {
@@ -324,6 +388,9 @@ mod tests {
                 &[("node", "node4"), ("private-key", "/etc/shadow")],
             ),
             ("replace-node", &[("node", "node4"), ("fenced", "maybe")]),
+            ("replace-node", &[("node", "node4"), ("host-key", "any")]),
+            ("restore-etcd", &[("set", "--other-cluster")]),
+            ("restore-etcd", &[("set", "a/../../b")]),
             ("upgrade", &[("to", "latest")]),
             ("upgrade", &[("to", "v1.34.2"), ("limit", "@/etc/shadow")]),
             ("renew-certificates", &[("within", "-1")]),

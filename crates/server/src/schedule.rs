@@ -21,10 +21,12 @@ const MOVED: SignedDuration = SignedDuration::from_hours(3);
 /// How often a moment is tried whose processes or controllers died.
 const TRIES: u32 = 3;
 /// Words with which a schedule may begin: what comes to an end by itself and needs nobody at a terminal.
-const VERBS: [&str; 13] = [
+const VERBS: [&str; 16] = [
     "add-node",
     "backup",
     "certs",
+    "cordon",
+    "drain",
     "etcd",
     "exec",
     "facts",
@@ -34,31 +36,32 @@ const VERBS: [&str; 13] = [
     "remove-node",
     "replace-node",
     "status",
+    "uncordon",
     "upgrade",
 ];
 
-/// Something that is done again and again.
+/// A command that runs periodically.
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JobSchedule {
     pub name: String,
-    /// A command line of kopsrun, without `kopsrun`.
+    /// A kopsrun command line, without `kopsrun`.
     #[serde(deserialize_with = "line")]
     #[schemars(with = "ScheduleText")]
     pub run: Vec<String>,
     /// The five fields of a crontab, or `@hourly`, `@daily`, `@weekly`, `@monthly`.
     pub at: String,
-    /// A name like `Europe/Berlin`.
+    /// Time zone, such as `Europe/Berlin`.
     #[serde(default = "utc")]
     pub tz: String,
-    /// Up to so much later, always the same for one moment: many clusters don't begin at once.
+    /// Maximum delay of each run, so that many clusters do not start at the same time.
     #[serde(default)]
     #[schemars(with = "String")]
     pub jitter: SignedDuration,
-    /// What happens to a moment at which no daemon ran.
+    /// How to handle runs that were missed while no daemon was running.
     #[serde(default)]
     pub missed: MissedRunPolicy,
-    /// Hours in which it may begin; what is due outside of them waits.
+    /// Maintenance window. A run that is due outside it waits until it opens.
     #[serde(default)]
     pub window: Option<MaintenanceWindow>,
 }
@@ -66,7 +69,7 @@ pub struct JobSchedule {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MissedRunPolicy {
-    /// The last one is carried out as soon as somebody can.
+    /// Start the last missed run as soon as possible.
     #[default]
     Once,
     Skip,

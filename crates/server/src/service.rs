@@ -13,7 +13,8 @@ use super::store::{self, ScheduleStore};
 use axum::http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::leader_election::LeaderStatus;
-use kopsrun_healing::policy::{HealingPause, PauseScope};
+use kopsrun_healing::policy::{Evaluation, HealingPause, PauseScope};
+use kopsrun_healing::settings::HealSettings;
 use kopsrun_healing::state_store::HealingStateStore;
 use kopsrun_journal::{RunEvent, RunState, RunSummary};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
@@ -24,7 +25,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// How long a new run is waited for: until it has a record, or has refused.
 const FIRST_WORD: Duration = Duration::from_secs(15);
@@ -32,7 +33,15 @@ const LOOK: Duration = Duration::from_millis(100);
 /// Pages show the latest runs. Mostly these are enough, and the others aren't read.
 const RECENT: SignedDuration = SignedDuration::from_hours(7 * 24);
 
+/// Healing that runs in this daemon.
+pub struct LocalHealing {
+    pub settings: HealSettings,
+    pub evaluations: watch::Receiver<Option<(Timestamp, Evaluation)>>,
+}
+
 pub struct ClusterService {
+    pub cluster_name: String,
+    pub local_healing: Option<LocalHealing>,
     pub cluster_cache: Arc<ClusterCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,
@@ -42,6 +51,8 @@ pub struct ClusterService {
     pub offers: Vec<OperationForm>,
     /// Long records take memory while they are read: few are at the same time.
     pub reading: Semaphore,
+    /// Comparing backup sets unpacks two snapshots: one pair at a time.
+    pub comparing: Arc<Semaphore>,
     /// Wakes who keeps the schedules, where that is this process.
     pub wake: Arc<Notify>,
     /// Whether this process keeps the schedules.
@@ -55,11 +66,11 @@ pub struct ClusterService {
 pub struct ApiError(pub StatusCode, pub String);
 
 impl ApiError {
-    fn not_found(what: impl Into<String>) -> Self {
+    pub(crate) fn not_found(what: impl Into<String>) -> Self {
         Self(StatusCode::NOT_FOUND, what.into())
     }
 
-    fn invalid_request(what: impl Into<String>) -> Self {
+    pub(crate) fn invalid_request(what: impl Into<String>) -> Self {
         Self(StatusCode::UNPROCESSABLE_ENTITY, what.into())
     }
 
@@ -68,7 +79,7 @@ impl ApiError {
     }
 
     /// Something that is needed doesn't answer.
-    fn upstream(what: impl Into<String>) -> Self {
+    pub(crate) fn upstream(what: impl Into<String>) -> Self {
         Self(StatusCode::BAD_GATEWAY, what.into())
     }
 }
@@ -110,9 +121,10 @@ impl ClusterService {
         let read =
             read.map_err(|error| ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
         read.map_err(|error| match error {
-            kopsrun_journal::RunError::Load(kopsrun_journal::LoadError::NoSuchRun { .. }) => {
-                ApiError::not_found(error.to_string())
-            }
+            kopsrun_journal::RunError::Load(
+                kopsrun_journal::LoadError::NoSuchRun { .. }
+                | kopsrun_journal::LoadError::AmbiguousRun { .. },
+            ) => ApiError::not_found(error.to_string()),
             _ => ApiError(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         })
     }

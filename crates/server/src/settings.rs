@@ -15,51 +15,54 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone, PartialEq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct ServerSettings {
-    /// Only this machine reaches it, unless another address is written here.
+    /// Name of the cluster on the page. The default is `cluster_name` of the inventory, or its file or directory name.
+    pub name: Option<String>,
+    /// Address and port to listen on. The default is reachable only from the controller.
     pub listen: SocketAddr,
     pub tls: Option<TlsSettings>,
-    /// The address of a proxy in front, whose word for who asks is taken (`X-Forwarded-For`) and which speaks TLS.
+    /// Address of a reverse proxy that terminates TLS. Its `X-Forwarded-For` header is trusted.
     pub proxy: Option<IpAddr>,
-    /// Who may come in. Without anybody there is one token, in a file that only the daemon's user can read.
+    /// Users who can sign in. Without any, one token is written to a file that only the daemon's user can read.
     pub people: Vec<ConfiguredUser>,
-    /// Where schedules and their history are kept.
+    /// Where the state and history of schedules are stored.
     pub state: StateLocation,
-    /// How often the cluster is looked at.
+    /// How often the cluster status is refreshed.
     #[schemars(with = "String")]
     pub refresh: SignedDuration,
-    /// The settings of `kopsrun heal`, which is a part of this daemon then.
+    /// Settings file of `kopsrun heal`. If set, healing runs inside this daemon.
     pub heal: Option<PathBuf>,
     pub schedules: Vec<JobSchedule>,
     /// Playbooks that operators may start from the page.
     pub playbooks: Vec<PathBuf>,
-    /// Every act of a person, a line each.
+    /// Audit log file, with one line per user action.
     pub audit: Option<PathBuf>,
 }
 
-/// Certificates of the daemon, and of people.
+/// Server certificate and client CA.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSettings {
-    /// PEM. Without a certificate one is made, and its fingerprint is said at the start.
+    /// PEM file. Without it, a certificate is generated and its fingerprint is printed at startup.
     pub certificate: Option<PathBuf>,
     pub key: Option<PathBuf>,
-    /// Whoever shows a certificate of this authority is let in as the person of its common name.
+    /// CA for client certificates. The common name of a certificate is the user name.
     pub client_ca: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StateLocation {
-    /// On this machine.
+    /// On the controller.
     #[default]
     Files,
-    /// In the cluster's etcd: several daemons share the work, and one of them keeps the schedules.
+    /// In the cluster's etcd. Several daemons share the state, and the leader runs the schedules.
     Etcd,
 }
 
 impl Default for ServerSettings {
     fn default() -> Self {
         Self {
+            name: None,
             listen: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8620),
             tls: None,
             proxy: None,

@@ -1,13 +1,14 @@
 //! Puts the daemon together from its settings.
 
 use super::cluster_cache::ClusterCache;
+use super::cluster_name::guess_name;
 use super::http::auth::{self, Authenticator};
 use super::http::listener::{self, ConnectionLimits};
 use super::http::tls;
 use super::http::users::{ConfiguredUser, UserDirectory, UserRole, hash_token, new_token};
 use super::run_processes::{RunProcesses, SpawnKopsrun};
 use super::scheduler::{CommandOutcome, JobRunner, JobScheduler};
-use super::service::ClusterService;
+use super::service::{ClusterService, LocalHealing};
 use super::settings::{ServerSettings, StateLocation};
 use super::store::{EtcdStore, FileStore, ScheduleStore};
 use super::{api, metrics, operation_catalog, pages, record_cleanup, run_registry};
@@ -42,6 +43,8 @@ use tokio_util::sync::CancellationToken;
 /// Between two tries to reach etcd.
 const AGAIN: Duration = Duration::from_secs(5);
 const LEADER: &str = "/kopsrun/serve/leader";
+/// The only user where the settings name none.
+const OWNER: &str = "owner";
 
 /// What the daemon gets from its surroundings.
 pub struct ServerDependencies {
@@ -52,6 +55,9 @@ pub struct ServerDependencies {
     pub state: PathBuf,
     /// Where healing writes down what it does.
     pub namespace: String,
+    pub local_healing: Option<LocalHealing>,
+    /// Somebody is there to read a sign-in link.
+    pub wants_link: bool,
 }
 
 /// A daemon that takes connections.
@@ -59,6 +65,8 @@ pub struct RunningServer {
     pub address: SocketAddr,
     /// The file with the token of whoever runs it, where nobody else is named.
     pub token: Option<PathBuf>,
+    /// Path and query of a link that signs the same user in, once.
+    pub sign_in_link: Option<String>,
     /// SHA-256 of its certificate.
     pub fingerprint: Option<String>,
     beside: JoinSet<()>,
@@ -72,27 +80,17 @@ pub async fn start(
     parts: ServerDependencies,
     cancel: CancellationToken,
 ) -> Result<RunningServer, String> {
-    let ServerDependencies {
-        site,
-        spawn,
-        holder,
-        state,
-        namespace,
-    } = parts;
+    let (site, holder, state) = (parts.site, parts.holder, parts.state);
+    let namespace = parts.namespace;
     let at = |path: &Path, why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     let files = FileStore::new(state.join("state")).map_err(|error| at(&state, &error))?;
-    let (people, token) = load_users(settings.people, &state)?;
+    let (gate, token, sign_in_link) = open_authenticator(&settings, &state, parts.wants_link)?;
     let shown = settings.tls.as_ref();
     let shown = shown.map(|tls| tls::config(tls, settings.listen, &holder.host, &state));
     let (config, fingerprint) = match shown.transpose()? {
         Some(shown) => (Some(shown.config), Some(shown.sha256)),
         None => (None, None),
     };
-    let audit = settings.audit.as_deref().map(AuditLog::open).transpose();
-    let audit = audit.map_err(|error| error.to_string())?;
-    // Cookies are for connections with TLS only, wherever that ends.
-    let secure = config.is_some() || settings.proxy.is_some();
-    let gate = Authenticator::new(UserDirectory::new(people), secure, settings.proxy, audit);
 
     let etcd = match settings.state {
         StateLocation::Files => None,
@@ -102,9 +100,10 @@ pub async fn start(
         Some(etcd) => Arc::clone(etcd) as Arc<dyn ScheduleStore>,
         None => Arc::new(files),
     };
-    let (children, wake) = (Arc::new(RunProcesses::new(spawn)), Arc::default());
+    let (children, wake) = (Arc::new(RunProcesses::new(parts.spawn)), Arc::default());
     let election = election(settings.state, &site, &holder);
     let every = settings.refresh.try_into().unwrap_or(AGAIN);
+    let cluster_name = settings.name.unwrap_or_else(|| guess_name(&site));
     let cluster_service = Arc::new(ClusterService {
         cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
         site: site.clone(),
@@ -114,6 +113,9 @@ pub async fn start(
         schedules: settings.schedules.clone(),
         offers: operation_catalog::catalog(&settings.playbooks),
         reading: Semaphore::new(2),
+        comparing: Arc::new(Semaphore::new(1)),
+        cluster_name,
+        local_healing: parts.local_healing,
         wake: Arc::clone(&wake),
         leader_status: election.leader_status(),
         namespace,
@@ -173,11 +175,30 @@ pub async fn start(
     Ok(RunningServer {
         address,
         token,
+        sign_in_link,
         fingerprint,
         beside,
         children,
         cancel,
     })
+}
+
+/// With the token file and the sign-in link, where the settings name no users.
+fn open_authenticator(
+    settings: &ServerSettings,
+    state: &Path,
+    wants_link: bool,
+) -> Result<(Authenticator, Option<PathBuf>, Option<String>), String> {
+    let (people, token) = load_users(settings.people.clone(), state)?;
+    let audit = settings.audit.as_deref().map(AuditLog::open).transpose();
+    let audit = audit.map_err(|error| error.to_string())?;
+    // Cookies are for connections with TLS only, wherever that ends.
+    let secure = settings.tls.is_some() || settings.proxy.is_some();
+    let people = UserDirectory::new(people);
+    let code = (wants_link && token.is_some()).then(|| people.create_link(OWNER, Timestamp::now()));
+    let link = code.map(|code| format!("/login?code={code}"));
+    let gate = Authenticator::new(people, secure, settings.proxy, audit);
+    Ok((gate, token, link))
 }
 
 impl RunningServer {
@@ -206,7 +227,7 @@ fn load_users(
     put(&file, format!("{token}\n").as_bytes(), 0o600)
         .map_err(|error| format!("{}: {error}", file.display()))?;
     let owner = ConfiguredUser {
-        name: "owner".to_owned(),
+        name: OWNER.to_owned(),
         role: UserRole::Operator,
         token: Some(hash),
         certificate: false,

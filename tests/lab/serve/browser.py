@@ -2,16 +2,26 @@
 
 import json
 import os
+import pty
 import re
 import shutil
+import subprocess
 import sys
+from datetime import datetime, timedelta
+from pathlib import Path
 
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
 
 BASE, TOKENS, PICTURES, WHEN = sys.argv[1], json.loads(sys.argv[2]), sys.argv[3], sys.argv[4]
-PAGES = ["/", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
-LOOKS = {"light": {}, "dark": {"color_scheme": "dark"}, "phone": {"viewport": {"width": 390, "height": 844}}}
+PAGES = ["/", "/nodes/node4", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
+DESKTOP, PHONE = {"width": 1200, "height": 800}, {"width": 390, "height": 844}
+LOOKS = {
+    "light": (DESKTOP, "light"),
+    "dark": (DESKTOP, "dark"),
+    "phone": (PHONE, "light"),
+    "phone-dark": (PHONE, "dark"),
+}
 # The page weighs less than this, without pictures.
 HEAVIEST = 150_000
 WEIGHT = """['navigation', 'resource'].flatMap((kind) => performance.getEntriesByType(kind))
@@ -28,13 +38,47 @@ def sign_in(page, who, path="/"):
 
 def person(browser, who, **look):
     """Somebody who has signed in, on a page where no script of others ever runs."""
-    context = browser.new_context(**({"viewport": {"width": 1200, "height": 800}} | look))
+    context = browser.new_context(**({"viewport": DESKTOP} | look))
     page = context.new_page()
     page.on("dialog", lambda dialog: sys.exit(f"a script of somebody else ran: {dialog.message}"))
     page.on("pageerror", lambda error: sys.exit(f"a mistake in the page's own script: {error}"))
     sign_in(page, who)
     expect(page.get_by_role("heading", name="Cluster", exact=True)).to_be_visible()
     return page
+
+
+def inspect(page, name, audited=("light",)):
+    """Keeps pictures of the page. It is accessible, and no wider than the screen."""
+    for look, (size, colours) in reversed(LOOKS.items()):
+        page.set_viewport_size(size)
+        page.emulate_media(color_scheme=colours)
+        page.screenshot(path=f"{PICTURES}/{name}-{look}.png", full_page=True)
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"], f"{name} is too wide for {look}"
+        if look in audited:
+            found = Axe().run(page)
+            assert not found.violations_count, f"{look} {name}: {found.generate_report()}"
+
+
+def a_link_signs_in_once(browser):
+    Path("link.yml").write_text("serve: {listen: '127.0.0.1:0'}", encoding="utf-8")
+    terminal, its_end = pty.openpty()
+    state = {"XDG_STATE_HOME": os.path.abspath("link")}
+    words = [os.environ["KOPSRUN"], "serve", "--config", "link.yml"]
+    with subprocess.Popen(words, stdout=its_end, stderr=subprocess.PIPE, text=True, env=os.environ | state) as daemon:
+        os.close(its_end)
+        try:
+            with open(terminal, encoding="utf-8") as lines:
+                link = next(line.strip() for line in lines if "/login?code=" in line)
+                first, second = browser.new_page(), browser.new_page()
+                first.goto(link)
+                expect(first.get_by_role("button", name="Sign out owner")).to_be_visible()
+                second.goto(link)
+                expect(second.get_by_role("alert")).to_contain_text("already used")
+                inspect(second, "login")
+                first.close()
+        finally:
+            daemon.kill()
+        assert "kops_" not in daemon.stderr.read()
 
 
 def nobody_comes_in_without_a_token(browser):
@@ -52,19 +96,15 @@ def nobody_comes_in_without_a_token(browser):
 def every_page_is_light_and_for_everybody(browser):
     """Weight in bytes, and milliseconds until something is drawn, of the heaviest and slowest page."""
     heaviest, slowest = 0, 0.0
-    for look, settings in LOOKS.items():
-        page = person(browser, "alice", **settings)
-        for path in PAGES:
-            page.goto(f"{BASE}{path}", wait_until="load")
-            weight = page.evaluate(WEIGHT)
-            found = Axe().run(page)
-            assert not found.violations_count, f"{look} {path}: {found.generate_report()}"
-            heaviest = max(heaviest, weight)
-            paint = page.evaluate("performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0")
-            slowest = max(slowest, paint)
-            name = path.strip("/") or "cluster"
-            page.screenshot(path=f"{PICTURES}/{name}-{look}.png", full_page=True)
-        page.context.close()
+    page = person(browser, "alice")
+    for path in PAGES:
+        page.goto(f"{BASE}{path}", wait_until="load")
+        expect(page).to_have_title(re.compile(" · shop · "))
+        expect(page.get_by_role("banner")).to_contain_text("shop")
+        heaviest = max(heaviest, page.evaluate(WEIGHT))
+        paint = page.evaluate("performance.getEntriesByName('first-contentful-paint')[0]?.startTime ?? 0")
+        slowest = max(slowest, paint)
+        inspect(page, path.split("/")[1] or "cluster", ("light", "phone-dark"))
     assert heaviest < HEAVIEST, heaviest
     return {"bytes": heaviest, "first_paint_ms": round(slowest)}
 
@@ -87,7 +127,7 @@ def a_plan_is_looked_at_and_carried_out(browser):
     form.get_by_label("Node").select_option("node5")
     form.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_text("nothing was changed")).to_be_visible(timeout=60_000)
-    page.screenshot(path=f"{PICTURES}/plan-light.png", full_page=True)
+    inspect(page, "plan")
     page.get_by_role("button", name="Run this plan").click()
     # From here on the page changes by itself.
     page.evaluate("window.mine = true")
@@ -95,6 +135,64 @@ def a_plan_is_looked_at_and_carried_out(browser):
     assert page.evaluate("window.mine"), "the page was loaded anew"
     page.goto(BASE)
     expect(page.get_by_role("row", name=re.compile("^node5 "))).to_contain_text("cordoned", timeout=30_000)
+    page.get_by_role("link", name="node5", exact=True).click()
+    page.get_by_text("Uncordon node5").click()
+    page.locator("#uncordon").get_by_role("button", name="Start").click()
+    expect(page).to_have_url(f"{BASE}/nodes/node5", timeout=30_000)
+    expect(page.get_by_role("row", name=re.compile("^Ready "))).to_contain_text("True")
+    expect(page.locator("#uncordon")).to_have_count(0)
+
+
+def a_node_has_a_page(browser):
+    page = person(browser, "bob")
+    pods = 0
+    for number in range(1, 7):
+        page.goto(f"{BASE}/nodes/node{number}")
+        expect(page.get_by_role("meter", name="Memory requested")).to_be_visible()
+        pods += page.get_by_role("row").filter(has_text="Deployment web").count()
+    assert pods == 3, pods
+    assert page.goto(f"{BASE}/nodes/nobody").status == 404
+
+
+def runs_are_searched(browser):
+    page = person(browser, "bob", timezone_id="Asia/Tokyo")
+    page.goto(f"{BASE}/runs")
+    page.get_by_label("Search").fill("ALICE drain")
+    page.get_by_role("button", name="Filter").click()
+    expect(page.locator("tbody tr")).to_have_count(2)
+    time = page.locator("tbody time").first
+    in_tokyo = datetime.strptime(time.get_attribute("datetime"), "%Y-%m-%dT%H:%M:%SZ") + timedelta(hours=9)
+    expect(time).to_contain_text(in_tokyo.strftime("%Y-%m-%d %H:%M"))
+    page.get_by_label("State").select_option("unsuccessful")
+    page.get_by_role("button", name="Filter").click()
+    expect(page.get_by_text("No run matches")).to_be_visible()
+
+
+def one_pause_is_resumed(browser):
+    page = person(browser, "alice")
+    page.goto(f"{BASE}/healing")
+    expect(page.get_by_text("Plan mode")).to_be_visible()
+    expect(page.get_by_role("row", name=re.compile("^node4 "))).to_contain_text("healthy", timeout=30_000)
+    of_rule = page.locator(".banner", has_text="rule everything")
+    page.get_by_label("Reason").fill("half a sentence")
+    page.get_by_role("heading", level=1).click()
+    # Somebody else resumes it: the page changes around what is typed.
+    other = person(browser, "alice")
+    other.goto(f"{BASE}/healing")
+    other.locator(".banner", has_text="rule everything").get_by_role("button", name="Resume").click()
+    expect(of_rule).to_have_count(0, timeout=30_000)
+    expect(page.get_by_text("Healing is paused for node6")).to_be_visible()
+    expect(page.get_by_label("Reason")).to_have_value("half a sentence")
+
+
+def good_certificates_are_hidden(browser):
+    page = person(browser, "bob")
+    page.goto(f"{BASE}/certificates")
+    shown = page.locator("tbody tr").count()
+    link = page.get_by_role("link", name="without problems")
+    hidden = int(re.search(r"\d+", link.inner_text())[0])
+    link.click()
+    expect(page.locator("tbody tr")).to_have_count(shown + hidden)
 
 
 def a_backup_is_proven(browser):
@@ -104,6 +202,80 @@ def a_backup_is_proven(browser):
     expect(page.locator("main p").first).to_contain_text("done", timeout=120_000)
     page.goto(f"{BASE}/backups")
     expect(page.get_by_role("cell", name=re.compile("^State: VERIFIED|^VERIFIED")).first).to_be_visible()
+
+
+def backups_are_opened_and_compared(browser):
+    page = person(browser, "alice")
+    page.goto(f"{BASE}/backups")
+    # The schedule takes one every minute.
+    expect(page.locator("tbody a").nth(1)).to_be_visible(timeout=120_000)
+    page.locator("tbody a").first.click()
+    expect(page.get_by_role("listitem").filter(has_text="deployments")).to_be_visible()
+    inspect(page, "backup")
+    page.get_by_role("button", name="Compare").click()
+    expect(page.get_by_role("rowheader", name="leases", exact=True)).to_be_visible()
+    assert "/registry/" in page.content()
+    inspect(page, "compare")
+    viewer = person(browser, "bob")
+    viewer.goto(page.url)
+    expect(viewer.get_by_role("rowheader", name="leases", exact=True)).to_be_visible()
+    assert "/registry/" not in viewer.content()
+
+
+def plan_replacement(page):
+    """From the first page to the question, which shows the fingerprint that the machine's console does."""
+    page.get_by_role("link", name="Inspect or replace node3").click(timeout=120_000)
+    expect(page.locator("main p").first).to_contain_text("NotReady", timeout=120_000)
+    expect(page.get_by_text("unhealthy (")).to_be_visible(timeout=60_000)
+    inspect(page, "dead-node")
+    page.locator("#replace-node").get_by_role("button", name="Show the plan").click()
+    expect(page.get_by_role("button", name="This is the new machine")).to_be_visible(timeout=60_000)
+    expect(page.get_by_role("button", name="Run this plan")).to_have_count(0)
+    known, new = page.locator(".keys dd").all()
+    expect(known).to_contain_text("SHA256:")
+    expect(new).to_contain_text(Path("console.txt").read_text(encoding="utf-8"))
+    above, below = known.bounding_box(), new.bounding_box()
+    assert above["x"] == below["x"] and above["y"] < below["y"], (above, below)
+
+
+def both_fingerprints_are_shown(browser):
+    page = person(browser, "alice")
+    plan_replacement(page)
+    inspect(page, "host-key")
+    Path("plan.txt").write_text(page.url, encoding="utf-8")
+    viewer = person(browser, "bob")
+    viewer.goto(page.url)
+    expect(viewer.locator(".keys")).to_be_visible()
+    assert viewer.locator("main button").count() == 0
+    for path, name in [("/", "dead-cluster"), ("/healing", "dead-healing")]:
+        page.goto(f"{BASE}{path}")
+        inspect(page, name)
+
+
+def only_the_shown_key_is_accepted(browser):
+    page = person(browser, "alice")
+    page.goto(Path("plan.txt").read_text(encoding="utf-8"))
+    page.get_by_role("button", name="This is the new machine").click()
+    expect(page.locator(".banner.bad")).to_contain_text("a different host key", timeout=60_000)
+    assert page.locator("main button").count() == 0
+    inspect(page, "other-key")
+
+
+def a_dead_node_is_replaced(browser):
+    page = person(browser, "alice")
+    plan_replacement(page)
+    page.get_by_role("button", name="This is the new machine").click()
+    page.get_by_role("button", name="Run this plan").click(timeout=60_000)
+    task = page.locator("details").first
+    task.locator("summary").click(timeout=120_000)
+    tasks = page.locator("details").count()
+    expect(page.locator("main p").first).to_contain_text("with exit code", timeout=300_000)
+    expect(page.locator("main p").first).to_contain_text("done")
+    assert page.locator("details").count() > tasks, "the page never changed around the open task"
+    expect(task).to_have_attribute("open", "")
+    inspect(page, "replaced")
+    page.goto(BASE)
+    expect(page.get_by_text("No problems found")).to_be_visible(timeout=60_000)
 
 
 def a_plan_shows_what_etcd_can_lose(browser):
@@ -132,7 +304,7 @@ def a_run_is_ended(browser):
 
 def who_may_only_look_changes_nothing(browser):
     page = person(browser, "bob")
-    for path in ["/operations", "/backups", "/schedules"]:
+    for path in ["/operations", "/backups", "/schedules", "/nodes/node4", "/healing"]:
         page.goto(f"{BASE}{path}")
         assert page.locator("main button").count() == 0, path
     status = page.evaluate("fetch('/operations/backup-create', {method: 'POST'}).then((answer) => answer.status)")
@@ -152,22 +324,50 @@ def the_page_says_that_etcd_is_gone(browser):
     page.goto(f"{BASE}/schedules")
     expect(page.locator(".banner.bad")).to_contain_text("no scheduled job is started")
     expect(page.get_by_role("heading", name="greeting")).to_be_visible()
+    page.goto(f"{BASE}/backups")
+    page.get_by_role("row").filter(has_text=re.compile("VERIFIED")).get_by_role("link").first.click()
+    page.get_by_text("Restore etcd").click()
+    page.get_by_role("button", name="Show the plan").click()
+    expect(page.get_by_role("button", name="Run this plan")).to_be_visible(timeout=120_000)
+    inspect(page, "restore")
+
+
+SITUATIONS = {
+    "with a new machine": both_fingerprints_are_shown,
+    "with another machine": only_the_shown_key_is_accepted,
+    "to replace": a_dead_node_is_replaced,
+    "without etcd": the_page_says_that_etcd_is_gone,
+}
 
 
 def main():
+    # A busy machine is no failure.
+    expect.set_options(timeout=30_000)
     with sync_playwright() as play:
         browser = play.chromium.launch(executable_path=shutil.which("chromium"), args=QUIET)
         os.makedirs(PICTURES, exist_ok=True)
-        if WHEN == "without etcd":
-            the_page_says_that_etcd_is_gone(browser)
+        if WHEN in SITUATIONS:
+            SITUATIONS[WHEN](browser)
             return browser.close()
-        nobody_comes_in_without_a_token(browser)
-        words_of_others_are_only_words(browser)
-        who_may_only_look_changes_nothing(browser)
-        a_plan_is_looked_at_and_carried_out(browser)
-        a_backup_is_proven(browser)
-        a_plan_shows_what_etcd_can_lose(browser)
-        a_run_is_ended(browser)
+        for check in [
+            a_link_signs_in_once,
+            nobody_comes_in_without_a_token,
+            words_of_others_are_only_words,
+            who_may_only_look_changes_nothing,
+            a_node_has_a_page,
+            a_plan_is_looked_at_and_carried_out,
+            runs_are_searched,
+            one_pause_is_resumed,
+            good_certificates_are_hidden,
+            a_backup_is_proven,
+            a_plan_shows_what_etcd_can_lose,
+            a_run_is_ended,
+            backups_are_opened_and_compared,
+        ]:
+            check(browser)
+            # Open pages keep asking for themselves.
+            for context in browser.contexts:
+                context.close()
         figures = json.dumps(every_page_is_light_and_for_everybody(browser))
         print(figures)
         with open(f"{PICTURES}/figures.json", "w", encoding="utf-8") as file:

@@ -1,8 +1,9 @@
 //! `kopsrun serve` on a real Kubernetes: people at a real browser. Only the containers are empty. Needs root and the
 //! lab; required, never skipped.
 
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::finish;
-use crate::machines::kubernetes::{KubeCluster, PLANES, WEB};
+use crate::machines::kubernetes::{KubeCluster, NODES, PLANES, WEB};
 use crate::oracle;
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -10,6 +11,17 @@ use std::path::Path;
 use std::process::Child;
 
 const PORT: u16 = 8620;
+
+/// In plan mode, which is the default.
+const HEALING: &str = "
+heal:
+  every: 3s
+  rules:
+  - name: everything
+    hosts: all
+    checks: [{kind: condition, type: Ready, for: 1s}]
+    steps: [{restart-service: kubelet, wait: 2m}]
+";
 
 /// A daemon in the background. What it logs lies in a file.
 struct ServeDaemon<'a> {
@@ -136,8 +148,12 @@ fn first<'a>(cluster: &'a KubeCluster, tokens: &Value) -> ServeDaemon<'a> {
 #[test]
 fn people_and_programs_see_the_cluster_and_work_on_it() {
     let python = oracle::python_with(include_str!("requirements.txt"));
-    let (cluster, _, tokens) = prepared(KubeCluster::new("serve"));
+    let (cluster, settings, tokens) = prepared(KubeCluster::new("serve"));
     let lab = &cluster.0;
+    lab.write("heal.yml", HEALING);
+    let settings = format!("{settings}  name: shop\n  heal: heal.yml\n");
+    lab.write(&format!("{PORT}.yml"), &settings);
+    lab.succeed(&["heal", "pause", "--rule", "everything", "-m", "a test"]);
     let one = first(&cluster, &tokens);
     let status = one.api("/status");
     assert_eq!(
@@ -155,6 +171,8 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     let pictures = concat!(env!("CARGO_TARGET_TMPDIR"), "/pages");
     let browse = |base: &str, when: &str| {
         let mut browser = lab.inside(&python);
+        browser.env("KOPSRUN", env!("CARGO_BIN_EXE_kopsrun"));
+        browser.env("KOPSRUN_INVENTORY", lab.inventory());
         finish(browser.args([script, base, &tokens.to_string(), pictures, when]))
     };
     browse(&one.base(), "any time").says(0, &["first_paint_ms"]);
@@ -163,6 +181,16 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
         audit.contains("POST /operations/drain") && !audit.contains("kops_"),
         "{audit}"
     );
+    a_dead_node_is_replaced(&one, |when| {
+        browse(&one.base(), when).says(0, &[]);
+    });
+    // The checker wants no agent on any host, and a daemon keeps its own.
+    let token = one.token.clone();
+    one.kill();
+    ClusterCheck::new(&cluster, &PLANES, &NODES)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a replacement from the browser");
+    let one = ServeDaemon::start(&cluster, PORT, &token);
     a_task_that_is_resumed_is_a_new_run(&one);
     strange_requests_are_answered(&one, &python);
 
@@ -179,6 +207,34 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
             .count()
             == 3
     });
+}
+
+/// Between the plan and the click, yet another machine takes the address: it must not get in.
+fn a_dead_node_is_replaced(daemon: &ServeDaemon<'_>, browse: impl Fn(&str)) {
+    let lab = &daemon.cluster.0;
+    // It would compete for the cluster lock.
+    daemon.ask("POST", "/api/v1/schedules/backup/pause");
+    let new_machine = || {
+        lab.run(&["replace", "node3"]);
+        let shown = lab.sh("node3", "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub");
+        let fingerprint = shown.split(' ').nth(1).expect("a fingerprint").to_owned();
+        lab.write("console.txt", &fingerprint);
+        fingerprint
+    };
+    let known_hosts = || fs::read_to_string(lab.known_hosts()).expect("keys");
+    let before = known_hosts();
+    new_machine();
+    browse("with a new machine");
+    let fingerprint = new_machine();
+    browse("with another machine");
+    assert_eq!(known_hosts(), before);
+    browse("to replace");
+    let audit = fs::read_to_string(lab.home().join("8620.jsonl")).expect("an audit");
+    let sent = fingerprint["SHA256:".len()..]
+        .replace('+', "%2B")
+        .replace('/', "%2F");
+    let is_confirmation = |line: &str| line.contains("alice") && line.contains(&sent);
+    assert!(audit.lines().any(is_confirmation), "{audit}");
 }
 
 fn a_task_that_is_resumed_is_a_new_run(daemon: &ServeDaemon<'_>) {

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -46,6 +47,9 @@ struct RunningAction {
     ended: Option<ActionResult>,
 }
 
+/// Carries the latest evaluation and its time to the web page. In plan mode it is recorded nowhere else.
+pub type EvaluationSender = watch::Sender<Option<(Timestamp, Evaluation)>>;
+
 pub struct Reconciler<W> {
     settings: Arc<HealSettings>,
     world: Arc<W>,
@@ -56,6 +60,7 @@ pub struct Reconciler<W> {
     acts: JoinSet<(String, Option<ActionResult>)>,
     /// Both clocks at the last round that saw something.
     seen: Option<(Timestamp, Duration)>,
+    pub evaluations: Option<EvaluationSender>,
 }
 
 impl<W: Environment> Reconciler<W> {
@@ -67,6 +72,7 @@ impl<W: Environment> Reconciler<W> {
             work: BTreeMap::new(),
             acts: JoinSet::new(),
             seen: None,
+            evaluations: None,
         }
     }
 
@@ -175,6 +181,9 @@ impl<W: Environment> Reconciler<W> {
             observations: &observations,
             leads: around.leads.is_some(),
         });
+        if let Some(evaluations) = &self.evaluations {
+            evaluations.send_replace(Some((now, round.clone())));
+        }
         if self.settings.mode == HealMode::Act && around.leads.is_some() {
             self.follow(&round, &view, now).await;
         }

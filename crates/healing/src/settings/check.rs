@@ -29,7 +29,7 @@ pub struct HealthCheck {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ProbeKind {
-    /// A condition of the node, as Kubernetes has it. Bad when its status is one of `is`, or none of `not`.
+    /// A node condition. The check fails when its status is in `is`, or is not in `not`.
     Condition {
         #[serde(rename = "type", default = "ready")]
         condition: String,
@@ -38,68 +38,68 @@ pub enum ProbeKind {
         #[serde(default)]
         not: Vec<String>,
     },
-    /// A request that must be answered with one of `ok`. `{ip}` and `{node}` in the address are the node's.
+    /// An HTTP request whose status code must be in `ok`. The URL can contain `{ip}` and `{node}`.
     Http {
         url: String,
         #[serde(default = "default_ok_codes")]
         ok: Vec<u16>,
-        /// `cluster` (the authority in the kubeconfig), `system`, or a PEM file.
+        /// The CA to trust: `cluster` (from the kubeconfig), `system`, or a PEM file.
         #[serde(default = "system")]
         ca: String,
         /// A file that holds a bearer token.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         token_file: Option<PathBuf>,
     },
-    /// A port that must take connections.
+    /// A TCP port that must accept connections.
     Tcp { port: u16 },
     /// A program on the node's host, run as root over SSH.
     Script {
-        /// With its arguments, as the shell takes them.
+        /// A shell command line.
         run: String,
         #[serde(default = "zero")]
         ok_codes: Vec<i64>,
         #[serde(default)]
         stderr: StderrMeaning,
     },
-    /// A unit of systemd that must be active.
+    /// A systemd unit that must be active.
     Unit { unit: String },
-    /// The member of etcd on the host must answer a linearizable read.
+    /// The etcd member on the host must answer a linearizable read.
     Etcd {},
-    /// Less than this is free, in percent, of the file system at `path`.
+    /// Fails when the file system at `path` has less than this percentage free.
     Disk {
         #[serde(default = "root")]
         path: String,
         free_below: u8,
     },
-    /// New pods of several owners haven't started there for this long, and no other has since.
+    /// Fails when new pods of several workloads have not started for this long, and no other pod has started since.
     Pods {
         #[schemars(with = "String")]
         stuck: SignedDuration,
     },
-    /// Less than this is available, in percent.
+    /// Fails when less than this percentage of memory is available.
     Memory { free_below: u8 },
-    /// The host's clock is off by more than this.
+    /// Fails when the host's clock is off by more than this.
     Clock {
         #[schemars(with = "String")]
         off_by: SignedDuration,
     },
-    /// The certificate that a port of the host shows ends within this time.
+    /// Fails when the certificate served on this port expires within this time.
     Certificate {
         port: u16,
         #[schemars(with = "String")]
         within: SignedDuration,
     },
-    /// A query to Prometheus whose result has a series for the node (label `node` or `instance`) while it is sick.
+    /// Fails while this Prometheus query returns a series for the node (label `node` or `instance`).
     Prometheus { url: String, query: String },
-    /// An alert of Alertmanager's that names the node, sent to this daemon (`listen`).
+    /// Fails while this Alertmanager alert fires for the node. Alerts must be sent to the `listen` address.
     Alert { alert: String },
 }
 
-/// What it means when a check writes to standard error.
+/// How to interpret output on standard error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StderrMeaning {
-    /// The check itself is broken: people are told, and nothing is healed. So the node service checker has it.
+    /// The check itself is broken: send a notification and do not heal. The node service checker does the same.
     #[default]
     Broken,
     Ignored,
@@ -140,7 +140,7 @@ struct CommonCheckFields {
     lasting: SignedDuration,
 }
 
-/// A check as it is written, for editors.
+/// One check of a rule.
 #[derive(JsonSchema)]
 #[expect(dead_code, reason = "only its schema is used")]
 struct HealthCheckText {

@@ -5,19 +5,19 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Hours in which the steps of `only` may begin. What has begun goes on to its end.
+/// Maintenance window: the hours in which the remediations in `only` may start. A started remediation always finishes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MaintenanceWindow {
-    /// `mon`, `sat`, or a range like `mon-fri`; none means every day. A night belongs to the day on which it begins.
+    /// Days, such as `sat` or `mon-fri`. The default is every day. A window across midnight belongs to the day on which it opens.
     #[serde(default)]
     pub days: Vec<String>,
-    /// `01:00`
+    /// Time of day, such as `01:00`.
     #[serde(deserialize_with = "clock")]
     pub from: String,
     #[serde(deserialize_with = "clock")]
     pub to: String,
-    /// A name like `Europe/Berlin`.
+    /// Time zone, such as `Europe/Berlin`.
     #[serde(default = "utc")]
     pub tz: String,
     #[serde(default = "disruptive")]

@@ -24,18 +24,18 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct HealSettings {
-    /// Only plans until `act` is written here.
+    /// Healing only plans remediations unless this is `act`.
     pub mode: HealMode,
-    /// How often the nodes are looked at.
+    /// How often the nodes are probed.
     #[schemars(with = "String")]
     pub every: SignedDuration,
     pub election: ElectionBackendKind,
-    /// Where the lease and the fleet's record lie.
+    /// Namespace for the lease and the cluster-wide healing state.
     pub namespace: String,
-    /// Every decision and its outcome, a line each, chained by hashes.
+    /// Audit log file, with one hash-chained line per decision and outcome.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<PathBuf>,
-    /// Where metrics are served, and where Alertmanager may send alerts.
+    /// Address and port that serve metrics and receive Alertmanager alerts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen: Option<SocketAddr>,
     /// A file with the token that Alertmanager has to send.
@@ -46,18 +46,18 @@ pub struct HealSettings {
     pub brake: CircuitBreaker,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<MaintenanceWindow>,
-    /// Nothing begins while this query has a result, or can't be asked.
+    /// No remediation starts while this query returns a result or fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<PrometheusGate>,
-    /// What can replace machines, by the names that steps use.
+    /// Cloud providers that can replace machines. Remediations refer to them by name.
     pub clouds: BTreeMap<String, serde_json::Value>,
     pub rules: Vec<HealingRule>,
-    /// What is done while no API server answers.
+    /// The action to take while no API server answers.
     pub api_down: ApiDown,
-    /// How long that has to last.
+    /// How long the API must be down before that action is taken.
     #[schemars(with = "String")]
     pub api_down_for: SignedDuration,
-    /// Also write what the node service checker writes: its annotation and its metric.
+    /// Also write the annotation and the metric of the node service checker.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub compat: bool,
 }
@@ -70,29 +70,29 @@ pub enum HealMode {
     Act,
 }
 
-/// Without the API nothing can be written down, so no node is healed.
+/// The action while the API is down. Incidents can't be recorded then, so no node is healed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApiDown {
     #[default]
     Wait,
-    /// Services of the control plane that are meant to run and don't are started, one in ten minutes.
+    /// Start control-plane services that should be running, at most one every ten minutes.
     RestartServices,
 }
 
-/// Who decides which of several daemons acts.
+/// Leader election among several daemons.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ElectionBackendKind {
     #[default]
     Kubernetes,
-    /// Works while the API is down.
+    /// A lease in etcd. It also works while the API is down.
     Etcd,
-    /// A file lock on this machine.
+    /// A file lock on the controller.
     None,
 }
 
-/// Where people are told.
+/// A receiver of notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NotifySettings {
@@ -101,7 +101,8 @@ pub struct NotifySettings {
     /// A file with a bearer token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<PathBuf>,
-    /// Of what. (Not `on`: YAML 1.1 takes that for a boolean.)
+    /// The events that are sent to this receiver.
+    // Not `on`: YAML 1.1 takes that for a boolean.
     #[serde(default = "default_notify_occasions")]
     pub about: Vec<NotifyOccasion>,
 }
@@ -114,7 +115,7 @@ pub enum ReceiverSettings {
     Slack,
 }
 
-/// What people are told about.
+/// An event that causes a notification.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -123,7 +124,7 @@ pub enum NotifyOccasion {
     NeedsHuman,
     Storm,
     CheckBroken,
-    /// The node lives and can't reach the API server.
+    /// The node is running but can't reach the API server.
     Network,
     Acted,
     Recovered,
@@ -138,23 +139,23 @@ fn default_notify_occasions() -> Vec<NotifyOccasion> {
     ]
 }
 
-/// When too much is sick at once, healing makes it worse: then it stops.
+/// Safety limits. Healing stops when too many nodes are unhealthy at the same time.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CircuitBreaker {
     pub sick: CountOrPercent,
-    /// The same in one zone, where it has three nodes or more.
+    /// Limit of unhealthy nodes per zone. It applies to zones with at least three nodes.
     pub zone: CountOrPercent,
-    /// How long it has to be calm after a storm.
+    /// How long the cluster must stay below the limits before healing resumes.
     #[schemars(with = "String")]
     pub cooldown: SignedDuration,
-    /// Nodes of a rule on which something is begun within an hour.
+    /// Maximum number of nodes per rule on which remediation starts within an hour.
     pub per_hour: usize,
-    /// Nodes of a rule that are worked on at the same time.
+    /// Maximum number of nodes per rule that are remediated at the same time.
     pub at_once: usize,
 }
 
-/// A query to Prometheus that keeps everything from beginning.
+/// A Prometheus query that blocks all new remediations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PrometheusGate {
@@ -167,23 +168,23 @@ fn default_gate_query() -> String {
     kopsrun_health::prometheus::CRITICAL_ALERTS.to_owned()
 }
 
-/// Which nodes, what says that they are sick, and what is done about it.
+/// A rule: a set of nodes, their checks and their remediations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HealingRule {
     pub name: String,
-    /// A pattern of the inventory, as `--limit` takes it.
+    /// Host pattern, as for `--limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts: Option<String>,
-    /// Labels that the nodes have: `role=worker,!spot`. Where the inventory doesn't know the nodes.
+    /// Label selector, such as `role=worker,!spot`. Use it for nodes that are not in the inventory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<String>,
-    /// A node younger than this is left alone.
+    /// Nodes younger than this are ignored.
     #[serde(default = "grace")]
     #[schemars(with = "String")]
     pub grace: SignedDuration,
     pub checks: Vec<HealthCheck>,
-    /// How long all checks have to be fine before the node counts as well.
+    /// How long all checks must pass before the node counts as healthy.
     #[serde(default = "healthy_for")]
     #[schemars(with = "String")]
     pub healthy_for: SignedDuration,
@@ -193,7 +194,7 @@ pub struct HealingRule {
     pub steps: Vec<RemedyStep>,
     #[serde(default)]
     pub attempts: AttemptLimit,
-    /// How old a proven backup may be before a control plane is set up anew or replaced.
+    /// Maximum age of the verified backup that is required to reprovision or replace a control-plane node.
     #[serde(default = "backup_age")]
     #[schemars(with = "String")]
     pub backup_age: SignedDuration,
@@ -211,13 +212,13 @@ fn backup_age() -> SignedDuration {
     SignedDuration::from_hours(24)
 }
 
-/// How a sick node is kept out of service until it is well.
+/// How an unhealthy node is kept out of service until it recovers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct IsolateSettings {
     #[serde(default = "yes")]
     pub cordon: bool,
-    /// `key=value:NoSchedule`
+    /// A taint, such as `key=value:NoSchedule`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taint: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,20 +235,20 @@ pub struct HealDrainSettings {
     #[schemars(with = "String")]
     pub deadline: SignedDuration,
     pub on_blocked: WhenDrainBlocked,
-    /// Pods may lose what is in their emptyDir volumes.
+    /// Evict pods with emptyDir volumes. Their data will be lost.
     pub delete_emptydir_data: bool,
-    /// Pods that no controller makes anew may be lost.
+    /// Evict pods that no controller recreates. They will be lost.
     pub force: bool,
 }
 
-/// What follows when pods can't leave the node in time.
+/// The action when the drain times out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WhenDrainBlocked {
-    /// The node goes back into service, and people are told.
+    /// Uncordon the node and send a notification.
     #[default]
     Undo,
-    /// It stays cordoned with the pods that are left, and the next step follows.
+    /// Keep the node cordoned with its remaining pods, and continue with the remediation.
     GoOn,
 }
 
@@ -262,14 +263,14 @@ impl Default for HealDrainSettings {
     }
 }
 
-/// How often the same host may be tried.
+/// Limits for repeated attempts on the same host.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct AttemptLimit {
     pub max: usize,
     #[schemars(with = "String")]
     pub within: SignedDuration,
-    /// After the first attempt; doubled after each further one.
+    /// Delay after the first attempt. It doubles after each further attempt.
     #[schemars(with = "String")]
     pub backoff: SignedDuration,
     #[schemars(with = "String")]

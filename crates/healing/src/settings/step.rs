@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
 
-/// What kind of step, as settings, guards and metrics name it.
+/// A kind of remediation.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -35,7 +35,7 @@ impl fmt::Display for StepKind {
     }
 }
 
-/// One step of the ladder.
+/// One remediation. Remediations are tried in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "RemedyStepText", into = "RemedyStepText")]
 pub struct RemedyStep {

@@ -77,7 +77,8 @@ components:
           required: [members, leader, alarms, stale]
           properties:
             members: {type: array, items: {type: object}}
-            leader: {type: [integer, 'null']}
+            cluster_id: {type: string, pattern: '^[0-9a-f]{1,16}$'}
+            leader: {type: [string, 'null'], description: The leader's member ID in hexadecimal}
             alarms: {type: array, items: {type: string}}
             stale: {type: boolean, description: The member list was not confirmed by a quorum}
     line:
@@ -144,6 +145,7 @@ paths:
                   kubernetes: {$ref: '#/components/schemas/kubernetes'}
                   etcd: {$ref: '#/components/schemas/etcd'}
                   problems: {type: array, items: {type: string}}
+                  advice: {type: array, items: {type: string}}
         default: {$ref: '#/components/responses/error'}
   /api/v1/nodes:
     get:

@@ -98,14 +98,33 @@ impl Authenticator {
         token: &str,
         peer: &ClientPeer,
     ) -> Result<HeaderValue, (StatusCode, String)> {
+        let guest = self.people.by_token(token.trim(), Timestamp::now());
+        self.begin_session(guest, peer, "signs in")
+    }
+
+    /// The same for the code of a sign-in link.
+    pub fn sign_in_by_link(
+        &self,
+        code: &str,
+        peer: &ClientPeer,
+    ) -> Result<HeaderValue, (StatusCode, String)> {
+        let guest = self.people.by_link(code, Timestamp::now());
+        self.begin_session(guest, peer, "signs in with the link")
+    }
+
+    fn begin_session(
+        &self,
+        guest: Result<AuthenticatedUser, String>,
+        peer: &ClientPeer,
+        what: &str,
+    ) -> Result<HeaderValue, (StatusCode, String)> {
         let now = Timestamp::now();
-        let guest = self.people.by_token(token.trim(), now);
-        let guest = self.throttle_failures(guest, peer, "signs in");
+        let guest = self.throttle_failures(guest, peer, what);
         let guest = guest.map_err(|AccessRefusal(status, why)| (status, why))?;
         let event = json!({
             "who": guest.name,
             "from": peer.address.to_string(),
-            "what": "signs in",
+            "what": what,
         });
         // Looking is never refused, also with a full disk.
         if let Err(AccessRefusal(_, why)) = self.note(&event) {

@@ -3,43 +3,44 @@
 use super::session::SessionStore;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::notify::tokens_match;
 use rand::Rng;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
+use std::sync::{Mutex, PoisonError};
 
 /// How hashes of tokens begin.
 const HASH: &str = "sha256:";
 
-/// What somebody may do: an operator also what a viewer may.
+/// Permissions of a user. An operator also has those of a viewer.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "kebab-case")]
 pub enum UserRole {
-    /// Look at everything.
+    /// View everything.
     Viewer,
     /// Start, cancel and resume runs, pause healing.
     Operator,
 }
 
-/// Somebody who may come in.
+/// A user who can sign in.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ConfiguredUser {
     pub name: String,
     pub role: UserRole,
-    /// `sha256:…`, as `kopsrun serve token` prints it. The token itself is written nowhere.
+    /// The token's hash (`sha256:…`), as `kopsrun serve token` prints it. The token itself is not stored.
     #[serde(default)]
     pub token: Option<String>,
-    /// A certificate with this name as its common name is enough.
+    /// Accept a client certificate whose common name is the user's name.
     #[serde(default)]
     pub certificate: bool,
-    /// `2027-01-31`, whose end it is, or a time.
+    /// When access expires: a timestamp, or the end of a day such as `2027-01-31`.
     #[serde(default, deserialize_with = "end")]
     #[schemars(with = "Option<String>")]
     pub expires: Option<Timestamp>,
@@ -107,7 +108,17 @@ pub struct AuthenticatedUser {
     pub by: AuthMethod,
 }
 
+/// A link stays in the terminal's history, so it works once and not for long.
+const LINK_LASTS: SignedDuration = SignedDuration::from_mins(15);
+
+struct SignInLink {
+    hash: String,
+    user: String,
+    created: Timestamp,
+}
+
 pub struct UserDirectory {
+    link: Mutex<Option<SignInLink>>,
     all: Vec<ConfiguredUser>,
     sessions: SessionStore,
 }
@@ -116,8 +127,30 @@ impl UserDirectory {
     pub fn new(all: Vec<ConfiguredUser>) -> Self {
         Self {
             all,
+            link: Mutex::default(),
             sessions: SessionStore::new(),
         }
+    }
+
+    /// The code of a link that signs this user in.
+    pub fn create_link(&self, user: &str, now: Timestamp) -> String {
+        let (code, hash) = new_token();
+        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Some(SignInLink {
+            hash,
+            user: user.to_owned(),
+            created: now,
+        });
+        code
+    }
+
+    pub fn by_link(&self, code: &str, now: Timestamp) -> Result<AuthenticatedUser, String> {
+        let hash = hash_token(code);
+        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
+        let link = link
+            .take_if(|link| tokens_match(link.hash.as_bytes(), hash.as_bytes()))
+            .filter(|link| now.duration_since(link.created) < LINK_LASTS)
+            .ok_or("the sign-in link was already used or has expired: sign in with the token")?;
+        Self::check_expiry(self.find_user(&link.user)?, AuthMethod::Browser, now)
     }
 
     fn check_expiry(
@@ -231,6 +264,18 @@ mod tests {
         );
         assert!(people.by_session(&session, later).is_err());
         assert!(people.by_certificate("alice", then).is_err());
+    }
+
+    #[test]
+    fn a_link_works_once_and_not_for_long() {
+        let owner = person(r#"{"name":"owner","role":"operator"}"#);
+        let (people, now) = (UserDirectory::new(vec![owner]), Timestamp::UNIX_EPOCH);
+        let code = people.create_link("owner", now);
+        assert!(people.by_link("", now).is_err() && people.by_token(&code, now).is_err());
+        assert!(people.by_link(&code, now).is_ok());
+        assert!(people.by_link(&code, now).is_err());
+        let code = people.create_link("owner", now);
+        assert!(people.by_link(&code, now + LINK_LASTS).is_err());
     }
 
     #[test]

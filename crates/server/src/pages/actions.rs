@@ -1,16 +1,14 @@
 //! What the buttons of pages do. Each ends with the page that shows what came of it.
 
-use super::{CurrentUser, error_page, show};
+use super::request::PageRequest;
 use crate::api::healing::PauseBody;
-use crate::service::{ApiError, ClusterService, StartedRun};
-use axum::Extension;
-use axum::extract::{Form, Path, State};
-use axum::http::{StatusCode, Uri};
+use crate::service::{ApiError, StartedRun};
+use axum::extract::{Form, Path};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use kopsrun_healing::policy::PauseScope;
 use minijinja::context;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 type FormFields = Form<BTreeMap<String, String>>;
 
@@ -18,16 +16,11 @@ fn unknown() -> ApiError {
     ApiError(StatusCode::NOT_FOUND, "unknown action".to_owned())
 }
 
-fn show_result(
-    started: StartedRun,
-    query: &str,
-    uri: &Uri,
-    guest: &crate::http::users::AuthenticatedUser,
-) -> Response {
+fn show_result(started: StartedRun, query: &str, back: &str, page: &PageRequest) -> Response {
     match started.run {
         Some(run) => Redirect::to(&format!("/runs/{run}{query}")).into_response(),
         // Small changes have no record.
-        None if started.exit_code == Some(0) => Redirect::to("/").into_response(),
+        None if started.exit_code == Some(0) => Redirect::to(back).into_response(),
         None => {
             let why = match started.exit_code {
                 Some(code) => format!("The command failed with exit code {code}."),
@@ -36,22 +29,21 @@ fn show_result(
                 }
             };
             let more = context! { status => "Not completed", why => why, said => started.said };
-            show("trouble.html", uri, guest, more)
+            page.render("trouble.html", more)
         }
     }
 }
 
 pub(super) async fn start(
-    State(cluster_service): State<Arc<ClusterService>>,
-    Extension(guest): CurrentUser,
+    page: PageRequest,
     Path(name): Path<String>,
-    uri: Uri,
     Form(mut values): FormFields,
 ) -> Response {
     let plan_only = values.remove("do").is_some_and(|what| what == "plan");
     values.retain(|_, value| !value.trim().is_empty());
-    match cluster_service
-        .start(&name, &values, plan_only, &guest)
+    match page
+        .service
+        .start(&name, &values, plan_only, &page.user)
         .await
     {
         Ok(started) => {
@@ -62,53 +54,49 @@ pub(super) async fn start(
                 words.append_pair("operation", &name).extend_pairs(&values);
                 query = format!("?{}", words.finish());
             }
-            show_result(started, &query, &uri, &guest)
+            let node = values
+                .get("node")
+                .map(|node| format!("/nodes/{}", node.trim()));
+            show_result(started, &query, node.as_deref().unwrap_or("/"), &page)
         }
-        Err(why) => error_page(&uri, &guest, why),
+        Err(why) => page.render_error(why),
     }
 }
 
-pub(super) async fn run(
-    State(cluster_service): State<Arc<ClusterService>>,
-    Extension(guest): CurrentUser,
-    Path((id, verb)): Path<(String, String)>,
-    uri: Uri,
-) -> Response {
+pub(super) async fn run(page: PageRequest, Path((id, verb)): Path<(String, String)>) -> Response {
     let done = match verb.as_str() {
-        "cancel" => cluster_service.cancel(&id).await.map(|()| StartedRun {
+        "cancel" => page.service.cancel(&id).await.map(|()| StartedRun {
             run: Some(id),
             exit_code: None,
             said: None,
         }),
-        "resume" => cluster_service.resume(&id, &guest).await,
+        "resume" => page.service.resume(&id, &page.user).await,
         _ => Err(unknown()),
     };
     match done {
-        Ok(started) => show_result(started, "", &uri, &guest),
-        Err(why) => error_page(&uri, &guest, why),
+        Ok(started) => show_result(started, "", "/", &page),
+        Err(why) => page.render_error(why),
     }
 }
 
 pub(super) async fn schedule(
-    State(cluster_service): State<Arc<ClusterService>>,
-    Extension(guest): CurrentUser,
+    page: PageRequest,
     Path((name, verb)): Path<(String, String)>,
-    uri: Uri,
 ) -> Response {
-    let by = guest.name.clone();
+    let by = page.user.name.clone();
     let done = match verb.as_str() {
         "run" => {
-            cluster_service
+            page.service
                 .update_schedule(&name, |memory| memory.asked = Some(by.clone()))
                 .await
         }
         "pause" => {
-            cluster_service
+            page.service
                 .update_schedule(&name, |memory| memory.paused = Some(by.clone()))
                 .await
         }
         "resume" => {
-            cluster_service
+            page.service
                 .update_schedule(&name, |memory| memory.paused = None)
                 .await
         }
@@ -116,15 +104,13 @@ pub(super) async fn schedule(
     };
     match done {
         Ok(()) => Redirect::to("/schedules").into_response(),
-        Err(why) => error_page(&uri, &guest, why),
+        Err(why) => page.render_error(why),
     }
 }
 
 pub(super) async fn healing(
-    State(cluster_service): State<Arc<ClusterService>>,
-    Extension(guest): CurrentUser,
+    page: PageRequest,
     Path(verb): Path<String>,
-    uri: Uri,
     Form(mut typed): FormFields,
 ) -> Response {
     typed.retain(|_, value| !value.trim().is_empty());
@@ -138,8 +124,8 @@ pub(super) async fn healing(
             match minutes {
                 Ok(minutes) => {
                     let why = typed.remove("why").unwrap_or_default();
-                    let pause = PauseBody::new(node, minutes, why).pause(&guest);
-                    cluster_service.pause_healing(&pause).await
+                    let pause = PauseBody::new(node, minutes, why).pause(&page.user);
+                    page.service.pause_healing(&pause).await
                 }
                 Err(_) => Err(ApiError(
                     StatusCode::UNPROCESSABLE_ENTITY,
@@ -147,15 +133,18 @@ pub(super) async fn healing(
                 )),
             }
         }
-        "resume" => {
-            cluster_service
-                .resume_healing(node.map(PauseScope::Node).as_ref())
-                .await
-        }
+        // Always one pause: without a scope all would end.
+        "resume" => match typed
+            .get("scope")
+            .map(|text| serde_json::from_str::<PauseScope>(text))
+        {
+            Some(Ok(scope)) => page.service.resume_healing(Some(&scope)).await,
+            _ => Err(ApiError::invalid_request("the pause to end is not named")),
+        },
         _ => Err(unknown()),
     };
     match done {
         Ok(()) => Redirect::to("/healing").into_response(),
-        Err(why) => error_page(&uri, &guest, why),
+        Err(why) => page.render_error(why),
     }
 }

@@ -1,12 +1,15 @@
 //! Times, lengths and sizes in words.
 
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_operations::wording::format_duration;
 use minijinja::{Environment, Value};
 
 pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("ago", |time: &str| {
-        time.parse()
-            .map_or_else(|_| time.to_owned(), |then| ago(then, Timestamp::now()))
+        time_element(time, " data-ago", |then| ago(then, Timestamp::now()))
+    });
+    environment.add_filter("local", |time: &str| {
+        time_element(time, "", |time| time.strftime("%F %H:%M UTC").to_string())
     });
     environment.add_filter("time", |time: &str| {
         time.parse::<Timestamp>().map_or_else(
@@ -17,6 +20,19 @@ pub(super) fn filters(environment: &mut Environment<'static>) {
     environment.add_filter("long", format_duration);
     environment.add_filter("bytes", bytes);
     environment.add_filter("plain", shorten_command);
+}
+
+/// `live.js` puts it into the reader's time zone. Text that is no time stays text, and is escaped.
+fn time_element(time: &str, attribute: &str, text: impl Fn(Timestamp) -> String) -> Value {
+    time.parse().map_or_else(
+        |_| Value::from(time),
+        |time: Timestamp| {
+            let (exact, text) = (time.strftime("%FT%TZ"), text(time));
+            Value::from_safe_string(format!(
+                "<time datetime=\"{exact}\"{attribute}>{text}</time>"
+            ))
+        },
+    )
 }
 
 fn ago(then: Timestamp, now: Timestamp) -> String {
@@ -32,17 +48,6 @@ fn ago(then: Timestamp, now: Timestamp) -> String {
         () if hours >= 2 => said(hours, "hour"),
         () if minutes >= 1 => said(minutes, "minute"),
         () => said(passed.as_secs(), "second"),
-    }
-}
-
-/// Of seconds: `0.4 s`, `3 min 20 s`, `2 h 5 min`.
-fn format_duration(seconds: f64) -> String {
-    let whole = seconds.round() as u64;
-    match whole {
-        0..10 => format!("{seconds:.1} s"),
-        10..60 => format!("{whole} s"),
-        60..3600 => format!("{} min {} s", whole / 60, whole % 60),
-        _ => format!("{} h {} min", whole / 3600, whole % 3600 / 60),
     }
 }
 

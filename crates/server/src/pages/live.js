@@ -1,31 +1,55 @@
 // Keeps the page true: asks for it again, and puts in place only what has changed, so that nobody loses his place.
 const PAUSE = 5000;
+const main = document.querySelector('main');
 let asking = false;
 let late = false;
 
 // Somebody who types or chooses isn't disturbed.
 const isBusy = () => document.activeElement?.matches('main input, main select') || document.hidden;
 
-const attributes = (node) => [...node.attributes].filter((one) => one.name !== 'open');
+// What the reader has opened or closed, by id. The rest is as the server says: a task that fails opens.
+const opened = new Map([[location.hash.slice(1), true]]);
+document.addEventListener('click', ({ target }) => {
+  const details = target.closest('summary')?.parentElement;
+  if (details?.id) opened.set(details.id, !details.open);
+});
 
+// Swedish writes times as ISO 8601 does.
+const clock = new Intl.DateTimeFormat('sv', { dateStyle: 'short', timeStyle: 'short' });
+const zone = new Intl.DateTimeFormat(undefined, { timeZoneName: 'short' });
+
+function adapt(page) {
+  for (const details of page.querySelectorAll('details[id]')) details.open = opened.get(details.id) ?? details.open;
+  for (const time of page.querySelectorAll('time')) {
+    const date = new Date(time.dateTime);
+    const local = `${clock.format(date)} ${zone.formatToParts(date).find((part) => part.type === 'timeZoneName').value}`;
+    if ('ago' in time.dataset) time.title = local;
+    else [time.textContent, time.title] = [local, time.dateTime];
+  }
+}
+
+const identity = (node) => `${node.nodeName} ${node.id ?? ''} ${node.getAttribute?.('action') ?? ''}`;
+
+// Elements stay where they can, and with them the focus and what was typed.
 function change(old, now) {
   if (old.isEqualNode(now)) return;
-  const [before, after] = [[...old.children], [...now.children]];
-  const text = [...old.childNodes, ...now.childNodes].some((node) => node.nodeType === 3 && node.data.trim());
-  const alike = before.length === after.length && before.every((child, at) => child.tagName === after[at].tagName);
-  if (text || !before.length || !alike) {
-    if (old.tagName === 'DETAILS' && old.open) now.open = true;
-    if (old.tagName === 'MAIN') old.replaceChildren(...now.childNodes);
-    else old.replaceWith(now);
-    return;
+  if (old.nodeType !== Node.ELEMENT_NODE) { old.data = now.data; return; }
+  for (const name of old.getAttributeNames()) if (!now.hasAttribute(name)) old.removeAttribute(name);
+  for (const { name, value } of now.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  const unused = new Map([...old.childNodes].map((child) => [identity(child), []]));
+  for (const child of old.childNodes) unused.get(identity(child)).push(child);
+  const pairs = [...now.childNodes].map((child) => [unused.get(identity(child))?.shift(), child]);
+  for (const child of [...unused.values()].flat()) child.remove();
+  let next = old.firstChild;
+  for (const [kept, child] of pairs) {
+    if (kept) change(kept, child);
+    if (kept && kept === next) next = next.nextSibling;
+    else old.insertBefore(kept ?? child, next);
   }
-  for (const { name } of attributes(old)) if (!now.hasAttribute(name)) old.removeAttribute(name);
-  for (const { name, value } of attributes(now)) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-  before.forEach((child, at) => change(child, after[at]));
 }
 
 async function refresh() {
-  if (isBusy()) return;
+  if (isBusy() || 'static' in main.dataset) return;
   if (asking) { late = true; return; }
   asking = true;
   const offline = document.getElementById('offline');
@@ -34,7 +58,8 @@ async function refresh() {
     if (answer.redirected) { location.reload(); return; }
     if (!answer.ok) throw new Error(answer.status);
     const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
-    change(document.querySelector('main'), page.querySelector('main'));
+    adapt(page);
+    change(main, page.querySelector('main'));
     offline.hidden = true;
   } catch {
     offline.hidden = false;
@@ -44,7 +69,8 @@ async function refresh() {
   if (late) { late = false; setTimeout(refresh, 300); }
 }
 
-const events = document.querySelector('main').dataset.events;
+adapt(document);
+const events = main.dataset.events;
 if (events) {
   const source = new EventSource(events);
   let waiting;

@@ -1,23 +1,29 @@
 //! The page: plain HTML that is made here, and a little JavaScript that keeps it true. Whatever comes from hosts is escaped.
 
 mod actions;
+mod backups;
+mod certificates;
 mod charts;
+mod cluster;
 mod format;
+mod healing;
+mod node;
+mod operations;
 mod report;
-mod views;
+mod request;
+mod runs;
 
 pub use report::{WrittenReport, report};
 
 use super::http::auth::{self, Authenticator};
 use super::http::listener::ClientPeer;
-use super::http::users::{AuthenticatedUser, UserRole};
-use super::service::{ApiError, ClusterService};
+use super::service::ClusterService;
+use axum::Router;
 use axum::extract::{ConnectInfo, Form, Path, Query, State};
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap};
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderMap, HeaderValue};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Router};
 use minijinja::{Environment, Value, context};
 use serde::Deserialize;
 use std::sync::{Arc, LazyLock};
@@ -36,6 +42,10 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "login.html",
         "trouble.html",
         "cluster.html",
+        "node.html",
+        "backup.html",
+        "compare.html",
+        "host_key.html",
         "runs.html",
         "run.html",
         "operations.html",
@@ -59,36 +69,23 @@ pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
         .route("/logout", post(sign_out))
         .with_state(gate);
     Router::new()
-        .route("/", get(views::cluster))
-        .route("/runs", get(views::runs_page))
-        .route("/runs/{id}", get(views::run))
+        .route("/", get(cluster::show))
+        .route("/nodes/{name}", get(node::show))
+        .route("/runs", get(runs::list))
+        .route("/runs/{id}", get(runs::show))
         .route("/runs/{id}/{verb}", post(actions::run))
-        .route("/operations", get(views::operations))
+        .route("/operations", get(operations::show))
         .route("/operations/{name}", post(actions::start))
-        .route("/backups", get(views::backups))
-        .route("/certificates", get(views::certificates))
-        .route("/schedules", get(views::schedules))
+        .route("/backups", get(backups::list))
+        .route("/backups/{name}", get(backups::show))
+        .route("/backups/{name}/compare", get(backups::compare))
+        .route("/certificates", get(certificates::show))
+        .route("/schedules", get(operations::schedules))
         .route("/schedules/{name}/{verb}", post(actions::schedule))
-        .route("/healing", get(views::healing))
+        .route("/healing", get(healing::show))
         .route("/healing/{verb}", post(actions::healing))
         .route("/static/{file}", get(file))
         .merge(login)
-}
-
-/// A page for somebody. `more` is what the page is about.
-fn show(name: &str, uri: &Uri, guest: &AuthenticatedUser, more: Value) -> Response {
-    let here = uri.path();
-    // What is below a page belongs to it.
-    let here = match here.split('/').nth(1) {
-        Some(first) if !first.is_empty() => format!("/{first}"),
-        _ => "/".to_owned(),
-    };
-    let common = context! {
-        here => here,
-        guest => guest.name.as_str(),
-        is_operator => guest.role >= UserRole::Operator,
-    };
-    draw(name, context! { ..more, ..common })
 }
 
 fn draw(name: &str, values: Value) -> Response {
@@ -108,18 +105,10 @@ fn draw(name: &str, values: Value) -> Response {
     }
 }
 
-fn error_page(uri: &Uri, guest: &AuthenticatedUser, ApiError(status, why): ApiError) -> Response {
-    let page = show(
-        "trouble.html",
-        uri,
-        guest,
-        context! { status => status.as_u16(), why => why },
-    );
-    (status, page).into_response()
-}
-
 #[derive(Deserialize)]
-struct ReturnPath {
+struct LoginQuery {
+    /// Of the sign-in link.
+    code: Option<String>,
     #[serde(default)]
     next: String,
 }
@@ -132,8 +121,16 @@ fn local_page(next: &str) -> &str {
     if is_own { next } else { "/" }
 }
 
-async fn login_page(Query(back): Query<ReturnPath>) -> Response {
-    draw("login.html", context! { next => local_page(&back.next) })
+async fn login_page(
+    State(gate): State<Arc<Authenticator>>,
+    ConnectInfo(peer): ConnectInfo<ClientPeer>,
+    Query(query): Query<LoginQuery>,
+) -> Response {
+    let next = local_page(&query.next);
+    match &query.code {
+        Some(code) => answer_sign_in(gate.sign_in_by_link(code, &peer), next),
+        None => draw("login.html", context! { next => next }),
+    }
 }
 
 #[derive(Deserialize)]
@@ -158,6 +155,10 @@ async fn sign_in(
             "cross-site request refused".to_owned(),
         )),
     };
+    answer_sign_in(signed, next)
+}
+
+fn answer_sign_in(signed: Result<HeaderValue, (StatusCode, String)>, next: &str) -> Response {
     match signed {
         Ok(cookie) => auth::redirect_with_cookie(cookie, next),
         Err((status, why)) => {
@@ -187,8 +188,6 @@ async fn file(Path(name): Path<String>) -> Response {
     )
         .into_response()
 }
-
-type CurrentUser = Extension<AuthenticatedUser>;
 
 #[cfg(test)]
 mod tests {

@@ -1,0 +1,86 @@
+//! The first page: the whole cluster.
+
+use super::request::{PageRequest, SHORT};
+use crate::cluster_cache::ClusterSnapshot;
+use axum::response::Response;
+use jiff::Timestamp;
+use kopsrun_cluster::ObservedMember;
+use kopsrun_operations::checks::cluster_status::NodeLine;
+use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::etcd::GROUP;
+use minijinja::value::Serde;
+use minijinja::{Value, context};
+use std::collections::BTreeSet;
+
+/// More failed nodes than this have a common cause, which a button for each would hide.
+const FEW: usize = 5;
+
+pub(super) async fn show(page: PageRequest) -> Response {
+    let seen = page.service.cluster_cache.latest();
+    // The runs are no reason not to see the cluster.
+    let runs = page.service.list_runs(5).await.unwrap_or_default();
+    let more = seen.map_or_else(
+        || context! {},
+        |seen| overview(&page.service.site, &seen, page.wants_all()),
+    );
+    page.render("cluster.html", context! { runs => Serde(&runs), ..more })
+}
+
+/// Only for a link: operations find the member of a host themselves.
+fn member_host(site: &ClusterSite, seen: &ObservedMember) -> Option<String> {
+    let url = url::Url::parse(seen.member.peer_urls.first()?).ok()?;
+    let address = url.host_str()?.trim_matches(['[', ']']);
+    let has_address = |host: &str| {
+        let is_address = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
+        ["ip", "ansible_host"].iter().any(is_address)
+    };
+    let hosts = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let mut hosts = hosts.iter().map(ToString::to_string);
+    hosts.find(|host| *host == seen.member.name || host == address || has_address(host))
+}
+
+fn overview(site: &ClusterSite, seen: &ClusterSnapshot, all: bool) -> Value {
+    let kubernetes = seen.overview.kubernetes.as_ref();
+    let mut nodes: Vec<&NodeLine> = kubernetes.iter().flat_map(|k| &k.nodes).collect();
+    let is_well = |node: &NodeLine| node.ready == "True" && node.cordoned.is_none();
+    let ready = nodes.iter().filter(|node| node.ready == "True").count();
+    let versions: BTreeSet<&str> = nodes.iter().map(|node| node.version.as_str()).collect();
+    let not_ready = nodes.iter().filter(|node| node.ready != "True");
+    let mut failed: BTreeSet<String> = not_ready.map(|node| node.name.clone()).collect();
+    let mut hidden = 0;
+    if !all && nodes.len() > SHORT {
+        nodes.sort_by_key(|node| (is_well(node), node.roles.is_empty()));
+        hidden = nodes.len() - SHORT;
+        nodes.truncate(SHORT);
+    }
+    let view = seen.overview.etcd.as_ref().map(|etcd| &etcd.view);
+    let voters = view.map(|view| {
+        let voters = view.voters();
+        context! { total => voters.total, healthy => voters.healthy, tolerance => voters.tolerance() }
+    });
+    let members = view.iter().flat_map(|view| {
+        view.members.iter().map(|member| {
+            let leads = view.leader == Some(member.member.id);
+            let host = member_host(site, member);
+            context! { leads => leads, host => host, ..Value::from(Serde(member)) }
+        })
+    });
+    let all_members = view.iter().flat_map(|view| &view.members);
+    let unhealthy = all_members.filter(|member| !member.healthy() && !member.member.learner);
+    failed.extend(unhealthy.filter_map(|member| member_host(site, member)));
+    if failed.len() > FEW {
+        failed.clear();
+    }
+    let backup = seen.overview.backup.as_ref();
+    context! {
+        seen => Serde(seen),
+        nodes => Serde(&nodes),
+        hidden => hidden,
+        failed => Serde(&failed),
+        ready => ready,
+        versions => Serde(&versions),
+        voters => voters,
+        members => members.collect::<Vec<_>>(),
+        backup_old => backup.is_some_and(|backup| backup.is_old(Timestamp::now())),
+    }
+}

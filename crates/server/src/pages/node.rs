@@ -1,0 +1,141 @@
+//! One node: its conditions, capacity and pods as they are now, and the operations that fit.
+
+use super::healing;
+use super::request::PageRequest;
+use crate::service::ApiError;
+use axum::extract::Path;
+use axum::response::Response;
+use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, Pod};
+use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::node::{self, drain::capacity};
+use minijinja::value::Serde;
+use minijinja::{Value, context};
+use std::time::Duration;
+
+/// The page and its operations are needed most when the API server hangs.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct LiveNode {
+    node: Option<Node>,
+    /// Its name in the inventory, if that is another one.
+    host: Option<String>,
+    pods: Vec<Pod>,
+}
+
+/// `name` is that of a node or of a host.
+async fn read_node(
+    site: &ClusterSite,
+    api: &KubeClient,
+    name: &str,
+) -> Result<LiveNode, KubeError> {
+    let is_host = site.inventory.has_host(name);
+    let mut live = LiveNode::default();
+    if is_host {
+        live.node = api.node(name).await?;
+    }
+    if live.node.is_none() {
+        let all = api.nodes().await?;
+        if is_host {
+            live.node = node::find(site, &all, name).cloned();
+        } else {
+            live.node = all.iter().find(|one| node::name(one) == name).cloned();
+            live.host = node::host(site, &all, name);
+        }
+    }
+    if let Some(found) = &live.node {
+        live.pods = api.pods_on(node::name(found), "").await?;
+    }
+    Ok(live)
+}
+
+pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Response {
+    let site = &page.service.site;
+    let seen = page.service.cluster_cache.latest();
+    let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
+        Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
+            Ok(read) => read.map_err(|error| error.to_string()),
+            Err(_) => Err("the API server does not answer".to_owned()),
+        },
+        None => Err("the API server is unreachable".to_owned()),
+    };
+    let unread = read.as_ref().err().cloned();
+    let live = read.unwrap_or_default();
+    let is_host = site.inventory.has_host(&name);
+    if !is_host && live.node.is_none() {
+        return page.render_error(match unread {
+            Some(why) => ApiError::upstream(why),
+            None => ApiError::not_found(format!("node {name} not found")),
+        });
+    }
+    let host = live.host.clone().or_else(|| is_host.then(|| name.clone()));
+    let operations = fitting_operations(live.node.as_ref(), unread.is_none());
+    let name = live.node.as_ref().map_or(name.as_str(), node::name);
+    let values = context! {
+        name => name,
+        host => host,
+        unread => unread,
+        node => live.node.as_ref().map(|node| describe_node(node, &live.pods)),
+        pods => live.pods.iter().map(describe_pod).collect::<Vec<_>>(),
+        healing => healing::describe_nodes(&page, Some(name)).pop(),
+        ..page.operation_forms(operations)
+    };
+    page.render("node.html", values)
+}
+
+/// The most likely one first.
+fn fitting_operations(node: Option<&Node>, is_read: bool) -> &'static [&'static str] {
+    match node {
+        None if is_read => &["add-node", "replace-node"],
+        None => &["replace-node"],
+        Some(node) if !kube::is_ready(node) => &["replace-node", "drain", "remove-node"],
+        Some(node) if kube::cordoned_by(node).is_some() => {
+            &["uncordon", "drain", "replace-node", "remove-node"]
+        }
+        Some(_) => &["drain", "cordon", "replace-node", "remove-node"],
+    }
+}
+
+/// Without annotations, which may hold secrets.
+fn describe_node(node: &Node, pods: &[Pod]) -> Value {
+    let (requested, room) = (capacity::total_requests(pods), capacity::allocatable(node));
+    let status = node.status.as_ref();
+    context! {
+        ready => kube::ready(node),
+        cordoned => Serde(kube::cordoned_by(node)),
+        taints => Serde(kube::taints(node)),
+        labels => Serde(&node.metadata.labels),
+        created => Serde(&node.metadata.creation_timestamp),
+        address => node::addresses(node).next(),
+        system => Serde(status.and_then(|status| status.node_info.as_ref())),
+        conditions => Serde(status.and_then(|status| status.conditions.as_ref())),
+        cpu => vec![requested.cpu / 1000.0, room.cpu / 1000.0],
+        memory => vec![requested.memory, room.memory],
+        pods => vec![requested.pods, room.pods],
+    }
+}
+
+/// Without its spec: environment and arguments may hold secrets.
+fn describe_pod(pod: &Pod) -> Value {
+    let status = pod.status.as_ref();
+    let containers = || {
+        status
+            .iter()
+            .flat_map(|s| s.container_statuses.iter().flatten())
+    };
+    let waiting =
+        containers().find_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_deref());
+    let state = match pod.metadata.deletion_timestamp {
+        Some(_) => Some("Terminating"),
+        None => waiting.or_else(|| status?.phase.as_deref()),
+    };
+    context! {
+        name => pod.metadata.name.as_deref(),
+        namespace => pod.metadata.namespace.as_deref(),
+        state => state.unwrap_or("Unknown"),
+        ready => kube::pod_is_ready(pod),
+        restarts => containers().map(|one| i64::from(one.restart_count)).sum::<i64>(),
+        owner => kube::controller(pod).map(|(kind, name)| format!("{kind} {name}")),
+        created => Serde(&pod.metadata.creation_timestamp),
+    }
+}
