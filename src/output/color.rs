@@ -17,6 +17,11 @@ pub enum LineTone {
     Dim,
 }
 
+impl LineTone {
+    /// A state that works now and needs attention: yellow.
+    pub const ATTENTION: Self = Self::Changed;
+}
+
 /// Paints text, or leaves it as it is.
 #[derive(Debug, Clone, Copy)]
 pub struct AnsiPainter {

@@ -1,139 +1,155 @@
-//! Draws a plan: its steps, and what the quorum can bear after each.
+//! Draws a plan: its notes, its steps, and the failure tolerance after each.
 
-use super::color::{AnsiPainter, LineTone};
-use super::table::TextTable;
-use crate::journal::PlannedStep;
+use super::result_text::escape_control;
+use super::terminal::width;
+use crate::journal::{PlannedStep, QuorumTolerance};
 
-/// The plan as text. A step after which there is only forward is marked with `!`.
-pub fn draw(title: &str, notes: &[String], steps: &[PlannedStep], paint: AnsiPainter) -> String {
-    let mut text = format!("{}\n", paint.text(LineTone::Strong, title));
-    for note in notes {
-        text.push_str(&format!("  - {note}\n"));
-    }
-    text.push('\n');
-    text.push_str(&match steps.iter().any(|step| step.tolerance.is_some()) {
-        true => with_tolerance(steps),
-        false => table_without_quorum(steps),
-    });
-    if steps
-        .iter()
-        .any(|step| step.point_of_no_return && !step.done)
-    {
-        text.push_str("  !  point of no return: this step cannot be undone\n");
-    }
-    text.push('\n');
-    text
+/// The longest title (STYLE.md). With it the table is 80 columns wide.
+pub(super) const TITLE_COLUMNS: usize = 45;
+const COLUMNS: usize = 80;
+/// The room of a step's number and mark.
+const MARGIN: &str = "       ";
+const TOLERANCE_HEAD: &str = "VOTERS  HEALTHY  TOLERANCE";
+
+/// Wrapped for a terminal of `columns`. Elsewhere a note stays one line, which can be searched for.
+pub(super) fn draw_notes(notes: &[String], columns: Option<usize>) -> String {
+    let room = columns.map_or(usize::MAX, |columns| columns.saturating_sub(4));
+    let notes = notes.iter().map(|note| wrap_words(note, room));
+    notes
+        .map(|lines| format!("  - {}\n", lines.join("\n    ")))
+        .collect()
 }
 
-fn mark(step: &PlannedStep) -> String {
+/// The titles as a table, with `details` each above its sentence. A point of no return is marked with `!`.
+pub(super) fn draw_steps(steps: &[PlannedStep], details: bool, columns: Option<usize>) -> String {
+    if steps.is_empty() {
+        return String::new();
+    }
+    let mut room = columns.unwrap_or(COLUMNS).saturating_sub(MARGIN.len());
+    let sentence_room = columns.map_or(usize::MAX, |_| room.saturating_sub(2));
+    let mut head = "";
+    if steps.iter().any(|step| step.tolerance.is_some()) {
+        head = TOLERANCE_HEAD;
+        room = room.saturating_sub(head.len() + 2);
+    }
+    let longest = steps.iter().map(|step| width(&step.title)).max();
+    let room = room.min(longest.unwrap_or(0));
+    let row = |margin: &str, title: &str, figures: &str| {
+        let gap = " ".repeat(room.saturating_sub(width(title)) + 2);
+        format!("{margin}{title}{gap}{figures}")
+            .trim_end()
+            .to_owned()
+    };
+    let mut lines = vec![row("  #    ", "STEP", head)];
+    for (number, step) in (1..).zip(steps) {
+        let mut margin = format!("{number:>3} {:<2} ", mark(step));
+        let mut figures = step.tolerance.map(tolerance_cells).unwrap_or_default();
+        for part in wrap_words(&step.title, room) {
+            lines.push(row(&margin, &part, &figures));
+            (margin, figures) = (MARGIN.to_owned(), String::new());
+        }
+        if details {
+            let parts = wrap_words(&step.sentence, sentence_room).into_iter();
+            lines.extend(parts.map(|part| format!("{MARGIN}  {part}")));
+        }
+    }
+    if steps.iter().any(|step| mark(step) == "!") {
+        lines.push("    !  point of no return: this step cannot be undone".to_owned());
+    }
+    format!("\n{}\n\n", lines.join("\n"))
+}
+
+fn mark(step: &PlannedStep) -> &'static str {
     match (step.done, step.point_of_no_return) {
         (true, _) => "ok",
         (false, true) => "!",
         (false, false) => "",
     }
-    .to_owned()
 }
 
-/// Without a quorum there is nothing to lose.
-fn table_without_quorum(steps: &[PlannedStep]) -> String {
-    let mut table = TextTable::new(["  #", "", "STEP"]);
-    for (index, step) in steps.iter().enumerate() {
-        table.row([
-            format!("{:>3}", index + 1),
-            mark(step),
-            step.sentence.clone(),
-        ]);
-    }
-    table.text()
+fn tolerance_cells(after: QuorumTolerance) -> String {
+    let voters = match after.learners {
+        0 => after.voters.to_string(),
+        learners => format!("{}+{learners}", after.voters),
+    };
+    let tolerance = match after.tolerance {
+        ..0 => "NO QUORUM".to_owned(),
+        tolerance => tolerance.to_string(),
+    };
+    format!("{voters:<8}{:<9}{tolerance}", after.healthy)
 }
 
-fn with_tolerance(steps: &[PlannedStep]) -> String {
-    let mut table = TextTable::new([
-        "  #",
-        "",
-        "STEP",
-        "VOTERS",
-        "HEALTHY",
-        "QUORUM",
-        "TOLERANCE",
-    ]);
-    for (index, step) in steps.iter().enumerate() {
-        let (voters, healthy, quorum, spare) = match &step.tolerance {
-            Some(t) => (
-                if t.learners > 0 {
-                    format!("{}+{}", t.voters, t.learners)
-                } else {
-                    t.voters.to_string()
-                },
-                t.healthy.to_string(),
-                t.quorum.to_string(),
-                if t.tolerance < 0 {
-                    "NO QUORUM".to_owned()
-                } else {
-                    t.tolerance.to_string()
-                },
-            ),
-            None => Default::default(),
-        };
-        table.row([
-            format!("{:>3}", index + 1),
-            mark(step),
-            step.sentence.clone(),
-            voters,
-            healthy,
-            quorum,
-            spare,
-        ]);
+/// Lines of at most `columns`, broken between words only: what can be copied stays whole.
+fn wrap_words(text: &str, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in escape_control(text).split([' ', '\n']) {
+        match lines.last_mut() {
+            Some(line) if width(line) + 1 + width(word) <= columns => line.extend([" ", word]),
+            _ => lines.push(word.to_owned()),
+        }
     }
-    table.text()
+    lines
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::QuorumTolerance;
 
-    #[test]
-    fn shows_the_tolerance_after_each_step() {
-        let step = |id: &str, tolerance, point_of_no_return| PlannedStep {
-            id: id.into(),
-            title: id.into(),
-            sentence: format!("{id} node3"),
+    fn steps() -> [PlannedStep; 3] {
+        let step = |title: &str, tolerance, point_of_no_return| PlannedStep {
+            id: "id".into(),
+            title: title.into(),
+            sentence: "the details".into(),
             done: false,
             point_of_no_return,
             tolerance,
         };
-        let bears = |voters, learners, healthy, quorum, tolerance| {
-            Some(QuorumTolerance {
-                voters,
-                healthy,
-                learners,
-                quorum,
-                tolerance,
-            })
+        let after = |learners| QuorumTolerance {
+            voters: 2,
+            healthy: 2,
+            learners,
+            quorum: 2,
+            tolerance: 0,
         };
-        let steps = [
-            step("remove", bears(2, 0, 2, 2, 0), true),
-            step("shape", None, false),
-            step("learn", bears(2, 1, 2, 2, 0), false),
-            step("promote", bears(3, 0, 3, 2, 1), false),
-        ];
-        let text = draw(
-            "Replace node3",
-            &["node3 does not answer".into()],
-            &steps,
-            AnsiPainter { on: false },
-        );
-        insta::assert_snapshot!(text, @r"
-        Replace node3
-          - node3 does not answer
+        [
+            step("Remove the etcd member of node3", Some(after(0)), true),
+            step("Start etcd", None, false),
+            step(
+                "Add control-plane-3.eu-west.example.com as a learner",
+                Some(after(1)),
+                false,
+            ),
+        ]
+    }
 
-          #     STEP           VOTERS  HEALTHY  QUORUM  TOLERANCE
-          1  !  remove node3   2       2        2       0
-          2     shape node3
-          3     learn node3    2+1     2        2       0
-          4     promote node3  3       3        2       1
-          !  point of no return: this step cannot be undone
+    #[test]
+    fn titles_and_the_tolerance_after_each_step_fit_80_columns() {
+        insta::assert_snapshot!(draw_steps(&steps(), false, None), @r"
+          #    STEP                                           VOTERS  HEALTHY  TOLERANCE
+          1 !  Remove the etcd member of node3                2       2        0
+          2    Start etcd
+          3    Add control-plane-3.eu-west.example.com as a   2+1     2        0
+               learner
+            !  point of no return: this step cannot be undone
         ");
+    }
+
+    #[test]
+    fn details_are_shown_on_request() {
+        let text = draw_steps(&steps(), true, None);
+        assert!(
+            text.contains("Start etcd\n         the details\n"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn notes_are_wrapped_on_a_terminal() {
+        let notes = ["node3 does not answer".to_owned()];
+        assert_eq!(
+            draw_notes(&notes, Some(18)),
+            "  - node3 does not\n    answer\n"
+        );
+        assert_eq!(draw_notes(&notes, None), "  - node3 does not answer\n");
     }
 }

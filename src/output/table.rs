@@ -1,6 +1,9 @@
 //! Tables for what people compare: columns as wide as their widest cell, two spaces between them. On a terminal that is too
 //! narrow for that, the widest cells are broken into several lines, between words only: what can be copied stays whole.
+//! If that isn't enough, the last columns move below their rows.
 
+use super::color::{AnsiPainter, LineTone};
+use super::report::{ReportText, TextSpan};
 use super::terminal::width;
 use std::sync::OnceLock;
 
@@ -12,85 +15,134 @@ pub fn fit_to(columns: usize) {
     ROOM.get_or_init(|| columns);
 }
 
+pub(super) fn room() -> usize {
+    ROOM.get().copied().unwrap_or(usize::MAX)
+}
+
 const GAP: usize = 2;
+/// A narrower column would have one word in each line.
+const NARROWEST: usize = 16;
 
 /// Rows under a line of headings. Cells are single lines; a short row is filled with empty cells.
 #[derive(Debug, Default)]
 pub struct TextTable {
-    head: Vec<String>,
-    rows: Vec<Vec<String>>,
+    head: Vec<TextSpan>,
+    rows: Vec<Vec<TextSpan>>,
 }
 
 impl TextTable {
     pub fn new<const N: usize>(head: [&str; N]) -> Self {
         Self {
-            head: head.iter().map(|&cell| cell.to_owned()).collect(),
+            head: head.map(|cell| (LineTone::Strong, cell.to_owned())).into(),
             rows: Vec::new(),
         }
     }
 
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.rows.push(cells.into());
+        self.rows
+            .push(cells.map(|cell| (LineTone::Plain, cell)).into());
     }
 
-    /// The table as text, each line ended by a line break and free of trailing spaces.
+    /// Gives a tone to the cell under `heading` in the last row.
+    pub fn set_tone(&mut self, heading: &str, tone: LineTone) {
+        let column = self.head.iter().position(|(_, text)| text == heading);
+        let cell = column.and_then(|at| self.rows.last_mut()?.get_mut(at));
+        if let Some(cell) = cell {
+            cell.0 = tone;
+        }
+    }
+
+    /// Leaves out a column of the rows so far.
+    pub fn remove_column(&mut self, heading: &str) {
+        if let Some(at) = self.head.iter().position(|(_, text)| text == heading) {
+            let rows = std::iter::once(&mut self.head).chain(&mut self.rows);
+            for row in rows.filter(|row| at < row.len()) {
+                row.remove(at);
+            }
+        }
+    }
+
+    /// The table as text without colours, each line ended by a line break and free of trailing spaces.
     pub fn text(&self) -> String {
-        self.render_within(ROOM.get().copied().unwrap_or(usize::MAX))
+        self.render_within(room())
     }
 
     fn render_within(&self, room: usize) -> String {
-        let rows = || std::iter::once(&self.head).chain(&self.rows);
+        let mut report = ReportText::with_width(room);
+        report.table(self);
+        report.paint(AnsiPainter { on: false })
+    }
+
+    pub(super) fn lay_out(&self, room: usize) -> Vec<Vec<TextSpan>> {
+        let widths = self.column_widths(room);
+        let mut report = ReportText::with_width(room);
+        report.lines.extend(lay_out_row(&self.head, &widths));
+        for row in &self.rows {
+            report.lines.extend(lay_out_row(row, &widths));
+            let below = self.head.iter().zip(row).skip(widths.len());
+            for ((_, heading), (tone, cell)) in below.filter(|(_, (_, cell))| !cell.is_empty()) {
+                let lead = format!("  {}: ", heading.to_lowercase());
+                report.paragraph(vec![(LineTone::Dim, lead)], *tone, cell);
+            }
+        }
+        report.lines
+    }
+
+    /// Of as many columns as fit into `room`. None becomes narrower than its longest word.
+    fn column_widths(&self, room: usize) -> Vec<usize> {
         let mut widths = vec![0; self.head.len()];
-        let mut longest_words = widths.clone();
-        for row in rows() {
-            for (at, cell) in row.iter().enumerate() {
+        let mut least = widths.clone();
+        for row in std::iter::once(&self.head).chain(&self.rows) {
+            for (at, (_, cell)) in row.iter().enumerate() {
                 let word = cell.split(' ').map(width).max().unwrap_or(0);
                 widths[at] = widths[at].max(width(cell));
-                longest_words[at] = longest_words[at].max(word);
+                least[at] = least[at].max(word).max(width(cell).min(NARROWEST));
             }
         }
-        shrink(&mut widths, &longest_words, room);
-        let mut text = String::new();
-        for row in rows() {
-            let cells: Vec<Vec<String>> = row
-                .iter()
-                .zip(&widths)
-                .map(|(cell, width)| wrap_cell(cell, *width))
-                .collect();
-            for at in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
-                let mut line = String::new();
-                for (cell, columns) in cells.iter().zip(&widths) {
-                    let part = cell.get(at).map_or("", String::as_str);
-                    line.push_str(part);
-                    line.push_str(&" ".repeat(columns + GAP - width(part)));
-                }
-                text.push_str(line.trim_end());
-                text.push('\n');
+        let total = |widths: &[usize]| widths.iter().map(|w| w + GAP).sum::<usize>();
+        let room = room.saturating_add(GAP);
+        while least.len() > 1 && total(&least) > room {
+            least.pop();
+        }
+        widths.truncate(least.len());
+        while total(&widths) > room {
+            let can_give = (0..widths.len()).filter(|at| widths[*at] > least[*at]);
+            match can_give.max_by_key(|at| widths[*at]) {
+                Some(widest) => widths[widest] -= 1,
+                None => break,
             }
         }
-        text
+        widths
     }
 }
 
-/// Takes columns from the widest until all fit into `room`; none becomes narrower than its longest word.
-fn shrink(widths: &mut [usize], longest_words: &[usize], room: usize) {
-    let gaps = GAP * widths.len().saturating_sub(1);
-    while widths.iter().sum::<usize>() + gaps > room {
-        let can_give = (0..widths.len()).filter(|at| widths[*at] > longest_words[*at]);
-        match can_give.max_by_key(|at| widths[*at]) {
-            Some(widest) => widths[widest] -= 1,
-            None => return,
+fn lay_out_row(row: &[TextSpan], widths: &[usize]) -> Vec<Vec<TextSpan>> {
+    let mut lines: Vec<Vec<TextSpan>> = Vec::new();
+    let mut start = 0;
+    for ((tone, cell), columns) in row.iter().zip(widths) {
+        for (at, part) in wrap_words(cell, *columns).into_iter().enumerate() {
+            if at == lines.len() {
+                lines.push(Vec::new());
+            }
+            if !part.trim().is_empty() {
+                let used: usize = lines[at].iter().map(|(_, text)| width(text)).sum();
+                let padding = " ".repeat(start - used);
+                let part = part.trim_end().to_owned();
+                lines[at].extend([(LineTone::Plain, padding), (*tone, part)]);
+            }
         }
+        start += columns + GAP;
     }
+    lines
 }
 
-/// The cell in lines of at most `columns`, broken between words. What fits stays as it is.
-fn wrap_cell(cell: &str, columns: usize) -> Vec<String> {
-    if width(cell) <= columns {
-        return vec![cell.to_owned()];
+/// The text in lines of at most `columns`, broken between words. What fits stays as it is.
+pub(super) fn wrap_words(text: &str, columns: usize) -> Vec<String> {
+    if width(text) <= columns {
+        return vec![text.to_owned()];
     }
     let mut lines = vec![String::new()];
-    for word in cell.split(' ') {
+    for word in text.split(' ') {
         let line = lines.last_mut().expect("there is one from the start");
         if line.is_empty() {
             line.push_str(word);
@@ -136,8 +188,15 @@ mod tests {
         node2             /etc/kubernetes/pki/etcd/ca.crt
                           ends
         ");
-        let narrowest = table.render_within(10);
-        assert_eq!(narrowest, table.render_within(49), "words stay whole");
+        insta::assert_snapshot!(table.render_within(48), @"
+        WHERE
+        8e9e05c52164694d
+          how it stands: the clock is 14 s behind that
+                         of node1
+        node2
+          how it stands: /etc/kubernetes/pki/etcd/ca.crt
+                         ends
+        ");
         assert_eq!(table.render_within(58), table.render_within(usize::MAX));
     }
 }

@@ -66,3 +66,18 @@ pub(super) fn width(text: &str) -> usize {
     };
     text.chars().map(one).sum()
 }
+
+/// One line of at most `columns`, without anything that a terminal obeys.
+pub(super) fn truncate_line(text: &str, columns: usize) -> String {
+    let mut line = escape_control(&text.replace(char::is_control, " ")).into_owned();
+    if width(&line) <= columns {
+        return line;
+    }
+    let mut used = 0;
+    line.retain(|c| {
+        used += width(c.encode_utf8(&mut [0; 4]));
+        used < columns
+    });
+    line.extend((columns > 0).then_some('…'));
+    line
+}

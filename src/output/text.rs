@@ -1,21 +1,19 @@
-//! Draws the events of a run for people: plays as ansible-playbook prints them, operations as numbered steps.
+//! Draws plays as ansible-playbook prints them, and single tasks as ansible does. Operations are drawn by `operation`.
 
+use super::adhoc;
 use super::callback::{CallbackSet, CallbackSettings};
 use super::color::{AnsiPainter, LineTone};
 use super::failure_hints::FailureHints;
 use super::result_text::escape_control;
 use super::terminal::TerminalOutput;
-use super::{adhoc, plan};
-use crate::journal::{
-    EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, RunEnd, RunEvent, StepOutcome,
-};
+use crate::journal::{EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, RunEnd, RunEvent};
 use std::io::{self, Write};
 
 /// How runs are drawn.
 #[derive(Debug, Clone)]
 pub struct TextStyle {
     pub color: bool,
-    /// Progress is drawn over itself.
+    /// Standard output is a terminal.
     pub terminal: bool,
     /// Only what fails is told, and how the run ends.
     pub quiet: bool,
@@ -37,10 +35,6 @@ pub struct TextRenderer<W> {
     ad_hoc: bool,
     /// The run is of plays only.
     plays: bool,
-    steps: usize,
-    step: usize,
-    /// A progress line stands and must be cleared before the next line.
-    progress: bool,
     advice: FailureHints,
 }
 
@@ -60,9 +54,6 @@ impl<W: Write> TextRenderer<W> {
             style,
             ad_hoc: false,
             plays: false,
-            steps: 0,
-            step: 0,
-            progress: false,
             advice: FailureHints::default(),
         }
     }
@@ -81,24 +72,22 @@ impl<W: Write> TextRenderer<W> {
     }
 
     fn lines(&mut self, record: &EventRecord) -> io::Result<()> {
-        if self.style.quiet && self.is_routine(&record.event) {
+        let is_info = matches!(
+            record.event,
+            RunEvent::Note {
+                level: MessageLevel::Info,
+                ..
+            }
+        );
+        if self.style.quiet && is_info {
             return Ok(());
         }
-        if let RunEvent::Progress {
-            text, done, total, ..
-        } = &record.event
-        {
-            return self.progress(text, *done, *total);
-        }
-        self.clear_progress()?;
         match &record.event {
             RunEvent::RunStarted { id, command, .. } => {
-                self.ad_hoc = command == "exec";
+                self.ad_hoc = command == "exec"
+                    && self.style.callbacks.kind != super::callback::StdoutCallbackKind::Oneline;
                 self.plays = command == "play";
                 self.run_started(id, command)?;
-            }
-            RunEvent::RunResumed { user, host, .. } => {
-                self.line(LineTone::Dim, &format!("resumed by {user} on {host}"))?;
             }
             RunEvent::HostResult { hints, .. } if self.ad_hoc => {
                 let text = adhoc::draw(&record.event, self.callbacks.module(), self.paint);
@@ -129,71 +118,16 @@ impl<W: Write> TextRenderer<W> {
                     self.callbacks.draw(record, &mut self.screen)?;
                 }
             }
-            RunEvent::Plan {
-                title,
-                notes,
-                steps,
-            } => {
-                self.steps = steps.len();
-                self.step = 0;
-                let text = plan::draw(title, notes, steps, self.paint);
-                self.screen
-                    .out
-                    .write_all(escape_control(&text).as_bytes())?;
-            }
-            RunEvent::StepStarted { title, .. } => {
-                self.step += 1;
-                let number = format!("[{}/{}]", self.step, self.steps.max(self.step));
-                self.line(LineTone::Strong, &format!("{number} {title}"))?;
-            }
-            RunEvent::StepSucceeded {
-                outcome,
-                message,
-                duration,
-                ..
-            } => {
-                self.step_succeeded(*outcome, message.as_deref(), *duration)?;
-            }
-            RunEvent::StepFailed { message, hints, .. } => {
-                self.line(LineTone::Bad, &format!("      failed: {message}"))?;
-                self.hints(hints)?;
-            }
-            RunEvent::UndoStarted { title, .. } => {
-                self.line(LineTone::Warning, &format!("undoing: {title}"))?;
-            }
-            RunEvent::UndoFinished { message, .. } => {
-                self.line(
-                    LineTone::Plain,
-                    &format!("      undone{}", tail(message.as_deref())),
-                )?;
-            }
-            RunEvent::UndoFailed { message, hints, .. } => {
-                self.line(
-                    LineTone::Bad,
-                    &format!("      could not be undone: {message}"),
-                )?;
-                self.hints(hints)?;
-            }
             RunEvent::Note { level, text, host } => self.note(*level, text, host.as_deref())?,
-            RunEvent::Progress { .. } => {}
+            // Every other end shows in the recap.
             RunEvent::RunFinished {
-                end, message, next, ..
-            } => self.show_run_end(*end, message.as_deref(), next)?,
+                end: RunEnd::Interrupted,
+                ..
+            } => self.line(LineTone::Warning, "interrupted")?,
+            // Only operations have plans and steps.
+            _ => {}
         }
         self.screen.out.flush()
-    }
-
-    /// What nobody misses while all goes well. Who is to confirm a plan at a terminal sees it.
-    fn is_routine(&self, event: &RunEvent) -> bool {
-        match event {
-            RunEvent::Progress { .. }
-            | RunEvent::RunResumed { .. }
-            | RunEvent::StepStarted { .. }
-            | RunEvent::StepSucceeded { .. } => true,
-            RunEvent::Plan { .. } => !self.style.terminal,
-            RunEvent::Note { level, .. } => *level == MessageLevel::Info,
-            _ => false,
-        }
     }
 
     fn line(&mut self, tone: LineTone, text: &str) -> io::Result<()> {
@@ -207,31 +141,6 @@ impl<W: Write> TextRenderer<W> {
     fn run_started(&mut self, id: &str, command: &str) -> io::Result<()> {
         if command != "play" && (self.style.verbosity > 0 || command != "exec") {
             self.line(LineTone::Dim, &format!("run {id}"))?;
-        }
-        Ok(())
-    }
-
-    fn step_succeeded(
-        &mut self,
-        outcome: StepOutcome,
-        message: Option<&str>,
-        duration: f64,
-    ) -> io::Result<()> {
-        match outcome {
-            StepOutcome::Done => self.line(
-                LineTone::Good,
-                &format!("      done in {duration:.1} s{}", tail(message)),
-            ),
-            StepOutcome::AlreadyTrue => self.line(
-                LineTone::Skipped,
-                &format!("      already done{}", tail(message)),
-            ),
-        }
-    }
-
-    fn hints(&mut self, hints: &[String]) -> io::Result<()> {
-        for hint in hints {
-            self.line(LineTone::Plain, &format!("  hint: {hint}"))?;
         }
         Ok(())
     }
@@ -252,70 +161,8 @@ impl<W: Write> TextRenderer<W> {
         if level == MessageLevel::Error && self.plays {
             return self.screen.error(tone, &format!("[ERROR]: {host}{text}"));
         }
-        let indent = if self.step > 0 && prefix.is_empty() {
-            "      "
-        } else {
-            ""
-        };
-        self.line(tone, &format!("{indent}{prefix}{host}{text}"))
+        self.line(tone, &format!("{prefix}{host}{text}"))
     }
-
-    fn progress(&mut self, text: &str, done: Option<u64>, total: Option<u64>) -> io::Result<()> {
-        if !self.style.terminal {
-            return Ok(());
-        }
-        let share = match (done, total) {
-            (Some(done), Some(total)) if total > 0 => format!(" {done}/{total}"),
-            _ => String::new(),
-        };
-        let text = escape_control(text).replace('\n', " ");
-        write!(self.screen.out, "\r\x1b[2K      {text}{share}")?;
-        self.progress = true;
-        self.screen.out.flush()
-    }
-
-    fn clear_progress(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.progress) {
-            write!(self.screen.out, "\r\x1b[2K")?;
-        }
-        Ok(())
-    }
-
-    fn show_run_end(
-        &mut self,
-        end: RunEnd,
-        message: Option<&str>,
-        next: &[String],
-    ) -> io::Result<()> {
-        let (word, tone) = match end {
-            RunEnd::Done => ("done", LineTone::Good),
-            RunEnd::Refused => ("refused, nothing was changed", LineTone::Bad),
-            RunEnd::Unwound => ("failed and rolled back", LineTone::Bad),
-            RunEnd::Stuck => ("STUCK half-way, your decision is needed", LineTone::Bad),
-            RunEnd::Failed => ("failed", LineTone::Bad),
-            RunEnd::Interrupted => ("interrupted", LineTone::Warning),
-        };
-        // A play that went through has said so in its recap.
-        if self.steps > 0 || end == RunEnd::Interrupted || message.is_some() || !next.is_empty() {
-            match message {
-                Some(message) => self.line(tone, &format!("{word}: {message}"))?,
-                None => self.line(tone, word)?,
-            }
-        }
-        if !next.is_empty() {
-            self.line(LineTone::Plain, "Next steps:")?;
-            for step in next {
-                self.line(LineTone::Plain, &format!("  - {step}"))?;
-            }
-        }
-        Ok(())
-    }
-}
-
-fn tail(message: Option<&str>) -> String {
-    message
-        .map(|message| format!(": {message}"))
-        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -416,31 +263,5 @@ mod tests {
         PLAY RECAP *********************************************************************
         node1                      : ok=1    changed=0    unreachable=0    failed=1    skipped=0    rescued=0    ignored=0
         "#);
-    }
-
-    #[test]
-    fn a_stuck_run_says_how_to_go_on() {
-        let text = drawn(vec![RunEvent::RunFinished {
-            end: RunEnd::Stuck,
-            exit_code: 3,
-            message: Some("the new member does not catch up".into()),
-            next: vec!["kopsrun resume 7".into()],
-        }]);
-        insta::assert_snapshot!(text, @r"
-        STUCK half-way, your decision is needed: the new member does not catch up
-        Next steps:
-          - kopsrun resume 7
-        ");
-    }
-
-    #[test]
-    fn progress_is_left_out_where_no_terminal_is() {
-        let progress = RunEvent::Progress {
-            step: None,
-            text: "waiting".into(),
-            done: None,
-            total: None,
-        };
-        assert_eq!(drawn(vec![progress]), "");
     }
 }

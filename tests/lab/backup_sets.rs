@@ -229,7 +229,7 @@ fn a_set_is_complete(lab: &TestLab, set: &str) {
         "rm /etc/kubernetes/ssl/sa.key; echo '# mine' >>/etc/etcd.env",
     );
     lab.succeed(&["restore", "certs", "node3", "--yes"])
-        .says(0, &["1 files changed", set]);
+        .says(0, &["1 file changed", set]);
     assert_eq!(lab.sh("node3", "tail -n 1 /etc/etcd.env"), "# mine");
 }
 
@@ -615,7 +615,7 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     );
     lab.sh("node3", "rm /etc/kubernetes/ssl/sa.key");
     lab.succeed(&["restore", "certs", "node3", "--set", &set, "--yes"])
-        .says(0, &["1 files changed", &set]);
+        .says(0, &["1 file changed", &set]);
     lab.kopsrun(&["backup", "verify", &set]).says(
         2,
         &[

@@ -66,7 +66,7 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
         assert_eq!(mode(&entry.expect("an entry").path()), 0o600);
     }
     lab.succeed(&["backup", "list"])
-        .says(0, &["NODES", "2", "UTC"]);
+        .says(0, &["NODES", "2", "AGE"]);
     // As a new machine is: nothing there.
     lab.sh(&host, "rm -rf /etc/ssl/etcd /etc/kubernetes");
     restore(&lab, &host, &["--check"]).says(0, &["would write", "6 files would change"]);
@@ -87,7 +87,7 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
         "cd /etc/ssl/etcd/ssl; chmod 644 ca.pem; chown root member-key.pem; echo junk >>/etc/kubernetes/ssl/sa.key; touch own",
     );
     restore(&lab, &host, &["--yes", "--only", "/etc/ssl/etcd/ssl"]).says(0, &["2 files changed"]);
-    restore(&lab, &host, &["--yes"]).says(0, &["1 files changed"]);
+    restore(&lab, &host, &["--yes"]).says(0, &["1 file changed"]);
     lab.sh(&host, "rm /etc/ssl/etcd/ssl/own");
     assert_eq!(lab.sh(&host, LOOK), before);
 }
@@ -134,7 +134,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
         before,
         "nothing was changed by any of these"
     );
-    restore(&lab, &host, &["--yes", "--force-ca"]).says(0, &["1 files changed"]);
+    restore(&lab, &host, &["--yes", "--force-ca"]).says(0, &["1 file changed"]);
 
     lab.run(&["kill", &host]);
     restore(&lab, &host, &["--yes", "--force-ca", "-T", "2"]).says(4, &[&host, "try again"]);

@@ -19,7 +19,10 @@ chmod 600 /etc/kubernetes/admin.conf"#;
 #[test]
 fn certificates_are_found_wherever_they_are() {
     let lab = TestLab::with_etcd("certslist", "35");
-    let well = lab.succeed(&["certs", "list"]);
+    let summary = lab.succeed(&["certs", "list"]);
+    summary.says(0, &["node3", " certificates: ", "certs list --all"]);
+    assert!(summary.stdout.lines().count() < 10, "{summary}");
+    let well = lab.succeed(&["certs", "list", "--all"]);
     well.says(
         0,
         &[
@@ -36,12 +39,14 @@ fn certificates_are_found_wherever_they_are() {
     );
 
     lab.run(&["sh", "node1", "bash", "-c", MAKE]);
-    let list = lab.kopsrun(&["certs", "list", "-l", "node1"]);
+    lab.kopsrun(&["certs", "list"])
+        .says(2, &["near.crt", "1 CRITICAL", "2 PROBLEM", "1 expiring"]);
+    let list = lab.kopsrun(&["certs", "list", "-l", "node1", "--all"]);
     list.says(
         2,
         &[
             "CRITICAL",
-            "expires soon",
+            "expiring",
             "MISMATCH",
             "other.crt: its key file doesn't match the certificate",
             "open.crt: its key is world-readable (mode 0644)",

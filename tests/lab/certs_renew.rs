@@ -155,7 +155,7 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     // The old one is kept, and is of no account.
     let kept = lab.sh("node2", &format!("ls {member}.before-*"));
     assert_eq!(certificate(&lab, "node2", &kept), before);
-    let list = lab.succeed(&["certs", "list"]);
+    let list = lab.succeed(&["certs", "list", "--all"]);
     assert!(!list.stdout.contains("before-"), "{list}");
     let changed = lab.kopsrun(&["certs", "diff", "-l", "node2"]);
     changed.says(2, &["member-node2.pem: expires: 21", "9 of "]);

@@ -43,7 +43,7 @@ fn every_node_works_after_a_restore() {
         cluster.kubectl(&["create", "configmap", "after-the-backup"]);
         lose_two_disks(lab);
         lab.kopsrun(&restore)
-            .says(0, &["members serve the same", "restarted"]);
+            .says(0, &["members with the same", "restarted"]);
         ClusterCheck::new(&cluster, &PLANES, &NODES[..5])
             .assert_healthy(&format!("the {time} restore"));
     }

@@ -1,6 +1,6 @@
 //! `kopsrun doctor` on real machines on which something was broken, each in its own way. Needs root and the lab; required, never skipped.
 
-use crate::machines::{FinishedCommand, TestLab};
+use crate::machines::{FinishedCommand, TestLab, finish};
 use serde_json::Value;
 use std::fs;
 
@@ -28,6 +28,7 @@ fn findings(lab: &TestLab) -> (FinishedCommand, Vec<Value>) {
 #[test]
 fn every_fault_is_found_and_named() {
     let mut lab = TestLab::with_etcd("doctor", "35");
+    one_cause_is_reported_once(&lab);
     lab.more(&HOSTS[3..]);
     lab.write_inventory();
     let (ran, before) = findings(&lab);
@@ -94,15 +95,53 @@ fn every_fault_is_found_and_named() {
         let advice = one["advice"].as_array();
         assert!(advice.is_some_and(|advice| !advice.is_empty()), "{one}");
     }
-    lab.kopsrun(&["doctor"]).says(
-        2,
-        &[
-            "WHERE",
-            "What to do",
-            "--accept-new-host-key node6",
-            " bad, ",
-        ],
-    );
+    let mut narrow = lab.command(&["doctor"]);
+    let text = finish(narrow.env("COLUMNS", "100"));
+    text.says(2, &["BAD", "node6", "hint", " bad, "]);
+    assert!(text.stderr.contains("waiting for SSH on "), "{text}");
+    // A single word, such as a path of this test, may be longer.
+    let is_wide = |line: &&str| line.chars().count() > 100 && line.trim().contains(' ');
+    assert_eq!(text.stdout.lines().find(is_wide), None, "{text}");
+}
+
+fn one_cause_is_reported_once(lab: &TestLab) {
+    let members = lab.succeed(&["etcd", "status", "--color", "always"]);
+    members.says(0, &["\x1b[0;32mhealthy\x1b[0m"]);
+    let members = lab.succeed(&["etcd", "status"]).stdout;
+    assert!(members.lines().all(|line| line.len() <= 80), "{members}");
+    for (variables, cause, hint) in [
+        (
+            "ansible_user: opspw\nansible_become: true",
+            "needs a password",
+            "with -K",
+        ),
+        (
+            "ansible_user: stranger",
+            "could not log in",
+            "is the right user",
+        ),
+        (
+            "ansible_port: 2222",
+            "refused the connection",
+            "sshd is running",
+        ),
+    ] {
+        let file = lab.write("group_vars/all.yml", variables);
+        for words in [
+            &["doctor"][..],
+            &["status"],
+            &["etcd", "status"],
+            &["certs", "list"],
+            &["certs", "renew", "--plan"],
+            &["etcd", "defrag", "--yes"],
+        ] {
+            let ran = lab.kopsrun(words);
+            let counts = [cause, hint].map(|words| ran.text().matches(words).count());
+            assert_eq!(counts, [1, 1], "{words:?}: {ran}");
+            assert!(ran.text().contains("node1, node2, node3"), "{ran}");
+        }
+        fs::remove_file(file).expect("removed");
+    }
 }
 
 fn plant(lab: &TestLab) {

@@ -33,10 +33,10 @@ fn leader(lab: &TestLab) -> String {
     let status = lab.kopsrun(&["etcd", "status", "--output", "json"]);
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
     let members = status["view"]["members"].as_array().expect("members");
-    let leader = status["view"]["leader"].as_u64().expect("a leader");
+    let leader = status["view"]["leader"].as_str().expect("a leader");
     let found = members
         .iter()
-        .find(|m| m["id"] == format!("{leader:x}"))
+        .find(|m| m["id"] == leader)
         .expect("the leader");
     found["name"].as_str().expect("a name").to_owned()
 }
@@ -53,6 +53,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
         0,
         &[
             "3 of 3 voters healthy, 2 needed, 1 more may fail",
+            "promote the learner",
             "survives the failure of any 1 of the healthy members",
         ],
     );
@@ -66,7 +67,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
         "etcd2"
     };
     lab.kopsrun(&["etcd", "move-leader", other])
-        .says(5, &["not confirmed"]);
+        .says(5, &["Plan for etcd move-leader\n  - ", "not confirmed"]);
     lab.succeed(&["etcd", "move-leader", other, "--yes"])
         .says(0, &["is now the leader"]);
     assert_eq!(leader(&lab), other);
@@ -92,7 +93,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
     lab.kopsrun(&["etcd", "defrag", "--yes"])
         .says(5, &["etcd3 is unhealthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--check"])
-        .says(0, &["would:", "2 voters, 2 healthy"]);
+        .says(0, &["plan only", "2 voters, 2 healthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--yes"])
         .says(0, &["is removed"]);
     let members = lab.succeed(&["etcd", "members"]).stdout;

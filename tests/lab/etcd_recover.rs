@@ -109,7 +109,7 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
         &[
             "the data on node1 has 6 keys",
             "VERIFIED",
-            "2 members serve the same 6 keys",
+            "2 members with the same 6 keys",
         ],
     );
     println!("recovered from a survivor in {:?}", done.took);
@@ -169,7 +169,7 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
         0,
         &[
             "the data on node2 has 20 keys",
-            "3 members serve the same 20 keys",
+            "3 members with the same 20 keys",
         ],
     );
     println!("recovered from a killed survivor in {:?}", done.took);

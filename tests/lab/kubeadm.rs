@@ -37,6 +37,7 @@ fn a_cluster_of_kubeadm_grows() {
 
     a_first_worker_joins_and_gets_no_keys_of_the_control_plane(&lab);
     told("a worker");
+    init_reads_the_kubeconfig(&lab);
     for planes in 2..=3 {
         a_control_plane_joins_with_its_member_of_etcd(&lab, &HOSTS[..planes]);
         told(HOSTS[planes - 1]);
@@ -145,7 +146,7 @@ fn a_cluster_of_kubeadm_is_restored() {
     lab.sh("node1", "systemctl stop kubelet");
     let restore = ["restore", "etcd", &set, "--yes"];
     lab.kill_at(&restore, ("step_succeeded", "aside", 0));
-    lab.kopsrun(&restore).says(0, &["3 members serve the same"]);
+    lab.kopsrun(&restore).says(0, &["3 members with the same"]);
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS).assert_healthy("a restore");
     lab.has_nothing_to_do(&restore, &[]);
     if every_step() {
@@ -175,6 +176,41 @@ fn arrange(lab: &TestLab, planes: &[&str]) {
     ];
     let text = format!("{hosts}\n  children:\n{}", groups.concat());
     fs::write(lab.inventory(), text).expect("written");
+}
+
+/// The control-plane nodes that join afterwards have the provisioner that `init` writes.
+fn init_reads_the_kubeconfig(lab: &TestLab) {
+    lab.write(
+        ".kube/config",
+        &lab.sh("node1", "cat /etc/kubernetes/admin.conf"),
+    );
+    let key = lab.disk("node1").join("../../../id");
+    let key = format!("--private-key={}", key.display());
+    let init = [
+        "init",
+        "--from=kubeadm",
+        "--user=root",
+        &key,
+        "--to=found.yml",
+    ];
+    lab.bare(&init)
+        .says(2, &["nothing was written", "is not known"]);
+    lab.write(".ssh/known_hosts", &lab.run(&["known-hosts"]));
+    lab.bare(&init).says(
+        0,
+        &[
+            "(https://10.99.0.11:6443)",
+            "etcd           node1",
+            "provisioner    kubeadm",
+            "login works on 2 of 2",
+        ],
+    );
+    lab.bare(&["status", "-i", "found.yml"])
+        .says(0, &["1 of 1 voter healthy"]);
+    lab.write(
+        "group_vars/kube_control_plane.yml",
+        "provisioner: kubeadm\n",
+    );
 }
 
 fn a_first_worker_joins_and_gets_no_keys_of_the_control_plane(lab: &TestLab) {

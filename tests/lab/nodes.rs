@@ -302,15 +302,30 @@ fn a_dead_control_plane_is_replaced(cluster: &KubeCluster) {
     ];
     lab.succeed(&[&replace[..], &["--plan"]].concat());
     assert_eq!(planned, planned_steps(lab));
-    whenever_it_is_killed(
-        lab,
-        &replace,
-        &[
-            ("step_started", "promote", 0),
-            ("step_started", "prepare-machine", 1000),
-            ("step_started", "join-node1", 2000),
-        ],
-    );
+    if every_step() {
+        whenever_it_is_killed(
+            lab,
+            &replace,
+            &[
+                ("step_started", "promote", 0),
+                ("step_started", "prepare-machine", 1000),
+                ("step_started", "join-node1", 2000),
+            ],
+        );
+    } else {
+        lab.kill_at(&replace, ("step_started", "prepare-machine", 1000));
+        // All that stays on the terminal of a person who reads the plan and confirms it.
+        let shown = lab.run_on_terminal(&["replace-node", "node1"]);
+        println!("{}", shown.stdout);
+        shown.says(0, &["[16/16]", "; record: "]);
+        // Above the plan stands the warning about the killed run's lock. A first run has two lines about the host key there.
+        let plan = shown
+            .stdout
+            .lines()
+            .skip_while(|line| !line.starts_with("Replace "));
+        assert!((16..=38).contains(&plan.count()), "{shown}");
+        lab.has_nothing_to_do(&replace, ANEW);
+    }
     ready(cluster, "node1");
     voters(lab, "3 of 3 voters healthy");
     let check = ClusterCheck::new(cluster, &PLANES, &NODES).with_known_fault(STORED_LEARNER);

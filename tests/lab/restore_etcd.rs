@@ -92,7 +92,7 @@ fn a_cluster_comes_back_on_new_machines() {
     plan.says(
         0,
         &[
-            "LOST: 1 changes",
+            "LOST: 1 change",
             "found on etcd1",
             "marked as compacted",
             "nothing was changed",
@@ -105,7 +105,7 @@ fn a_cluster_comes_back_on_new_machines() {
     );
 
     let done = restore(&lab, &set, &keys);
-    done.says(0, &["3 members serve the same 5 keys", "restore commit"]);
+    done.says(0, &["3 members with the same 5 keys", "restore commit"]);
     println!("restored on two new machines in {:?}", done.took);
     is_restored(&lab, &NODES, "new machines");
     let modes = "stat -c '%U %a' /var/lib/etcd /etc/ssl/etcd/ssl/member-node2-key.pem";
@@ -182,7 +182,7 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
     done.says(
         0,
         &[
-            "2 members serve the same 5 keys",
+            "2 members with the same 5 keys",
             "by dummy writes",
             "node3 is left out",
         ],

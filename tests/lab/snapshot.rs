@@ -82,8 +82,8 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     // Nobody's leader is loaded with it.
     let status = lab.succeed(&["etcd", "status", "--output", "json"]);
     let status: Value = serde_json::from_str(&status.stdout).expect("JSON");
-    let leader = status["view"]["leader"].as_u64().expect("a leader");
-    assert_ne!(told.member_id, format!("{leader:x}"));
+    let leader = status["view"]["leader"].as_str().expect("a leader");
+    assert_ne!(told.member_id, leader);
     lab.succeed(&["backup", "verify"]).says(0, &["intact"]);
     lab.succeed(&["backup", "list"])
         .says(0, &[&sets[0].manifest.set]);

@@ -41,7 +41,7 @@ fn typed(page: &str) -> Vec<TutorialCommand> {
 
 /// Without what differs from run to run: ids, numbers, and how wide columns are.
 fn shape(line: &str) -> String {
-    let ids = Regex::new(r"\b[0-9a-f]{16}\b").expect("an expression");
+    let ids = Regex::new(r"\b[0-9a-f]{13,16}\b").expect("an expression");
     let numbers = Regex::new(r"\d+").expect("an expression");
     let line = ids.replace_all(line, "ID");
     let line = numbers.replace_all(&line, "0");

@@ -120,7 +120,7 @@ spec:
 
 /// Says who comes first.
 fn the_leader_of_etcd_comes_last(cluster: &KubeCluster) -> String {
-    let ran = cluster.0.kopsrun(&upgrade(&["--plan"]));
+    let ran = cluster.0.kopsrun(&upgrade(&["--plan", "-v"]));
     ran.says(0, &["is recent and verified", "nothing was changed"]);
     assert_eq!(cluster.kubelets(), [OLD; 6].join(" "));
     let steps = ran

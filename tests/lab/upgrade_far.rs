@@ -48,7 +48,7 @@ fn allow_cgroup_v1(lab: &TestLab) {
 fn stops_of(plan: &str, node: &str) -> Vec<String> {
     let steps = plan
         .lines()
-        .filter(|line| line.contains(&format!("{node}: cordon, drain")));
+        .filter(|line| line.contains(&format!(" Upgrade {node} to ")));
     let versions =
         steps.filter_map(|line| line.split([' ', ',']).find(|word| word.starts_with("v1.")));
     versions.map(str::to_owned).collect()
@@ -152,7 +152,8 @@ fn services_go_from_1_33_to_1_37_while_a_writer_goes_on() {
         "--without-backup",
     ];
     lab.kopsrun(&[&upgrade[..], &["--window=01:00-01:00"]].concat())
-        .says(2, &["gate: the maintenance window is closed"]);
+        .says(2, &["the maintenance window is closed"]);
+    assert!(lab.recorded("step_failed", "gate"));
     crate::etcd_upgrade::all_run(lab, "3.5.16");
 
     // No table knows of the flags of other programs.

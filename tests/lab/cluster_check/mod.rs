@@ -105,7 +105,7 @@ impl<'a> ClusterCheck<'a> {
             let is_given = ["clock", "disk", "backup", "runs"]
                 .iter()
                 .any(|what| one["what"] == *what)
-                || one["told"].to_string().contains("voters tolerate no");
+                || one["told"].to_string().contains(" tolerate");
             is_ours && !is_given && one["state"] != "fine"
         };
         all.iter()

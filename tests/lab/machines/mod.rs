@@ -7,6 +7,7 @@
 #![allow(dead_code, reason = "every test file uses a part of it")]
 
 pub mod kubernetes;
+mod terminal;
 
 use serde_json::Value;
 use std::collections::BTreeSet;

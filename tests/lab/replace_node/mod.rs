@@ -9,5 +9,6 @@ mod cluster;
 
 mod kills;
 mod locks;
+mod messages;
 mod refusals;
 mod replacements;

@@ -56,6 +56,9 @@ fn another_machine_takes_the_place(version: &str) {
         .replace("node3", &[])
         .says(5, &["is healthy", "nothing was changed"]);
     assert_eq!(cluster.members("node1"), unchanged);
+    if version == "35" {
+        super::messages::compare_with_snapshot(&cluster);
+    }
 }
 
 #[test]

@@ -1,0 +1,146 @@
+//! The tasks that a step runs. Plays of several hosts run side by side, so each result names its host and its task.
+
+use crate::journal::{ResultDetail, RunEvent, TaskStatus};
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::failure_hints::FailureHints;
+use crate::output::{json, results};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Follows the plays of one step.
+#[derive(Default)]
+pub(super) struct StepTasks {
+    hosts: BTreeSet<String>,
+    /// Names of `assert` tasks: like `debug` they always have a message, but nobody has asked for it.
+    assertions: BTreeSet<String>,
+    hints: FailureHints,
+}
+
+impl StepTasks {
+    /// What the step does from now on, for its live line.
+    pub(super) fn follow(&mut self, event: &RunEvent) -> Option<String> {
+        match event {
+            RunEvent::PlayStarted { hosts, .. } => {
+                self.hosts.extend(hosts.iter().cloned());
+                None
+            }
+            RunEvent::TaskStarted { name, module, .. } => {
+                if module.as_deref() == Some("assert") {
+                    self.assertions.insert(name.clone());
+                }
+                Some(match (self.hosts.len(), self.hosts.first()) {
+                    (1, Some(host)) => format!("{host}: {name}"),
+                    (count, _) => format!("{}: {name}", count_of(count, "host")),
+                })
+            }
+            RunEvent::Retrying {
+                host, task, left, ..
+            } => Some(format!("{host}: {task} (retries left: {left})")),
+            _ => None,
+        }
+    }
+
+    /// The lines of a task's result. None of a task that went well, unless it prints on purpose or `verbosity` asks.
+    pub(super) fn result_lines(
+        &mut self,
+        event: &RunEvent,
+        verbosity: u8,
+        quiet: bool,
+    ) -> Vec<(LineTone, String)> {
+        let RunEvent::HostResult {
+            host,
+            task,
+            item,
+            status,
+            message,
+            result,
+            delegate,
+            detail,
+            place,
+            hints,
+            ..
+        } = event
+        else {
+            return Vec::new();
+        };
+        let (word, tone) = describe_status(*status);
+        let delegate = delegate.name.as_ref().filter(|name| *name != host);
+        let delegate = delegate.map_or_else(String::new, |name| format!(" -> {name}"));
+        let item = (item.as_ref()).map_or_else(String::new, |item| format!(" (item={item})"));
+        let (who, what) = (format!("{host}{delegate}"), format!("{task}{item}"));
+        let head = (tone, format!("{who}: {word}: {what}"));
+        let below = |line: String| (LineTone::Plain, format!("  {line}"));
+        let is_failure = tone == LineTone::Bad || *status == TaskStatus::Ignored && verbosity > 0;
+        let is_debug = *detail == ResultDetail::Always
+            && matches!(status, TaskStatus::Ok | TaskStatus::Changed)
+            && !self.assertions.contains(task);
+        let mut lines = Vec::new();
+        if is_failure {
+            let message = message.as_ref().filter(|_| result.get("msg").is_none());
+            lines.push(head);
+            lines.extend(message.cloned().map(below));
+            lines.extend(field_lines(result).into_iter().map(below));
+            let hints = self.hints.new_lines(place.as_deref(), hints);
+            lines.extend(hints.into_iter().map(below));
+        } else if is_debug && !quiet {
+            lines.push((LineTone::Plain, format!("{who}: {what}")));
+            lines.extend(debug_lines(result).into_iter().map(below));
+        } else if verbosity > 0 {
+            lines.push(head);
+            if verbosity > 1 && *detail != ResultDetail::Never {
+                lines.extend(field_lines(result).into_iter().map(below));
+            }
+        }
+        let warnings = result["warnings"].as_array().into_iter().flatten();
+        let warnings = warnings.filter_map(Value::as_str);
+        lines.extend(warnings.map(|text| (LineTone::Warning, format!("warning: {who}: {text}"))));
+        lines
+    }
+}
+
+fn describe_status(status: TaskStatus) -> (&'static str, LineTone) {
+    match status {
+        TaskStatus::Ok => ("ok", LineTone::Good),
+        TaskStatus::Changed => ("changed", LineTone::Changed),
+        TaskStatus::Skipped => ("skipped", LineTone::Skipped),
+        TaskStatus::Failed => ("FAILED", LineTone::Bad),
+        TaskStatus::Unreachable => ("UNREACHABLE", LineTone::Bad),
+        TaskStatus::Rescued => ("FAILED, rescued", LineTone::Bad),
+        TaskStatus::Ignored => ("failed, ignored", LineTone::Skipped),
+    }
+}
+
+fn debug_lines(result: &Value) -> Vec<String> {
+    let shown = results::of_debug(result);
+    match shown["msg"].as_str() {
+        Some(text) => text.lines().map(str::to_owned).collect(),
+        None => field_lines(&shown),
+    }
+}
+
+/// A result as `name: value`, with the output of programs in its own lines.
+fn field_lines(result: &Value) -> Vec<String> {
+    const SHOWN_ELSEWHERE: [&str; 5] = [
+        "changed",
+        "invocation",
+        "stderr_lines",
+        "stdout_lines",
+        "warnings",
+    ];
+    let shown = results::clean_result(result);
+    let fields = shown.as_object().into_iter().flatten();
+    let mut lines = Vec::new();
+    for (name, value) in fields.filter(|(name, _)| !SHOWN_ELSEWHERE.contains(&name.as_str())) {
+        match value.as_str().map(str::trim_end) {
+            Some("") => {}
+            Some(text) if text.contains('\n') => {
+                lines.push(format!("{name}:"));
+                lines.extend(text.lines().map(|line| format!("  {line}")));
+            }
+            Some(text) => lines.push(format!("{name}: {text}")),
+            None => lines.push(format!("{name}: {}", json::one_line(value))),
+        }
+    }
+    lines
+}
