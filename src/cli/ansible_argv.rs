@@ -1,7 +1,7 @@
 //! Ansible's programs by name: `ansible-playbook site.yml` through a link to kopsrun, or `kopsrun ansible-playbook
 //! site.yml`, is `kopsrun play site.yml`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 /// Ansible's programs and the verbs that take their arguments.
@@ -13,92 +13,56 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("ansible", "exec"),
 ];
 
-/// The arguments as the verbs take them.
-pub(crate) fn translate_arguments(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut arguments: Vec<OsString> = arguments.into_iter().collect();
-    let verb = |name: &str| {
-        let found = PROGRAMS.iter().find(|(program, _)| *program == name);
-        found.map(|(_, verb)| OsString::from(verb))
-    };
-    let called = arguments.first().map(|path| Path::new(path).to_owned());
-    let called = called.as_deref().and_then(Path::file_name);
-    if let Some(verb) = called.and_then(|name| verb(&name.to_string_lossy())) {
-        arguments.insert(1, verb);
-    } else if let Some(second) = arguments.get_mut(1)
-        && let Some(verb) = verb(&second.to_string_lossy())
+/// The values of `--output` and `-o` that choose a format.
+const FORMATS: [&str; 4] = ["text", "table", "json", "yaml"];
+
+/// Whether kopsrun stands in for one of Ansible's programs, whose options and exit codes then apply.
+pub(crate) fn is_ansible(words: &[OsString]) -> bool {
+    verb_of_link(words).is_some() || words.get(1).is_some_and(|word| verb_of(word).is_some())
+}
+
+fn verb_of(program: &OsStr) -> Option<&'static str> {
+    let found = PROGRAMS.iter().find(|(name, _)| *name == program);
+    found.map(|(_, verb)| *verb)
+}
+
+fn verb_of_link(words: &[OsString]) -> Option<&'static str> {
+    verb_of(Path::new(words.first()?).file_name()?)
+}
+
+/// Puts the verb in the place of Ansible's program.
+pub(super) fn translate_program(words: &mut Vec<OsString>) {
+    if let Some(verb) = verb_of_link(words) {
+        words.insert(1, verb.into());
+    } else if let Some(second) = words.get_mut(1)
+        && let Some(verb) = verb_of(second)
     {
-        *second = verb;
-    }
-    let verb = arguments.get(1).and_then(|second| second.to_str());
-    if matches!(verb, Some("vault" | "inventory")) {
-        to_file(&mut arguments);
-    }
-    arguments
-}
-
-/// `--output` of ansible-vault and ansible-inventory names a file. Everywhere else it chooses between text and JSON, which
-/// are no names for such a file.
-fn to_file(arguments: &mut [OsString]) {
-    let formats = ["text", "json"];
-    for at in 0..arguments.len() {
-        let text = arguments[at].to_string_lossy().into_owned();
-        if text == "--" {
-            return;
-        }
-        if let Some(value) = text.strip_prefix("--output=") {
-            if !formats.contains(&value) {
-                arguments[at] = format!("--output-file={value}").into();
-            }
-        } else if text == "--output" {
-            let next = arguments.get(at + 1).map(|next| next.to_string_lossy());
-            if next.is_some_and(|next| !formats.contains(&&*next)) {
-                arguments[at] = "--output-file".into();
-            }
-        }
+        *second = verb.into();
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::translate_arguments;
-    use std::ffi::OsString;
-
-    fn after(line: &str) -> String {
-        let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        let words = translate_arguments(words).into_iter();
-        let words: Vec<String> = words.map(|word| word.into_string().unwrap()).collect();
-        words[1..].join(" ")
-    }
-
-    #[test]
-    fn programs_of_ansible_are_verbs() {
-        assert_eq!(
-            after("/usr/bin/ansible-playbook -C site.yml"),
-            "play -C site.yml"
-        );
-        assert_eq!(after("kopsrun ansible-playbook site.yml"), "play site.yml");
-        assert_eq!(after("ansible all -m ping"), "exec all -m ping");
-        assert_eq!(
-            after("kopsrun play ansible-playbook"),
-            "play ansible-playbook"
-        );
-        assert_eq!(after("kopsrun runs"), "runs");
-    }
-
-    #[test]
-    fn output_is_a_file_for_vaults_and_inventories() {
-        assert_eq!(
-            after("ansible-vault encrypt f --output g"),
-            "vault encrypt f --output-file g"
-        );
-        assert_eq!(
-            after("kopsrun vault view f --output=json"),
-            "vault view f --output=json"
-        );
-        assert_eq!(
-            after("kopsrun vault encrypt --output=- f"),
-            "vault encrypt --output-file=- f"
-        );
-        assert_eq!(after("kopsrun play --output json"), "play --output json");
+/// `--output` of ansible-vault and ansible-inventory names a file, and `-o` of ansible means one line a host. Both choose the
+/// format where the name of one follows, but not under Ansible's names: `decrypt --output text` would decrypt in place.
+pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
+    let texts: Vec<String> = words.iter().map(|w| w.to_string_lossy().into()).collect();
+    let text = |at: usize| texts.get(at).map_or("", String::as_str);
+    // Taken for a format, the name of a file would have these work in place.
+    let always_file = is_ansible || text(1) == "vault" && ["decrypt", "encrypt"].contains(&text(2));
+    let options = words.iter_mut().enumerate().skip(2);
+    for (at, word) in options.take_while(|(at, _)| text(*at) != "--") {
+        let is_format = !always_file && FORMATS.contains(&text(at + 1));
+        match (text(1), text(at)) {
+            ("exec", _) if ["-a", "--args"].contains(&text(at - 1)) => {}
+            ("exec", "-o") if is_format => {}
+            ("exec", "-o" | "--one-line") => *word = "--output=oneline".into(),
+            ("vault" | "inventory", "--output") if !is_format => *word = "--output-file".into(),
+            ("vault" | "inventory", option) => {
+                let file = option.strip_prefix("--output=");
+                if let Some(file) = file.filter(|file| always_file || !FORMATS.contains(file)) {
+                    *word = format!("--output-file={file}").into();
+                }
+            }
+            _ => {}
+        }
     }
 }

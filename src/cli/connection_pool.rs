@@ -10,7 +10,6 @@ use crate::connection::{
 };
 use crate::secret::Secret;
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -108,8 +107,8 @@ fn agents(program: &Path) -> AgentBinaries {
             agents.add(arch, AgentProgram::File(entry.path()));
         }
     }
-    if let Some(bytes) = crate::embedded_agent::embedded_agent() {
-        agents.add("x86_64", AgentProgram::Embedded(bytes));
+    for &(arch, bytes) in crate::embedded_agent::EMBEDDED_AGENTS {
+        agents.add(arch, AgentProgram::Embedded(bytes));
     }
     agents
 }
@@ -124,20 +123,14 @@ impl SshPrompt for TerminalPrompt {
         } else {
             ""
         };
-        rpassword::prompt_password(format!("{again}Passphrase for {}: ", key.display()))
+        super::prompt::ask_hidden(&format!("{again}Passphrase for {}: ", key.display()))
             .ok()
             .map(Secret::new)
     }
 
-    fn accept_host_key(&self, question: &HostKeyQuestion) -> bool {
-        let mut answer = String::new();
-        let text = format!(
-            "The host key of {} ({}) is not known.\n{} {}\nCompare it with the one that the host shows on its console. Type yes to trust it: ",
-            question.host, question.name, question.algorithm, question.fingerprint
-        );
-        write!(io::stderr(), "{text}")
-            .and_then(|()| io::stdin().read_line(&mut answer))
-            .is_ok()
-            && answer.trim() == "yes"
+    fn accept_host_keys(&self, keys: &[HostKeyQuestion]) -> bool {
+        let _pause = super::live_output::pause();
+        let (details, question) = crate::output::host_keys::unknown_keys_text(keys);
+        super::prompt::confirm(&format!("{details}{question}"))
     }
 }

@@ -15,6 +15,8 @@ use crate::language::inventory::{self, BrokenSourcePolicy, Inventory};
 use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
 use crate::language::yaml::to_nice_yaml;
+use crate::output::color::AnsiPainter;
+use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;
 use crate::output::table;
 use crate::output::text::TextStyle;
@@ -38,7 +40,9 @@ pub(crate) struct CommandContext {
     pub directory: PathBuf,
     pub format: OutputFormat,
     /// What machines get is written as YAML.
-    yaml: bool,
+    pub yaml: bool,
+    /// Results take one line a host.
+    pub one_line: bool,
     /// Runs tell only what fails.
     pub quiet: bool,
     pub verbosity: u8,
@@ -65,7 +69,9 @@ impl CommandContext {
             .collect();
         let terminal = io::stdout().is_terminal();
         crate::output::result_text::set_terminal(terminal || io::stderr().is_terminal());
-        if let Some(columns) = terminal_width(terminal) {
+        // `watch` gives its command a pipe, and its width in COLUMNS.
+        let exported = || environment.get("COLUMNS")?.parse().ok().filter(|n| *n > 0);
+        if let Some(columns) = terminal_width(terminal).or_else(exported) {
             table::fit_to(columns);
         }
         let directory = std::env::current_dir().map_err(|error| {
@@ -104,10 +110,11 @@ impl CommandContext {
             config,
             environment: Arc::new(environment),
             format: match output.output {
-                OutputStyle::Text => OutputFormat::Text,
+                OutputStyle::Text | OutputStyle::Oneline => OutputFormat::Text,
                 OutputStyle::Json | OutputStyle::Yaml => OutputFormat::Json,
             },
             yaml: output.output == OutputStyle::Yaml,
+            one_line: output.output == OutputStyle::Oneline,
             quiet: output.quiet,
             verbosity,
             color,
@@ -248,8 +255,8 @@ impl CommandContext {
                 ExitKind::Input,
                 "no inventory was found",
             )
-            .hint("specify one: -i inventory.yml (a file, a directory, or \"host1,host2,\"), or set KOPSRUN_INVENTORY")
-            .hint("see inventory.example/ in the kopsrun source for a template"));
+            .hint("create one for an existing cluster: kopsrun init")
+            .hint("or specify one: -i inventory.yml (a file, a directory, or \"host1,host2,\"), or set KOPSRUN_INVENTORY"));
         }
         Ok(sources)
     }
@@ -286,6 +293,7 @@ impl CommandContext {
 
     /// Writes text to standard output. A reader that went away is no error.
     pub(crate) fn print(&self, text: &str) -> Result<(), CliFailure> {
+        let _pause = super::live_output::pause();
         match io::stdout()
             .lock()
             .write_all(escape_control(text).as_bytes())
@@ -296,6 +304,11 @@ impl CommandContext {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// The same for a report, in colour where that is wanted.
+    pub(crate) fn print_report(&self, report: &ReportText) -> Result<(), CliFailure> {
+        self.print(&report.paint(AnsiPainter { on: self.color }))
     }
 
     /// What a line of JSON begins with, so that a stream of them is YAML too where that is wanted.
@@ -320,7 +333,7 @@ impl CommandContext {
             )
             .hint("pass it as a variable in a protected file: -e @secrets.yml"));
         }
-        rpassword::prompt_password(format!("{prompt}: "))
+        super::prompt::ask_hidden(&format!("{prompt}: "))
             .map(Secret::new)
             .map_err(|error| {
                 CliFailure::new(ExitKind::Broken, format!("{prompt} can't be read: {error}"))
@@ -425,6 +438,7 @@ pub(crate) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
                 _ = terminate.recv() => {}
             }
             if asked {
+                super::live_output::pause_before_exit();
                 // The operator insists; the journal is synced at every step, so nothing is lost.
                 #[expect(
                     clippy::exit,
@@ -434,10 +448,17 @@ pub(crate) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
             }
             asked = true;
             cancel.cancel();
-            let _closed = writeln!(
-                io::stderr(),
-                "\nstopping: running tasks are cancelled, an operation finishes its current step first\npress Ctrl-C again to exit immediately"
-            );
+            if super::prompt::interrupt() {
+                continue;
+            }
+            // Output can block, and the next signal must still be seen.
+            tokio::task::spawn_blocking(|| {
+                let _pause = super::live_output::pause();
+                let _closed = writeln!(
+                    io::stderr(),
+                    "\nstopping: running tasks are cancelled, an operation finishes its current step first\npress Ctrl-C again to exit immediately"
+                );
+            });
         }
     });
     Ok(())

@@ -1,5 +1,6 @@
 //! Why a verb ended early: what is said, and the exit code.
 
+use crate::language::inventory::Inventory;
 use crate::language::source_location::Diagnostic;
 use std::process::ExitCode;
 
@@ -68,6 +69,19 @@ impl CliFailure {
             kind,
             faults: vec![Diagnostic::new(message)],
         }
+    }
+
+    pub(crate) fn unknown_host(name: &str, inventory: &Inventory) -> Self {
+        let near = inventory.nearest_hosts(name);
+        let hint = match near.is_empty() {
+            true => "list the hosts: kopsrun inventory --graph".to_owned(),
+            false => format!("did you mean {}?", near.join(" or ")),
+        };
+        Self::new(
+            ExitKind::Input,
+            format!("the inventory has no host '{name}'"),
+        )
+        .hint(hint)
     }
 
     /// Adds a sentence that tells what to do.

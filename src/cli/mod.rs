@@ -8,18 +8,22 @@
 
 pub(crate) mod ansible_argv;
 pub(crate) mod backup_stores;
+pub(crate) mod command_line;
 pub(crate) mod config;
 pub(crate) mod connection_pool;
 pub(crate) mod context;
 pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;
+mod help;
 mod inventory_scope;
 pub(crate) mod list_tasks;
+pub(crate) mod live_output;
 pub(crate) mod node_args;
 pub(crate) mod operation_args;
 pub(crate) mod output_settings;
 pub(crate) mod profile;
+pub(crate) mod prompt;
 pub(crate) mod resource_limits;
 pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;
@@ -28,6 +32,7 @@ pub(crate) mod run_record;
 pub(crate) mod self_exec;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
+pub(crate) mod slow_hosts;
 pub(crate) mod stderr_progress;
 pub(crate) mod vault_secrets;
 pub(crate) mod warnings;
@@ -37,6 +42,7 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 use context::CommandContext;
 use failure::{CliFailure, ExitKind};
 use shared_args::OutputFormat;
+use std::ffi::OsString;
 use std::future::Future;
 use std::path::Path;
 use std::process::ExitCode;
@@ -51,7 +57,9 @@ use std::process::ExitCode;
     propagate_version = true,
     subcommand_required = true,
     arg_required_else_help = true,
-    after_help = shared_args::EXIT_CODES
+    override_usage = "kopsrun [-i INVENTORY] [-o FORMAT] <COMMAND>",
+    after_help = "Help for a command: kopsrun COMMAND -h\nOutput options and exit codes: kopsrun --help",
+    after_long_help = shared_args::EXIT_CODES
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -63,16 +71,32 @@ pub(crate) struct Cli {
 /// All verbs with their options.
 pub(crate) fn grammar() -> clap::Command {
     let daemons = ["heal", "serve"].into_iter();
-    daemons.fold(Cli::command(), |cli, name| {
+    help::arrange(daemons.fold(Cli::command(), |cli, name| {
         cli.mut_subcommand(name, shared_args::settings_by_c)
-    })
+    }))
 }
 
-pub(crate) fn parse<T>(words: impl IntoIterator<Item = T>) -> Result<Cli, clap::Error>
-where
-    T: Into<std::ffi::OsString> + Clone,
-{
-    Cli::from_arg_matches(&grammar().try_get_matches_from(words)?)
+/// The command, and its arguments as they are recorded.
+fn parse(words: impl IntoIterator<Item = OsString>) -> Result<(Cli, Vec<String>), clap::Error> {
+    let grammar = grammar();
+    let words = command_line::normalize(&grammar, words);
+    let cli = Cli::from_arg_matches(&grammar.try_get_matches_from(&words)?)?;
+    Ok((cli, command_line::record_arguments(&words)))
+}
+
+/// The exit code of a wrong command line: `EX_USAGE`. The usual 2 means "unhealthy" to whoever monitors `status`.
+const WRONG_COMMAND_LINE: u8 = 64;
+/// The same in Ansible's programs.
+const WRONG_ANSIBLE_COMMAND_LINE: u8 = 2;
+
+/// Shows the mistake, or the help or version that was asked for.
+fn report_usage(error: &clap::Error, words: &[OsString]) -> ExitCode {
+    let _closed = error.print();
+    ExitCode::from(match error.use_stderr() {
+        false => 0,
+        true if ansible_argv::is_ansible(words) => WRONG_ANSIBLE_COMMAND_LINE,
+        true => WRONG_COMMAND_LINE,
+    })
 }
 
 /// The exit code after a defect of kopsrun's own, as that of an unexpected exception in Ansible.
@@ -81,13 +105,12 @@ const UNEXPECTED: u8 = 250;
 /// Runs the command that was typed.
 pub fn main() -> ExitCode {
     host::keep_memory_private();
-    let words = ansible_argv::translate_arguments(std::env::args_os());
-    let cli = parse(&words).unwrap_or_else(|error| error.exit());
-    let plain = words
-        .iter()
-        .skip(1)
-        .map(|word| word.to_string_lossy().into_owned());
-    let context = match CommandContext::new(&cli.output, arguments_after_verb(plain)) {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let (cli, arguments) = match parse(words.iter().cloned()) {
+        Ok(parsed) => parsed,
+        Err(error) => return report_usage(&error, &words),
+    };
+    let context = match CommandContext::new(&cli.output, arguments) {
         Ok(context) => context,
         Err(failure) => {
             eprintln!(
@@ -105,6 +128,8 @@ pub fn main() -> ExitCode {
     match std::panic::catch_unwind(work) {
         // The panic has told itself on standard error.
         Err(_) => ExitCode::from(UNEXPECTED),
+        // However the command took the missing answer, the person has interrupted it.
+        Ok(_) if prompt::was_interrupted() => ExitKind::Interrupted.into(),
         Ok(Ok(code)) => ExitCode::from(code),
         Ok(Err(failure)) => {
             report(&failure, &context);
@@ -113,21 +138,10 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// What was typed, without the verb.
-fn arguments_after_verb(words: impl Iterator<Item = String>) -> Vec<String> {
-    let cli = grammar();
-    let is_verb = |word: &str| cli.find_subcommand(word).is_some();
-    let mut words: Vec<String> = words.collect();
-    if let Some(verb) = words.iter().position(|word| is_verb(word)) {
-        words.remove(verb);
-    }
-    words
-}
-
 /// Runs a command line that was typed before, in the directory where it was typed.
 pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure> {
-    let line = || std::iter::once("kopsrun".to_owned()).chain(words.iter().cloned());
-    let cli = parse(line()).map_err(|error| {
+    let line = std::iter::once("kopsrun".into()).chain(words.iter().map(OsString::from));
+    let (cli, arguments) = parse(line).map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
             format!("the recorded command line is not valid for this kopsrun version: {error}"),
@@ -140,7 +154,7 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
             format!("can't change to the original working directory {dir}: {error}"),
         )
     })?;
-    let context = CommandContext::new(&cli.output, arguments_after_verb(words.iter().cloned()))?;
+    let context = CommandContext::new(&cli.output, arguments)?;
     dispatch(&cli.verb, &context)
 }
 

@@ -9,40 +9,51 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Safety checks and hooks")]
 pub(crate) struct SafetyArgs {
     /// Maximum age of the newest verified backup
-    #[arg(long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
+    #[arg(help_heading = "Safety checks and hooks", long = "backup-age", value_name = "TIME", default_value = "24h", value_parser = duration)]
     backup_age: Duration,
     /// Do not require a verified backup
-    #[arg(long = "without-backup", conflicts_with = "backup_age")]
+    #[arg(
+        help_heading = "Safety checks and hooks",
+        long = "without-backup",
+        conflicts_with = "backup_age"
+    )]
     without_backup: bool,
     /// Ansible task file to run on each node before it is changed
-    #[arg(long = "before-node", value_name = "FILE")]
+    #[arg(
+        help_heading = "Safety checks and hooks",
+        long = "before-node",
+        value_name = "FILE"
+    )]
     before: Option<PathBuf>,
     /// Ansible task file to run on each node before it is uncordoned
-    #[arg(long = "after-node", value_name = "FILE")]
+    #[arg(
+        help_heading = "Safety checks and hooks",
+        long = "after-node",
+        value_name = "FILE"
+    )]
     after: Option<PathBuf>,
 }
 
 /// How pods are moved; the names are kubectl's.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Drain")]
 pub(crate) struct DrainFlags {
     /// Also evict pods with emptyDir volumes (their data will be lost)
-    #[arg(long = "delete-emptydir-data")]
+    #[arg(help_heading = "Drain", long = "delete-emptydir-data")]
     emptydir: bool,
     /// Also evict unmanaged pods (they will not be recreated)
-    #[arg(long)]
+    #[arg(help_heading = "Drain", long)]
     force: bool,
     /// Override the termination grace period of each pod
-    #[arg(long = "grace-period", value_name = "SECONDS")]
+    #[arg(help_heading = "Drain", long = "grace-period", value_name = "SECONDS")]
     grace: Option<u32>,
     /// Give up the drain after this time and uncordon the node
-    #[arg(long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
+    #[arg(help_heading = "Drain", long = "drain-timeout", value_name = "SECONDS", default_value_t = DrainSettings::default().timeout)]
     drain_timeout: u64,
     /// Evict only pods that match this label selector
     #[arg(
+        help_heading = "Drain",
         long = "pod-selector",
         value_name = "SELECTOR",
         default_value = "",
@@ -52,7 +63,11 @@ pub(crate) struct DrainFlags {
     /// Continue even if other tools or people are working on the nodes
     ///
     /// This applies to kured, system-upgrade-controller, Cluster API, and nodes that someone else has cordoned.
-    #[arg(long = "despite-others", alias = "despite-cordoned")]
+    #[arg(
+        help_heading = "Drain",
+        long = "despite-others",
+        alias = "despite-cordoned"
+    )]
     pub despite_others: bool,
 }
 

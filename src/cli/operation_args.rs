@@ -17,12 +17,10 @@ use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{ClusterSite, ConfirmPlan, NoConfirmation};
 use crate::operations::engine::report::{OperationReport, OperationStop};
 use crate::operations::{self, engine};
-use crate::output::result_text::escape_control;
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
 use clap::Args;
 use serde::Serialize;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
@@ -39,21 +37,32 @@ pub(crate) struct OperationArgs {
     #[command(flatten)]
     pub records: RecordArgs,
     /// Directory for backup sets on the controller
-    #[arg(long = "backups-dir", value_name = "DIR", env = "KOPSRUN_BACKUPS")]
+    #[arg(
+        help_heading = "Backup sets",
+        long = "backups-dir",
+        value_name = "DIR",
+        env = "KOPSRUN_BACKUPS"
+    )]
     pub backups_dir: Option<PathBuf>,
     /// Backup store: a directory, sftp://HOST/PATH or s3://BUCKET/PREFIX
     ///
     /// A store keeps copies of backup sets. Can be repeated. The default is the inventory variable kopsrun_stores.
-    #[arg(long = "store", value_name = "STORE")]
+    #[arg(help_heading = "Backup sets", long = "store", value_name = "STORE")]
     pub stores: Vec<String>,
     /// Use this kubeconfig instead of SSH to a control-plane node
-    #[arg(long, value_name = "FILE", env = "KOPSRUN_KUBECONFIG")]
+    #[arg(
+        help_heading = "Connection",
+        long,
+        value_name = "FILE",
+        env = "KOPSRUN_KUBECONFIG"
+    )]
     pub kubeconfig: Option<PathBuf>,
     /// age identity file to decrypt backup sets (can be repeated)
-    #[arg(long = "identity", value_name = "FILE")]
+    #[arg(help_heading = "Backup sets", long = "identity", value_name = "FILE")]
     pub identities: Vec<PathBuf>,
     /// Read the backup passphrase from the first line of this file
     #[arg(
+        help_heading = "Backup sets",
         long = "passphrase-file",
         value_name = "FILE",
         env = "KOPSRUN_BACKUP_PASSPHRASE_FILE"
@@ -158,7 +167,7 @@ impl OperationArgs {
         meta.user = run_record::user(context);
         meta.options = serde_json::to_value(options)
             .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
-        let observer = run_record::observer(context, false)?;
+        let observer = run_record::observer(&meta, context)?;
         Ok(Arc::new(RecordedRun::create(
             &site.runs,
             meta,
@@ -410,13 +419,12 @@ struct TerminalConfirm;
 
 impl ConfirmPlan for TerminalConfirm {
     fn confirm(&self, question: &str, details: &[String]) -> bool {
+        if super::live_output::shows_plan() {
+            return super::prompt::confirm(question);
+        }
+        let _pause = super::live_output::pause();
         let details: String = details.iter().map(|line| format!("  {line}\n")).collect();
-        let mut answer = String::new();
-        let asked = format!("{details}{question} Type yes to confirm: ");
-        write!(io::stderr(), "{}", escape_control(&asked))
-            .and_then(|()| io::stdin().read_line(&mut answer))
-            .is_ok()
-            && answer.trim() == "yes"
+        super::prompt::confirm(&format!("{details}{question}"))
     }
 }
 

@@ -58,9 +58,13 @@ pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
     Ok(settings)
 }
 
-/// For everything that is more than plays.
+/// For `exec`, `facts` and records, which settings of callbacks don't change.
 pub(crate) fn for_operations(context: &CommandContext) -> CallbackSettings {
     CallbackSettings {
+        kind: match context.one_line {
+            true => StdoutCallbackKind::Oneline,
+            false => StdoutCallbackKind::Default,
+        },
         format: ResultFormat {
             verbosity: context.verbosity,
             ..ResultFormat::default()

@@ -20,7 +20,7 @@ use crate::runner::{
     self, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource, PlaybookRequest,
     PlaybookSummary, PromptAnswerer, SshTransport,
 };
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -342,13 +342,9 @@ struct TerminalAnswerer;
 
 impl PromptAnswerer for TerminalAnswerer {
     fn read_answer(&self, question: &str, echo: bool) -> io::Result<String> {
-        let question = crate::output::result_text::escape_control(question);
-        if !echo {
-            return rpassword::prompt_password(question);
+        match echo {
+            true => super::prompt::ask_line(question),
+            false => super::prompt::ask_hidden(question),
         }
-        write!(io::stderr(), "{question}")?;
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
+use super::live_output;
 use super::self_exec;
 use super::shared_args::{OutputFormat, RecordArgs};
 use crate::journal::{EventObserver, RecordedRun, RunError, RunMeta};
@@ -30,12 +31,8 @@ pub(crate) fn create(
     let mut meta = RunMeta::new(verb, arguments, absolute(inventory));
     meta.user = user(context);
     meta.options = serde_json::json!({ "directory": context.directory });
-    RecordedRun::create(
-        &root(records, context),
-        meta,
-        Some(observer(context, verb == "play")?),
-    )
-    .map_err(CliFailure::from)
+    let observer = observer(&meta, context)?;
+    RecordedRun::create(&root(records, context), meta, Some(observer)).map_err(CliFailure::from)
 }
 
 /// The same paths from any directory.
@@ -70,8 +67,11 @@ pub(crate) fn user(context: &CommandContext) -> String {
     by.map_or_else(|| login(context), str::to_owned)
 }
 
-/// Draws events on standard output: for people, or one JSON object a line. `plays`: by the callback that settings name.
-pub(crate) fn observer(context: &CommandContext, plays: bool) -> Result<EventObserver, CliFailure> {
+/// Draws events on standard output: for people, or one JSON object a line.
+pub(crate) fn observer(
+    meta: &RunMeta,
+    context: &CommandContext,
+) -> Result<EventObserver, CliFailure> {
     Ok(match context.format {
         OutputFormat::Json => {
             let begin = context.line_begin();
@@ -82,8 +82,9 @@ pub(crate) fn observer(context: &CommandContext, plays: bool) -> Result<EventObs
                 }
             })
         }
+        OutputFormat::Text if !meta.is_repeated() => live_output::observer(meta, context),
         OutputFormat::Text => {
-            let style = context.style(plays)?;
+            let style = context.style(meta.command == "play")?;
             let human = Mutex::new(TextRenderer::new(
                 io::stdout(),
                 Box::new(io::stderr()),

@@ -33,9 +33,13 @@ pub(crate) fn commands(
         let of_play = ["--inventory", "--user", "--private-key"];
         let fits = |word: &&String| !is_play || of_play.iter().any(|name| word.starts_with(name));
         let mut command = Command::new(&program);
+        // What follows `--` belongs to the command that `exec` runs.
+        let end = words.iter().position(|word| word == "--");
+        let (options, rest) = words.split_at(end.unwrap_or(words.len()));
         command
-            .args(words)
+            .args(options)
             .args(shared.iter().filter(fits))
+            .args(rest)
             .env("KOPSRUN_RUNS", &runs)
             .env_remove("KOPSRUN_OUTPUT")
             .current_dir(&directory);

@@ -11,17 +11,17 @@ use std::path::Path;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Sharding")]
 pub(crate) struct ShardArgs {
     /// Run only shard I of N (counted from 0)
     ///
     /// The hosts are split into N shards. N processes with the same command form one run. See docs/scale.md.
-    #[arg(long, value_name = "I/N", value_parser = parse_shard, requires = "shard_etcd")]
+    #[arg(help_heading = "Sharding", long, value_name = "I/N", value_parser = parse_shard, requires = "shard_etcd")]
     shard: Option<(u32, u32)>,
     /// etcd endpoints that coordinate the shards
     ///
     /// Certificates are read from ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY, as for etcdctl.
     #[arg(
+        help_heading = "Sharding",
         long = "shard-etcd",
         value_name = "URL",
         value_delimiter = ',',
@@ -30,6 +30,7 @@ pub(crate) struct ShardArgs {
     shard_etcd: Vec<String>,
     /// How long to wait for a missing or crashed shard
     #[arg(
+        help_heading = "Sharding",
         long = "shard-wait",
         value_name = "SECONDS",
         default_value_t = 300,

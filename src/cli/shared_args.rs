@@ -13,6 +13,7 @@ Exit codes:
   4   a host is unreachable, or the input is invalid and nothing was started
   5   refused (failed precondition or conflicting options), nothing was changed
   6   another run holds the cluster lock
+  64  the command line is wrong, such as a mistyped option
   99  interrupted
   250 a bug in kopsrun: please report it
 `kopsrun explain CODE` explains an exit code or a message.";
@@ -23,16 +24,22 @@ pub(crate) struct OutputArgs {
     /// Output format
     ///
     /// With json or yaml, runs print one object per line and lists print one document.
-    #[arg(long, global = true, value_enum, default_value_t = OutputStyle::Text, env = "KOPSRUN_OUTPUT")]
+    #[arg(help_heading = "Output and records", hide_short_help = true, short, long, global = true, value_name = "FORMAT", value_enum, default_value_t = OutputStyle::Text, env = "KOPSRUN_OUTPUT")]
     pub output: OutputStyle,
     /// When to use colours
-    #[arg(long, global = true, value_enum, default_value_t = ColorWhen::Auto)]
+    #[arg(help_heading = "Output and records", hide_short_help = true, long, global = true, value_name = "WHEN", value_enum, default_value_t = ColorWhen::Auto)]
     pub color: ColorWhen,
-    /// Show more: results (-v), connections (-vvv), everything (-vvvv)
-    #[arg(short, long, global = true, action = clap::ArgAction::Count)]
+    /// Show more: tasks and results (-v), connections (-vvv), everything (-vvvv)
+    #[arg(help_heading = "Output and records", hide_short_help = true, short, long, global = true, action = clap::ArgAction::Count)]
     pub verbose: u8,
     /// Show only failures and the final result of a run
-    #[arg(long, global = true, conflicts_with = "verbose")]
+    #[arg(
+        help_heading = "Output and records",
+        hide_short_help = true,
+        long,
+        global = true,
+        conflicts_with = "verbose"
+    )]
     pub quiet: bool,
 }
 
@@ -43,6 +50,9 @@ pub(crate) enum OutputStyle {
     Text,
     Json,
     Yaml,
+    /// What `-o` means to the `ansible` command.
+    #[value(hide = true)]
+    Oneline,
 }
 
 /// Who reads it.
@@ -84,16 +94,21 @@ pub(crate) struct HostArgs {
 
 /// How hosts are reached.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Connection")]
 pub(crate) struct ConnectionArgs {
     /// SSH user, unless the inventory sets one
-    #[arg(short, long = "user", value_name = "USER")]
+    #[arg(help_heading = "Connection", short, long = "user", value_name = "USER")]
     pub user: Option<String>,
     /// SSH private key
-    #[arg(long = "private-key", visible_alias = "key-file", value_name = "FILE")]
+    #[arg(
+        help_heading = "Connection",
+        long = "private-key",
+        visible_alias = "key-file",
+        value_name = "FILE"
+    )]
     pub private_key: Option<PathBuf>,
     /// Additional ssh options for all connections
     #[arg(
+        help_heading = "Connection",
         long = "ssh-common-args",
         value_name = "ARGS",
         allow_hyphen_values = true
@@ -101,6 +116,7 @@ pub(crate) struct ConnectionArgs {
     pub ssh_common_args: Option<String>,
     /// Additional options for ssh only, as in ansible-playbook
     #[arg(
+        help_heading = "Connection",
         long = "ssh-extra-args",
         value_name = "ARGS",
         allow_hyphen_values = true
@@ -108,6 +124,7 @@ pub(crate) struct ConnectionArgs {
     pub ssh_extra_args: Option<String>,
     /// Ignored: accepted for compatibility with ansible-playbook
     #[arg(
+        help_heading = "Connection",
         long = "sftp-extra-args",
         value_name = "ARGS",
         allow_hyphen_values = true,
@@ -116,6 +133,7 @@ pub(crate) struct ConnectionArgs {
     pub sftp_extra_args: Option<String>,
     /// Ignored: accepted for compatibility with ansible-playbook
     #[arg(
+        help_heading = "Connection",
         long = "scp-extra-args",
         value_name = "ARGS",
         allow_hyphen_values = true,
@@ -123,13 +141,24 @@ pub(crate) struct ConnectionArgs {
     )]
     pub scp_extra_args: Option<String>,
     /// Connection type (ssh or local), unless the inventory sets one
-    #[arg(short, long = "connection", value_name = "KIND")]
+    #[arg(
+        help_heading = "Connection",
+        short,
+        long = "connection",
+        value_name = "KIND"
+    )]
     pub connection: Option<String>,
     /// Connection timeout [default: 10]
-    #[arg(short = 'T', long = "timeout", value_name = "SECONDS")]
+    #[arg(
+        help_heading = "Connection",
+        short = 'T',
+        long = "timeout",
+        value_name = "SECONDS"
+    )]
     pub timeout: Option<u64>,
     /// Ask for the SSH password
     #[arg(
+        help_heading = "Connection",
         short = 'k',
         long = "ask-pass",
         conflicts_with = "connection_password_file"
@@ -137,36 +166,49 @@ pub(crate) struct ConnectionArgs {
     pub ask_pass: bool,
     /// File with the SSH password, or a script that prints it
     #[arg(
+        help_heading = "Connection",
         long = "connection-password-file",
         visible_alias = "conn-pass-file",
         value_name = "FILE"
     )]
     pub connection_password_file: Option<PathBuf>,
     /// Number of hosts to work on in parallel [default: 64 per CPU]
-    #[arg(short, long, value_name = "N")]
+    #[arg(help_heading = "Connection", short, long, value_name = "N")]
     pub forks: Option<usize>,
     /// Accept the new or changed SSH host key of this host
     ///
     /// Use this after the machine was replaced. Can be repeated.
-    #[arg(long = "accept-new-host-key", value_name = "HOST")]
+    #[arg(
+        help_heading = "Connection",
+        long = "accept-new-host-key",
+        value_name = "HOST"
+    )]
     pub accept_new_host_key: Vec<String>,
 }
 
 /// As whom tasks run.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Privilege escalation")]
 pub(crate) struct BecomeArgs {
     /// Run tasks with privilege escalation
-    #[arg(short = 'b', long = "become")]
+    #[arg(help_heading = "Privilege escalation", short = 'b', long = "become")]
     pub escalate: bool,
     /// Run tasks as this user
-    #[arg(long = "become-user", value_name = "USER")]
+    #[arg(
+        help_heading = "Privilege escalation",
+        long = "become-user",
+        value_name = "USER"
+    )]
     pub become_user: Option<String>,
     /// Privilege escalation method: sudo or su
-    #[arg(long = "become-method", value_name = "METHOD")]
+    #[arg(
+        help_heading = "Privilege escalation",
+        long = "become-method",
+        value_name = "METHOD"
+    )]
     pub become_method: Option<String>,
     /// Ask for the privilege escalation password
     #[arg(
+        help_heading = "Privilege escalation",
         short = 'K',
         long = "ask-become-pass",
         conflicts_with = "become_password_file"
@@ -174,6 +216,7 @@ pub(crate) struct BecomeArgs {
     pub ask_become_pass: bool,
     /// File with the become password, or a script that prints it
     #[arg(
+        help_heading = "Privilege escalation",
         long = "become-password-file",
         visible_alias = "become-pass-file",
         value_name = "FILE"
@@ -201,7 +244,12 @@ pub(crate) struct RunArgs {
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecordArgs {
     /// Directory for run records
-    #[arg(long = "runs-dir", value_name = "DIR", env = "KOPSRUN_RUNS")]
+    #[arg(
+        help_heading = "Output and records",
+        long = "runs-dir",
+        value_name = "DIR",
+        env = "KOPSRUN_RUNS"
+    )]
     pub runs_dir: Option<PathBuf>,
 }
 

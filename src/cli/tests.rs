@@ -1,6 +1,5 @@
 //! Every command that the documentation and the help show is one that kopsrun understands.
 
-use super::ansible_argv;
 use super::grammar;
 use super::parse;
 use clap::error::ErrorKind;
@@ -29,7 +28,7 @@ fn commands(text: &str, is_page: bool) -> Vec<String> {
 }
 
 fn helps(command: &clap::Command, found: &mut Vec<(String, String)>) {
-    let help = command.get_after_help().map(ToString::to_string);
+    let help = command.get_after_long_help().map(ToString::to_string);
     found.extend(help.map(|help| (format!("kopsrun {} --help", command.get_name()), help)));
     command.get_subcommands().for_each(|sub| helps(sub, found));
 }
@@ -59,9 +58,7 @@ fn commands_of_the_documentation_are_understood() {
                 continue;
             };
             count += 1;
-            match parse(ansible_argv::translate_arguments(
-                words.into_iter().map(Into::into),
-            )) {
+            match parse(words.into_iter().map(Into::into)) {
                 Ok(_) => {}
                 // A verb may be named without all that it needs.
                 Err(error)

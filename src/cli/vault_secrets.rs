@@ -13,17 +13,17 @@ use zeroize::Zeroizing;
 
 /// Secrets of vaults, as ansible-playbook and ansible-vault take them.
 #[derive(Debug, Clone, Default, Args)]
-#[command(next_help_heading = "Vault")]
 pub(crate) struct VaultSecretArgs {
     /// Vault id and password source: LABEL@FILE, LABEL@SCRIPT or LABEL@prompt
     ///
     /// Can be repeated.
-    #[arg(long = "vault-id", value_name = "ID")]
+    #[arg(help_heading = "Vault", long = "vault-id", value_name = "ID")]
     pub vault_ids: Vec<String>,
     /// File with the vault password, or a script that prints it
     ///
     /// Can be repeated.
     #[arg(
+        help_heading = "Vault",
         long = "vault-password-file",
         visible_alias = "vault-pass-file",
         value_name = "FILE",
@@ -32,6 +32,7 @@ pub(crate) struct VaultSecretArgs {
     pub vault_password_files: Vec<PathBuf>,
     /// Ask for the vault password
     #[arg(
+        help_heading = "Vault",
         short = 'J',
         long = "ask-vault-password",
         visible_alias = "ask-vault-pass"

@@ -23,6 +23,7 @@ pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     if !warned.insert(text.to_owned()) {
         return;
     }
+    let _pause = super::live_output::pause();
     let columns = if io::stderr().is_terminal() {
         columns(context)
     } else {

@@ -33,6 +33,7 @@ enum ConfigView {
     /// Show each setting with its value and origin
     ///
     /// Settings that are set but ignored are listed at the end.
+    #[command(after_help = "Examples:\n  kopsrun config dump --only-changed")]
     Dump {
         /// Show only settings that differ from their default
         #[arg(long = "only-changed", visible_alias = "changed-only")]

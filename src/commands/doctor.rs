@@ -5,10 +5,17 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
+use crate::cluster::common_cause::{group_by_cause, merge_hints};
 use crate::operations::checks::doctor::{self, DoctorFinding, FindingState};
-use crate::output::table::TextTable;
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
 use clap::Args;
+use indexmap::IndexMap;
 use std::collections::BTreeSet;
+
+const STATE_WIDTH: usize = "warning  ".len();
 
 /// Check hosts and the cluster for problems
 ///
@@ -26,14 +33,17 @@ pub(crate) struct DoctorArgs {
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let findings = doctor::run_checks(&site).await;
+        let hosts = site.inventory.hosts();
+        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        let checks = doctor::run_checks(&site);
+        let findings = slow_hosts::with_notice(&site, &hosts, context, checks).await;
         match context.format {
             OutputFormat::Json => {
                 let document = serde_json::to_value(&findings)
                     .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
                 context.print_json(&document)?;
             }
-            OutputFormat::Text => context.print(&text(&findings, context.verbosity > 0))?,
+            OutputFormat::Text => context.print_report(&draw(&findings, context.verbosity > 0))?,
         }
         let bad = findings
             .iter()
@@ -42,47 +52,61 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-fn text(findings: &[DoctorFinding], all: bool) -> String {
-    let count = |state| findings.iter().filter(|f| f.state == state).count();
-    let shown: Vec<&DoctorFinding> = findings
-        .iter()
-        .filter(|finding| all || finding.state > FindingState::Fine)
-        .collect();
-    let mut text = String::new();
-    if !shown.is_empty() {
-        let mut table = TextTable::new(["", "WHERE", "CHECK", "RESULT"]);
-        for finding in &shown {
-            let state = match finding.state {
-                FindingState::Fine => "ok",
-                FindingState::Warning => "warning",
-                FindingState::Bad => "BAD",
-            };
-            table.row([
-                state.to_owned(),
-                finding.about.clone(),
-                finding.what.to_owned(),
-                finding.told.clone(),
-            ]);
+/// Each cause once, with all hosts that have it and its advice below it.
+fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
+    let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
+    for finding in findings {
+        if all || finding.state > FindingState::Fine {
+            let key = (
+                finding.what,
+                finding.about == doctor::CLUSTER,
+                finding.state,
+            );
+            checks.entry(key).or_default().push(finding);
         }
-        text = table.text() + "\n";
     }
-    // What mends several things is said once.
-    let mut said = BTreeSet::new();
-    let advice = shown.iter().flat_map(|finding| {
-        let advice = finding.advice.iter();
-        advice.map(|advice| format!("{}: {advice}", finding.what))
-    });
-    let advice: Vec<String> = advice.filter(|line| said.insert(line.clone())).collect();
-    if !advice.is_empty() {
-        text += &format!("What to do\n  {}\n\n", advice.join("\n  "));
+    let check_width = checks.keys().map(|(check, ..)| check.len()).max();
+    let check_width = check_width.unwrap_or_default().max("hint".len()) + 2;
+    let mut report = ReportText::default();
+    let mut advice_given = BTreeSet::new();
+    for ((check, is_of_cluster, state), same_check) in checks {
+        let (tone, state) = match state {
+            FindingState::Fine => (LineTone::Good, "ok"),
+            FindingState::Warning => (LineTone::ATTENTION, "warning"),
+            FindingState::Bad => (LineTone::Bad, "BAD"),
+        };
+        for cause in group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.told))) {
+            let lead = vec![
+                (tone, format!("{state:<STATE_WIDTH$}")),
+                (LineTone::Strong, format!("{check:<check_width$}")),
+            ];
+            let text = match is_of_cluster {
+                true => cause.reason,
+                false => cause.to_string(),
+            };
+            report.paragraph(lead, LineTone::Plain, &text);
+        }
+        for hint in merge_hints(same_check.iter().flat_map(|finding| &finding.advice)) {
+            let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
+            if advice_given.insert(hint.clone()) {
+                report.paragraph(vec![(LineTone::Dim, lead)], LineTone::Plain, &hint);
+            }
+        }
     }
-    let looked_at: BTreeSet<&str> = findings.iter().map(|f| f.about.as_str()).collect();
-    let hosts = looked_at.iter().filter(|about| **about != doctor::CLUSTER);
-    text + &format!(
-        "{} hosts and the cluster: {} bad, {} warnings, {} ok\n",
-        hosts.count(),
+    report.gap();
+    report.line(LineTone::Plain, &summarize(findings));
+    report
+}
+
+fn summarize(findings: &[DoctorFinding]) -> String {
+    let count = |state| findings.iter().filter(|f| f.state == state).count();
+    let mut hosts: BTreeSet<&str> = findings.iter().map(|f| f.about.as_str()).collect();
+    hosts.remove(doctor::CLUSTER);
+    format!(
+        "{} and the cluster: {} bad, {}, {} ok",
+        count_of(hosts.len(), "host"),
         count(FindingState::Bad),
-        count(FindingState::Warning),
+        count_of(count(FindingState::Warning), "warning"),
         count(FindingState::Fine)
     )
 }
@@ -90,9 +114,10 @@ fn text(findings: &[DoctorFinding], all: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::color::AnsiPainter;
 
     #[test]
-    fn the_worst_comes_first_and_advice_once() {
+    fn each_cause_and_each_hint_is_shown_once() {
         let finding = |about: &str, what, state, told: &str, advice: &str| DoctorFinding {
             about: about.to_owned(),
             what,
@@ -124,17 +149,13 @@ mod tests {
             ),
             finding("node1", "disk", FindingState::Fine, "there is space", ""),
         ];
-        insta::assert_snapshot!(text(&findings, false), @r"
-                 WHERE    CHECK   RESULT
-        BAD      node2    ssh     10.0.0.2:22 refused the connection
-        BAD      node3    ssh     10.0.0.3:22 refused the connection
-        warning  cluster  backup  none was ever proven
+        insta::assert_snapshot!(draw(&findings, false).paint(AnsiPainter { on: false }), @r"
+        BAD      ssh     node2, node3: the address refused the connection
+                 hint    is sshd running?
+        warning  backup  none was ever proven
+                 hint    kopsrun backup drill
 
-        What to do
-          ssh: is sshd running?
-          backup: kopsrun backup drill
-
-        3 hosts and the cluster: 2 bad, 1 warnings, 1 ok
+        3 hosts and the cluster: 2 bad, 1 warning, 1 ok
         ");
     }
 }

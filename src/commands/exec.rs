@@ -12,16 +12,22 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun exec etcd -i inventory.yml -a uptime
-  kopsrun exec 'kube_node:!node5' -i inventory.yml -m service -a 'name=containerd state=restarted' -b
-  kopsrun exec all -i inventory.yml -m setup -a 'filter=ansible_distribution*' -v";
+  kopsrun exec node4 -i inventory.yml -- uptime
+  kopsrun exec etcd -i inventory.yml -m shell -a 'journalctl -u etcd | tail'
+  kopsrun exec 'kube_node:!node5' -b -m service -a 'name=containerd state=restarted'
+  kopsrun exec all -i inventory.yml -m setup -a 'filter=ansible_distribution*' -v
 
-/// Run one module on the selected hosts
+As in Ansible, -o without a format, or --one-line, prints one line per host.";
+
+/// Run a command or a module on the selected hosts
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ExecArgs {
     /// Host pattern: all, a group, a host, or for example 'etcd:!node3'
     pattern: String,
+    /// The command to run, instead of --args
+    #[arg(last = true, value_name = "COMMAND", conflicts_with = "args")]
+    command: Vec<String>,
     /// The module to run
     #[arg(
         short,
@@ -55,6 +61,18 @@ pub(crate) struct ExecArgs {
     records: RecordArgs,
 }
 
+impl ExecArgs {
+    fn module_arguments(&self) -> String {
+        let is_command = self.module.rsplit('.').next() == Some("command");
+        match self.command.as_slice() {
+            [] => self.args.clone(),
+            // Each word stays one argument, also one that looks like the module's own `chdir=`.
+            [_, _, ..] if is_command => serde_json::json!({ "argv": self.command }).to_string(),
+            words => words.join(" "),
+        }
+    }
+}
+
 pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let inventory = context.inventory_or_none(&args.hosts)?;
     let limit = args.hosts.limit.as_deref();
@@ -68,7 +86,7 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
     let task = PlaySource::Task {
         pattern: args.pattern.clone(),
         module: args.module.clone(),
-        args: args.args.clone(),
+        args: args.module_arguments(),
     };
     let mut request = PlaybookRequest::new(task, inventory);
     request.limit.clone_from(&args.hosts.limit);

@@ -109,13 +109,13 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
     if let Some(host) = &what.host {
         inventory.select(host, None, UnknownNamePolicy::Fault)?;
         let vars = output::host(&inventory, host, &shown);
-        context.print(&args.form.document(&vars)?)?;
+        context.print(&args.form.document(&vars, context)?)?;
     } else if let Some(group) = &what.graph {
         context.print(&format!("{}\n", inventory.graph(group, args.form.vars)?))?;
     } else if let Some(pattern) = &what.hosts_of {
         names(&inventory, pattern, args, context)?;
     } else {
-        let text = match args.form.yaml {
+        let text = match args.form.yaml || context.yaml {
             true => yaml_text(&output::tree(&inventory, &shown))?,
             false => json(&output::list(&inventory, &shown)),
         };
@@ -148,8 +148,8 @@ fn names(
 }
 
 impl InventoryFormat {
-    fn document(&self, value: &Value) -> Result<String, CliFailure> {
-        match self.yaml {
+    fn document(&self, value: &Value, context: &CommandContext) -> Result<String, CliFailure> {
+        match self.yaml || context.yaml {
             true => yaml_text(value),
             false => Ok(json(&output::json(value))),
         }

@@ -3,7 +3,7 @@
 use super::vault::files;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::CliFailure;
+use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::operations::tunnel;
 use crate::secret::Secret;
@@ -14,10 +14,11 @@ use std::path::{Path, PathBuf};
 
 const KUBECONFIG: &str = "\
 Examples:
-  kopsrun kubeconfig -i inventory.yml --to ~/.kube/config
-  kopsrun kubeconfig -i inventory.yml --server https://api.example.com:6443
+  kopsrun kubeconfig -i inventory.yml --to ~/.kube/prod.yml
+  kopsrun kubeconfig -i inventory.yml --server https://api.example.com:6443 --to admin.conf
 
-The kubeconfig grants administrator access. Protect it like a password.";
+The kubeconfig grants administrator access. Protect it like a password.
+It is written to a file or a pipe, but never to a terminal.";
 
 /// Export the admin kubeconfig for use on the controller
 ///
@@ -36,6 +37,13 @@ pub(crate) struct KubeconfigArgs {
 }
 
 pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let file = args.to.as_deref().filter(|file| *file != Path::new("-"));
+    if context.terminal && file.is_none() {
+        let why =
+            "the kubeconfig contains an administrator's key, so it is not shown on a terminal";
+        return Err(CliFailure::new(ExitKind::Refused, why)
+            .hint("write it to a file: kopsrun kubeconfig --to admin.conf"));
+    }
     let site = args.operation.site(context)?;
     block_on(context, async {
         let server = match &args.server {
@@ -43,7 +51,7 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
             None => tunnel::server(&site).await?,
         };
         let text = tunnel::kubeconfig(&site, &server).await?;
-        match &args.to {
+        match file {
             Some(file) => {
                 let file = context.path(file);
                 write(&file, &text, context)?;

@@ -1,4 +1,4 @@
-//! One file or folder a command: its arguments, and `run`. A new command is a file and three lines here.
+//! One file or folder a command: its arguments, and `run`. A new command is a file, three lines here and its name in `cli::help`.
 #![expect(clippy::print_stderr, reason = "commands talk to the terminal")]
 #![expect(clippy::disallowed_methods, reason = "commands read the environment")]
 
@@ -39,6 +39,7 @@ mod top;
 mod tunnel;
 mod upgrade;
 mod vault;
+mod version;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -53,6 +54,13 @@ pub(crate) enum CliCommand {
     Doctor(doctor::DoctorArgs),
     Recover(recover::RecoverClusterArgs),
     Node(node::NodeArgs),
+    Drain(node::drain::DrainArgs),
+    /// Mark nodes as unschedulable
+    ///
+    /// Your user name is recorded on the nodes.
+    Cordon(node::edit::NodesArgs),
+    /// Mark nodes as schedulable again
+    Uncordon(node::edit::NodesArgs),
     ReplaceNode(replace_node::ReplaceNode),
     AddNode(add_node::AddNode),
     RemoveNode(remove_node::RemoveNode),
@@ -70,6 +78,8 @@ pub(crate) enum CliCommand {
     Vault(vault::VaultArgs),
     Config(config::ConfigArgs),
     Facts(facts::FactsArgs),
+    // Now `backup schedule`.
+    #[command(hide = true)]
     Schedule(schedule::ScheduleArgs),
     Heal(Box<heal::HealArgs>),
     Serve(Box<serve::ServeArgs>),
@@ -82,6 +92,9 @@ pub(crate) enum CliCommand {
     Man(man::ManArgs),
     Schema(schema::SchemaArgs),
     Lab(lab::LabArgs),
+    Version(version::VersionArgs),
+    #[command(hide = true, name = "__complete")]
+    Complete(completions::CompleteArgs),
     #[command(hide = true)]
     Agent(agent::AgentArgs),
 }
@@ -99,6 +112,9 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Doctor(args) => doctor::run(args, context),
         CliCommand::Recover(args) => recover::run(args, context),
         CliCommand::Node(args) => node::run(args, context),
+        CliCommand::Drain(args) => node::drain::run(args, context),
+        CliCommand::Cordon(args) => node::edit::cordon(args, true, context),
+        CliCommand::Uncordon(args) => node::edit::cordon(args, false, context),
         CliCommand::RemoveNode(args) => remove_node::run(args, context),
         CliCommand::Upgrade(args) => upgrade::run(args, context),
         CliCommand::Patch(args) => patch::run(args, context),
@@ -119,6 +135,8 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Explain(args) => explain::run(args, context),
         CliCommand::Doc(args) => doc::run(args, context),
         CliCommand::Completions(args) => completions::run(args, context),
+        CliCommand::Complete(args) => completions::complete(args, context),
+        CliCommand::Version(_) => version::run(context),
         CliCommand::Man(args) => man::run(args, context),
         CliCommand::Schema(args) => schema::run(args, context),
         CliCommand::Lint(args) => lint::run(args, context),

@@ -73,20 +73,19 @@ pub(crate) struct PlayArgs {
 }
 
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Inspect without running")]
 #[group(multiple = true)]
 struct OnlyArgs {
     /// Check the playbooks for errors without connecting to any host
-    #[arg(long = "syntax-check")]
+    #[arg(help_heading = "Inspect without running", long = "syntax-check")]
     syntax_check: bool,
     /// List the tasks that would run
-    #[arg(long = "list-tasks")]
+    #[arg(help_heading = "Inspect without running", long = "list-tasks")]
     list_tasks: bool,
     /// List the hosts of each play
-    #[arg(long = "list-hosts")]
+    #[arg(help_heading = "Inspect without running", long = "list-hosts")]
     list_hosts: bool,
     /// List the tags
-    #[arg(long = "list-tags")]
+    #[arg(help_heading = "Inspect without running", long = "list-tags")]
     list_tags: bool,
 }
 
@@ -167,11 +166,7 @@ impl PromptAnswerer for StepPrompter {
         let mut out = io::stdout().lock();
         out.write_all(question.as_bytes())?;
         out.flush()?;
-        let mut answer = String::new();
-        if io::stdin().read_line(&mut answer)? == 0 {
-            return Err(io::Error::other("standard input is closed"));
-        }
-        Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
+        crate::cli::prompt::read_line()
     }
 }
 

@@ -90,7 +90,7 @@ fn show(plan: &RecoveryPlan, context: &CommandContext) -> Result<(), CliFailure>
     let actions: Vec<String> = plan.actions.iter().map(ToString::to_string).collect();
     if context.format == OutputFormat::Json {
         let event = serde_json::json!({ "event": "recovery", "notes": plan.notes, "actions": actions, "problems": plan.problems });
-        return context.print(&format!("{event}\n"));
+        return context.print(&format!("{}{event}\n", context.line_begin()));
     }
     let end = match (actions.is_empty(), plan.problems.is_empty()) {
         (false, _) => format!("To do: {}\n", actions.join(", then ")),

@@ -51,6 +51,11 @@ pub(crate) struct ReplaceNode {
     /// Confirm that the unreachable old machine is powered off
     #[arg(long)]
     fenced: bool,
+    /// Accept only the host key with this fingerprint (SHA256:…)
+    ///
+    /// The run is refused if the new machine presents any other key. --plan shows the fingerprint.
+    #[arg(long, value_name = "FINGERPRINT")]
+    host_key: Option<String>,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -80,6 +85,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
             .accept_new_host_key
             .iter()
             .any(|host| host == home),
+        host_key: args.host_key.clone(),
         drain: args.draining.settings(),
         fenced: args.fenced,
         despite_others: args.draining.despite_others,

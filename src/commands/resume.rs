@@ -3,10 +3,10 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
-use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState};
-use crate::operations;
+use crate::cli::{prompt, run_record};
+use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
+use crate::operations::{self, checks::cluster_identity::inventory_key};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,10 +16,15 @@ use std::sync::Arc;
 /// An operation such as replace-node continues with the first step that is not done yet. A play is run again with
 /// the same command line, in the same directory. Tasks that are already done change nothing.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  kopsrun resume last --yes\n  kopsrun resume 4f2a")]
+#[command(
+    after_help = "Examples:\n  kopsrun resume\n  kopsrun resume 4f2a\n  kopsrun resume last --yes"
+)]
 pub(crate) struct ResumeArgs {
     /// Run id, the last characters of it, or `last`
-    id: String,
+    ///
+    /// Without it, the only unfinished run of this inventory is resumed. If there are several, they are listed.
+    #[arg(value_name = "RUN")]
+    id: Option<String>,
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
@@ -29,7 +34,13 @@ pub(crate) struct ResumeArgs {
 
 pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let root = run_record::root(&args.operation.records, context);
-    let id = journal::find(&root, &args.id)?;
+    let id = match &args.id {
+        Some(id) => journal::find(&root, id)?,
+        None => match select_run(args, &root, context)? {
+            Some(id) => id,
+            None => return Ok(0),
+        },
+    };
     let (meta, _) = journal::open(&root, &id)?;
     if meta.is_repeated() {
         return repeat(&root, &meta, context);
@@ -58,7 +69,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         &root,
         &id,
         &run_record::user(context),
-        Some(run_record::observer(context, false)?),
+        Some(run_record::observer(&meta, context)?),
     )?;
     let run = Arc::new(run);
     crate::cli::block_on(context, async {
@@ -67,6 +78,67 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
             .map_err(run_record::unwritable)??;
         Ok(report.exit_code)
     })
+}
+
+/// The run that is meant when none is named. None: nothing is unfinished.
+fn select_run(
+    args: &ResumeArgs,
+    root: &Path,
+    context: &CommandContext,
+) -> Result<Option<String>, CliFailure> {
+    let inventory = inventory_key(&context.named_sources(&args.operation.hosts));
+    let runs = list_unfinished(journal::list(root)?, &inventory);
+    let describe = |meta: &RunMeta| format!("{} (kopsrun {})", meta.id, meta.line());
+    let why = match runs.as_slice() {
+        [] => {
+            if context.format == OutputFormat::Text {
+                context.print("there is no unfinished run: nothing to resume\n")?;
+            }
+            return Ok(None);
+        }
+        // An operation may have been confirmed long ago, and a play never asks: the person has to see which run it is.
+        [meta] => {
+            let question = format!("Resume the run {}?", describe(meta));
+            if args.yes || context.interactive && prompt::confirm(&question) {
+                return Ok(Some(meta.id.clone()));
+            }
+            "not confirmed; nothing was resumed (--yes skips the confirmation)".to_owned()
+        }
+        several => format!("{} runs are unfinished: choose one", several.len()),
+    };
+    let hints = runs
+        .iter()
+        .map(|meta| format!("{}: kopsrun resume {}", meta.line(), meta.id));
+    let failure = hints.fold(CliFailure::new(ExitKind::Refused, why), CliFailure::hint);
+    Err(failure.hint("to dismiss a run instead: kopsrun runs dismiss RUN"))
+}
+
+/// Runs that can be resumed, of one inventory or of all where it is empty. A later run of the same command replaces an earlier one.
+fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
+    runs.retain(|run| {
+        // A run that another controller began has no inventory.
+        let own = inventory_key(&run.meta.inventory);
+        !run.meta.only_plans() && (inventory.is_empty() || own.is_empty() || own == inventory)
+    });
+    let is_replaced = |index: usize, meta: &RunMeta| {
+        runs[index + 1..].iter().any(|later| {
+            later.state != RunState::Ended(RunEnd::Refused)
+                && (&later.meta.command, &later.meta.inventory) == (&meta.command, &meta.inventory)
+                && without_yes(&later.meta).eq(without_yes(meta))
+        })
+    };
+    let unfinished = runs.iter().enumerate().filter(|(index, run)| {
+        let is_resumable =
+            run.meta.is_repeated() || operations::RESUMABLE.contains(&&*run.meta.command);
+        run.is_unfinished() && is_resumable && !is_replaced(*index, &run.meta)
+    });
+    unfinished.map(|(_, run)| run.meta.clone()).collect()
+}
+
+fn without_yes(meta: &RunMeta) -> impl Iterator<Item = &String> {
+    meta.arguments
+        .iter()
+        .filter(|word| !["--yes", "-y"].contains(&word.as_str()))
 }
 
 /// An operation goes on where it began. What the environment names is for new ones.

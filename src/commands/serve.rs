@@ -8,7 +8,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::self_exec;
 use crate::journal::{LockHolder, RunMeta};
-use crate::server::{self, ServerDependencies, ServerSettings};
+use crate::server::{self, LocalHealing, ServerDependencies, ServerSettings};
 use clap::{Args, Subcommand, ValueEnum};
 use std::fs;
 use std::path::PathBuf;
@@ -46,6 +46,7 @@ enum ServeCommand {
 
 /// Create an access token for a user or a program
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun serve token alice --role viewer")]
 struct TokenArgs {
     /// Name of the user or program
     name: String,
@@ -71,7 +72,14 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
     let mut meta = RunMeta::new("serve", &context.typed, Vec::new());
     meta.user = run_record::user(context);
     let commands = self_exec::commands(&args.operation, context)?;
+    let (evaluated, evaluations) = tokio::sync::watch::channel(None);
     let parts = ServerDependencies {
+        local_healing: healing.clone().map(|settings| LocalHealing {
+            settings,
+            evaluations,
+        }),
+        // Any other output ends up in a log, where no secret belongs.
+        wants_link: context.terminal,
         site: site.clone(),
         spawn: Arc::new(move |words| {
             let mut command = commands(words);
@@ -99,10 +107,23 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
         if let Some(file) = &served.token {
             tracing::info!("sign in with the token in {}", file.display());
         }
+        if let Some(link) = &served.sign_in_link {
+            context.print(&format!(
+                "\nOpen this link to sign in. It works once, within 15 minutes:\n  {scheme}://{}{link}\n\n",
+                served.address
+            ))?;
+        }
         let heal = async {
             let Some(settings) = healing else { return };
-            while let Err(why) =
-                heal::heal_beside(settings.clone(), &site, &args.operation, None, context).await
+            while let Err(why) = heal::heal_beside(
+                settings.clone(),
+                &site,
+                &args.operation,
+                None,
+                Some(&evaluated),
+                context,
+            )
+            .await
             {
                 let why = why.faults.first().map(|fault| fault.message.clone());
                 let why = why.unwrap_or_default();

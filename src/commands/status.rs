@@ -5,14 +5,19 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
 use crate::cluster::kube::NodeTaint;
 use crate::operations::checks::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
 use crate::operations::etcd::status::EtcdStatus as Etcd;
 use crate::operations::node::api_route;
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::report::{ReportText, TextSpan};
 use crate::output::table::TextTable;
 use clap::Args;
+use futures::future::join;
 use jiff::{SignedDuration, Timestamp};
 
 /// Show an overview of the cluster
@@ -30,10 +35,12 @@ pub(crate) struct ClusterStatusArgs {
 pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let (overview, routes) = tokio::join!(
+        let read = join(
             cluster_status::read_cluster(&site),
-            api_route::summary(&site)
+            api_route::summary(&site),
         );
+        let hosts = cluster_status::servers(&site);
+        let (overview, routes) = slow_hosts::with_notice(&site, &hosts, context, read).await;
         match context.format {
             OutputFormat::Json => {
                 let mut document = serde_json::to_value(&overview)
@@ -42,11 +49,9 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
                 context.print_json(&document)?;
             }
             OutputFormat::Text => {
-                let routes: String = routes
-                    .iter()
-                    .map(|line| format!("route         {line}\n"))
-                    .collect();
-                context.print(&(text(&overview, Timestamp::now()) + &routes))?;
+                let mut report = ReportText::default();
+                draw(&mut report, &overview, &routes, Timestamp::now());
+                context.print_report(&report)?;
             }
         }
         let well = overview.problems.is_empty();
@@ -54,55 +59,68 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
     })
 }
 
-pub(super) fn text(overview: &ClusterOverview, now: Timestamp) -> String {
-    let mut text = overview.kubernetes.as_ref().map_or_else(String::new, nodes);
-    let mut line = |name: &str, what: String| text.push_str(&format!("{name:<14}{what}\n"));
-    if let Some(etcd) = &overview.etcd {
-        line("etcd", members(etcd));
+pub(super) fn draw(
+    report: &mut ReportText,
+    overview: &ClusterOverview,
+    routes: &[String],
+    now: Timestamp,
+) {
+    match &overview.kubernetes {
+        Some(kubernetes) => draw_nodes(report, kubernetes),
+        None => report.field("Kubernetes", LineTone::Dim, "unknown"),
     }
+    let (tone, text) = overview
+        .etcd
+        .as_ref()
+        .map_or_else(|| (LineTone::Dim, "unknown".to_owned()), describe_etcd);
+    report.field("etcd", tone, &text);
     if let Some(first) = &overview.certificate {
-        let soon = match overview.certificates_soon {
-            0 => String::new(),
-            count => format!("{count} EXPIRE WITHIN 30 DAYS; "),
-        };
-        let ExpiringCertificate { days, place, node } = first;
-        line(
-            "certificates",
-            format!("{soon}the first expires in {days} days: {place} on {node}"),
-        );
+        let (tone, text) = describe_expiry(first, overview.certificates_soon);
+        report.field("certificates", tone, &text);
     }
-    line("backup", backup(overview.backup.as_ref(), now));
+    // Backup sets are matched to the cluster by its identity, which its hosts have.
+    let (tone, text) = match (&overview.backup, &overview.etcd, &overview.certificate) {
+        (None, None, None) => (LineTone::Dim, "unknown".to_owned()),
+        (backup, ..) => describe_backup(backup.as_ref(), now),
+    };
+    report.field("backup", tone, &text);
+    for route in routes {
+        report.field("route", LineTone::Plain, route);
+    }
     let lock = overview.etcd.as_ref().and_then(|etcd| etcd.lock.as_ref());
     if let Some(holder) = lock {
-        line("locked", format!("by {holder}"));
+        report.field("locked", LineTone::ATTENTION, &format!("by {holder}"));
     }
     for run in &overview.runs {
-        match run.waits {
-            true => line(
-                "unfinished",
-                format!("kopsrun {}: kopsrun resume {}", run.command, run.id),
-            ),
-            false => line(
-                "running",
-                format!("kopsrun {} by {}, run {}", run.command, run.by, run.id),
-            ),
+        if run.waits {
+            let text = format!("kopsrun {}: kopsrun resume {}", run.command, run.id);
+            report.field("unfinished", LineTone::ATTENTION, &text);
+            let dismiss = format!("or dismiss it: kopsrun runs dismiss {}", run.id);
+            report.field("", LineTone::Dim, &dismiss);
+        } else {
+            let text = format!("kopsrun {} by {}, run {}", run.command, run.by, run.id);
+            report.field("running", LineTone::Plain, &text);
         }
     }
     for problem in &overview.problems {
-        line("PROBLEM", problem.clone());
+        report.field("PROBLEM", LineTone::Bad, problem);
     }
-    text
+    for hint in &overview.advice {
+        report.field("hint", LineTone::Plain, hint);
+    }
 }
 
-fn nodes(kubernetes: &KubernetesOverview) -> String {
+fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview) {
     let mut table = TextTable::new(["NODE", "STATE", "ROLES", "VERSION", "ADDRESS", "TAINTS"]);
     for node in &kubernetes.nodes {
-        // Kubernetes' own say again what the state says.
+        // Kubernetes' own say again what the state says. Those of roles are shortened as the roles are.
         let own = |taint: &&NodeTaint| !taint.key.starts_with("node.kubernetes.io/");
-        let taints = node.taints.iter().filter(own).map(ToString::to_string);
+        let shorten = |taint: &NodeTaint| taint.to_string().replace("node-role.kubernetes.io/", "");
+        let taints = node.taints.iter().filter(own).map(shorten);
+        let (tone, state) = describe_node(node);
         table.row([
             node.name.clone(),
-            state(node),
+            state,
             match node.roles.as_slice() {
                 [] => "worker".to_owned(),
                 roles => roles.join(","),
@@ -111,56 +129,86 @@ fn nodes(kubernetes: &KubernetesOverview) -> String {
             node.address.clone(),
             taints.collect::<Vec<_>>().join(" "),
         ]);
+        table.set_tone("STATE", tone);
     }
+    report.table(&table);
+    report.gap();
     let through = kubernetes.through.as_ref();
-    let ready = kubernetes
-        .nodes
-        .iter()
-        .filter(|n| n.ready == "True")
-        .count();
-    format!(
-        "{}\nKubernetes    {}{}, {ready} of {} nodes ready\n",
-        table.text(),
+    let all = kubernetes.nodes.len();
+    let ready = kubernetes.nodes.iter().filter(|n| n.ready == "True");
+    let ready = ready.count();
+    let text = format!(
+        "{}{}, {ready} of {} ready",
         kubernetes.version,
         through.map_or_else(String::new, |host| format!(" through {host}")),
-        kubernetes.nodes.len()
-    )
+        count_of(all, "node")
+    );
+    let tone = match ready == all {
+        true => LineTone::Plain,
+        false => LineTone::Bad,
+    };
+    report.field("Kubernetes", tone, &text);
 }
 
-fn state(node: &NodeLine) -> String {
-    let ready = match node.ready.as_str() {
-        "True" => "Ready",
-        "False" => "NotReady",
-        _ => "NotReady (no heartbeat)",
+fn describe_node(node: &NodeLine) -> TextSpan {
+    let (tone, ready) = match node.ready.as_str() {
+        "True" if node.cordoned.is_some() => (LineTone::ATTENTION, "Ready"),
+        "True" => (LineTone::Good, "Ready"),
+        "False" => (LineTone::Bad, "NotReady"),
+        _ => (LineTone::Bad, "NotReady (no heartbeat)"),
     };
     match &node.cordoned {
-        None => ready.to_owned(),
-        Some(cordon) => format!("{ready}, cordoned by {}", cordon.by),
+        None => (tone, ready.to_owned()),
+        Some(cordon) => (tone, format!("{ready}, cordoned by {}", cordon.by)),
     }
 }
 
-fn members(etcd: &Etcd) -> String {
+fn describe_etcd(etcd: &Etcd) -> TextSpan {
     let voters = etcd.view.voters();
     let leader = etcd.view.leader.and_then(|id| etcd.view.by_id(id));
-    let version = leader
-        .and_then(|l| l.status.as_ref())
-        .map(|s| s.version.as_str());
+    let version = leader.and_then(|leader| leader.status.as_ref());
     let led = leader.map_or_else(
         || "NO LEADER".to_owned(),
         |leader| format!("leader {}", leader.member.label()),
     );
-    format!(
-        "{} {} of {} voters healthy, failure tolerance {}, {led}",
-        version.unwrap_or_default(),
+    let text = format!(
+        "{}{} of {} healthy, failure tolerance {}, {led}",
+        version.map_or_else(String::new, |status| format!("{} ", status.version)),
         voters.healthy,
-        voters.total,
+        count_of(voters.total, "voter"),
         voters.tolerance().max(0),
-    )
+    );
+    match (leader, voters.dead()) {
+        (Some(_), 0) => (LineTone::Plain, text),
+        _ => (LineTone::Bad, text),
+    }
 }
 
-fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> String {
+fn describe_expiry(first: &ExpiringCertificate, soon: usize) -> TextSpan {
+    let ExpiringCertificate { days, place, node } = first;
+    let (tone, when) = match (*days, soon) {
+        (..0, _) => (LineTone::Bad, "has EXPIRED".to_owned()),
+        (_, 0) => (
+            LineTone::Plain,
+            format!("expires in {}", count_of(days, "day")),
+        ),
+        _ => (
+            LineTone::ATTENTION,
+            format!("expires in {}", count_of(days, "day")),
+        ),
+    };
+    let soon = match soon {
+        0 => String::new(),
+        1 => "1 EXPIRES WITHIN 30 DAYS; ".to_owned(),
+        count => format!("{count} EXPIRE WITHIN 30 DAYS; "),
+    };
+    (tone, format!("{soon}the first {when}: {place} on {node}"))
+}
+
+fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan {
     let Some(backup) = backup else {
-        return "NONE on this controller; create one: kopsrun backup create".to_owned();
+        let text = "NONE on this controller; create one: kopsrun backup create";
+        return (LineTone::Bad, text.to_owned());
     };
     let old = if backup.is_old(now) { ", OLD" } else { "" };
     let proven = match (&backup.verified, backup.verified_taken) {
@@ -168,18 +216,19 @@ fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> String {
         (Some(_), Some(taken)) => format!(", the last VERIFIED one {} ago", ago(taken, now)),
         _ => ", none VERIFIED; verify it: kopsrun backup drill".to_owned(),
     };
-    format!(
-        "{} taken {} ago{old}{proven}",
-        backup.newest,
-        ago(backup.taken, now)
-    )
+    let tone = match backup.is_old(now) || backup.verified.is_none() {
+        true => LineTone::ATTENTION,
+        false => LineTone::Good,
+    };
+    let (set, age) = (&backup.newest, ago(backup.taken, now));
+    (tone, format!("{set} taken {age} ago{old}{proven}"))
 }
 
 fn ago(then: Timestamp, now: Timestamp) -> String {
     let passed: SignedDuration = now.duration_since(then);
     match (passed.as_hours(), passed.as_mins()) {
-        (hours @ 48.., _) => format!("{} days", hours / 24),
-        (hours @ 2.., _) => format!("{hours} hours"),
-        (_, minutes) => format!("{minutes} minutes"),
+        (hours @ 48.., _) => count_of(hours / 24, "day"),
+        (hours @ 2.., _) => count_of(hours, "hour"),
+        (_, minutes) => count_of(minutes, "minute"),
     }
 }

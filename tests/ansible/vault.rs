@@ -69,7 +69,7 @@ impl VaultWorld {
     }
 
     fn ours(&self, args: &[&str], input: &str) -> Output {
-        let mut all = vec!["vault"];
+        let mut all = vec!["ansible-vault"];
         all.extend(args);
         self.run(Path::new(env!("CARGO_BIN_EXE_kopsrun")), &all, input)
     }

@@ -167,6 +167,6 @@ async fn no_way_in_names_every_host_and_why() {
         .expect("no way in");
     assert_eq!(
         error.to_string(),
-        "can't reach etcd through any host: node1 (etcd is not configured)"
+        "can't reach etcd through any host: node1: etcd is not configured"
     );
 }

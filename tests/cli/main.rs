@@ -7,11 +7,14 @@ mod oracle;
 
 mod clouds;
 mod cluster_etcd;
+mod command_line;
+mod completion;
 mod connection;
 mod elections;
 mod hostile_answers;
 mod init_import;
 mod names;
+mod packaging;
 mod play;
 mod stored;
 mod stores;

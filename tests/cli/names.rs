@@ -1,4 +1,4 @@
-//! Names say what a thing is, in the terms of Kubernetes, etcd, Ansible and SSH (ARCHITECTURE.md, "Names"). What can be counted is counted here.
+//! Names say what a thing is, in the terms of Kubernetes, etcd, Ansible and SSH (STYLE.md, "Names in the code"). What can be counted is counted here.
 
 use crate::tidy::sources;
 use std::collections::{BTreeMap, BTreeSet};

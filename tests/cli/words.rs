@@ -6,7 +6,7 @@ use std::path::Path;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PLACES: &str = "src crates docs playbooks roles inventory.example README.md ARCHITECTURE.md CHANGELOG.md STYLE.md lab/README.md \
-    vagrant/README.md tests/vectors/help.snap";
+    vagrant/README.md tests/vectors/help.snap tests/vectors/messages.snap";
 /// The glossary itself, and what the program makes.
 const EXEMPT: &[&str] = &["glossary.md", "reference"];
 

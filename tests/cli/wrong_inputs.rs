@@ -19,7 +19,7 @@ pub struct WrongInput {
 
 pub struct CommandOutput {
     code: i32,
-    text: String,
+    pub text: String,
 }
 
 /// Files of a directory that kopsrun is started in.
@@ -70,6 +70,26 @@ impl WrongInput {
         }
     }
 
+    /// What a terminal shows, and last `exit CODE`. Each answer is typed when its pattern has appeared.
+    pub fn on_terminal(&self, answers: &[(&str, &str)], words: &[&str]) -> String {
+        let program = Path::new(env!("CARGO_BIN_EXE_kopsrun"));
+        let directory = program.parent().expect("a directory").display();
+        let done = Command::new("python3")
+            .arg(crate::terminal::DIALOGUE)
+            .args(answers.iter().flat_map(|(wait, typed)| [wait, typed]))
+            .arg("--")
+            .args(words)
+            .current_dir(self.path())
+            .env_clear()
+            .env("PATH", format!("{directory}:/usr/bin:/bin"))
+            .env("HOME", self.path())
+            .env("TERM", "dumb")
+            .output()
+            .expect("python3 starts");
+        assert!(done.status.success(), "{done:?}");
+        String::from_utf8_lossy(&done.stdout).into_owned()
+    }
+
     pub fn play(&self) -> CommandOutput {
         self.kopsrun(&["play", "site.yml"])
     }
@@ -108,6 +128,7 @@ fn inventories() {
     case.play().says(0, &["only implicit localhost"]);
     case.kopsrun(&["replace-node", "a"]).refused(&[
         "no inventory",
+        "kopsrun init",
         "-i inventory.yml",
         "KOPSRUN_INVENTORY",
     ]);
@@ -347,9 +368,9 @@ fn extra_variables_and_options() {
     with("{bad").refused(&["-e", "isn't valid YAML"]);
     with("/vars.yml").says(5, &["'/vars.yml' with '@'"]);
     case.kopsrun(&["play", "site.yml", "--no-such"])
-        .says(2, &["--no-such", "--help"]);
+        .says(64, &["--no-such", "--help"]);
     case.kopsrun(&["plya", "site.yml"])
-        .says(2, &["plya", "play"]);
+        .says(64, &["plya", "play"]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::operations::backup;
+use crate::operations::wording::count_of;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -100,8 +101,9 @@ fn sentence(set: &BackupSet) -> String {
     let size: u64 = manifest.stored.iter().map(|s| s.size).sum();
     let keys = manifest.snapshot.as_ref().map_or_else(String::new, |s| {
         format!(
-            "{} keys at revision {}, ",
-            s.summary.keys, s.summary.revision
+            "{} at revision {}, ",
+            count_of(s.summary.keys, "key"),
+            s.summary.revision
         )
     });
     let encrypted = match manifest.encryption() {
@@ -109,8 +111,8 @@ fn sentence(set: &BackupSet) -> String {
         None => "",
     };
     format!(
-        "{keys}{} nodes, {:.1} MiB{encrypted}; read back: {}",
-        manifest.nodes.len(),
+        "{keys}{}, {:.1} MiB{encrypted}; read back: {}",
+        count_of(manifest.nodes.len(), "node"),
         size as f64 / 1_048_576.0,
         set.dir.display()
     )

@@ -32,8 +32,10 @@ Exit code 0: the keys and values are the same. Exit code 2: they differ.";
 #[command(after_help = DIFF)]
 pub(super) struct DiffSetsArgs {
     /// Backup set to compare from
+    #[arg(value_name = "SET")]
     first: String,
     /// Backup set to compare to
+    #[arg(value_name = "SET")]
     second: String,
     /// List every key that differs
     #[arg(long)]

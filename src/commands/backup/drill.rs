@@ -11,6 +11,7 @@ use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, RunEnd, RunEvent};
 use crate::operations::backup::backup_locations;
 use crate::operations::backup::drill::{self, DrillPrograms};
+use crate::operations::wording::count_of;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -97,7 +98,10 @@ fn sentence(name: &str, mark: &DrillVerification) -> String {
         false => "no hash recorded",
     };
     format!(
-        "VERIFIED {name}: etcd {} served {} keys at revision {}, {hash}, ready after {:.1} s",
-        mark.etcd_version, mark.keys, mark.revision, mark.seconds
+        "VERIFIED {name}: etcd {} served {} at revision {}, {hash}, ready after {:.1} s",
+        mark.etcd_version,
+        count_of(mark.keys, "key"),
+        mark.revision,
+        mark.seconds
     )
 }

@@ -10,8 +10,12 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::backup::backup_locations::{self, LocationListing};
 use crate::operations::backup::fetch;
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
 use clap::Args;
+use jiff::Timestamp;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -19,6 +23,9 @@ use std::path::{Path, PathBuf};
 ///
 /// A set is VERIFIED when it has passed a restore drill (`kopsrun backup drill`).
 #[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun backup list\n  kopsrun backup list -i inventory.yml --store s3://backups/prod"
+)]
 pub(super) struct ListBackupsArgs {
     #[command(flatten)]
     operation: OperationArgs,
@@ -106,7 +113,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
         context.print_json(&all?.into())?;
     } else {
-        context.print(&table(&entries))?;
+        context.print_report(&draw_list(&entries))?;
     }
     drop(entries);
     let damaged = listings
@@ -116,40 +123,48 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
     open(closed)
 }
 
-fn table(entries: &[CatalogueEntry<'_>]) -> String {
+fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
+    let mut report = ReportText::default();
     if entries.is_empty() {
-        return "no backup sets yet\n".to_owned();
+        report.line(LineTone::Plain, "no backup sets yet");
+        return report;
     }
     let mut table = TextTable::new([
         "SET",
-        "TAKEN",
+        "AGE",
         "NODES",
         "REVISION",
         "KEYS",
         "STATE",
         "LOCATIONS",
-        "MISSING",
     ]);
     for CatalogueEntry { set, places, mark } in entries {
         let manifest = &set.manifest;
-        let missing = manifest.missing.iter().map(|m| m.node.as_str());
-        let state = match (&manifest.snapshot, mark) {
-            (None, _) => "",
-            (Some(_), None) => "unverified",
-            (Some(_), Some(_)) => "VERIFIED",
+        let (tone, state) = match (&manifest.snapshot, mark) {
+            (None, _) => (LineTone::Plain, ""),
+            (Some(_), None) => (LineTone::ATTENTION, "unverified"),
+            (Some(_), Some(_)) => (LineTone::Good, "VERIFIED"),
         };
         table.row([
             manifest.set.clone(),
-            manifest.taken.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+            format_age(manifest.taken, Timestamp::now()),
             manifest.nodes.len().to_string(),
             of_snapshot(set, |s| s.summary.revision.to_string()),
             of_snapshot(set, |s| s.summary.keys.to_string()),
             state.to_owned(),
             places.join(", "),
-            missing.collect::<Vec<_>>().join(" "),
         ]);
+        table.set_tone("STATE", tone);
     }
-    table.text()
+    report.table(&table);
+    for manifest in entries.iter().map(|entry| &entry.set.manifest) {
+        let nodes: Vec<&str> = manifest.missing.iter().map(|m| m.node.as_str()).collect();
+        if !nodes.is_empty() {
+            let text = format!("MISSING in {}: {}", manifest.set, nodes.join(", "));
+            report.line(LineTone::ATTENTION, &text);
+        }
+    }
+    report
 }
 
 fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) -> String {
@@ -223,8 +238,8 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             &mut out,
             "snapshot",
             format!(
-                "{} keys at revision {}, {:.1} MiB, from {} (etcd {})",
-                s.summary.keys,
+                "{} at revision {}, {:.1} MiB, from {} (etcd {})",
+                count_of(s.summary.keys, "key"),
                 s.summary.revision,
                 s.size as f64 / 1_048_576.0,
                 s.member,

@@ -25,6 +25,7 @@ use crate::operations::backup::backup_locations::{self, BackupLocations};
 use crate::operations::certs::backup_certs;
 use crate::operations::engine;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 
 /// Create, verify and manage backup sets
@@ -49,6 +50,7 @@ enum BackupCommand {
     Fetch(list::FetchBackupArgs),
     Import(import::ImportSnapshotArgs),
     Trust(trust::TrustArgs),
+    Schedule(super::schedule::ScheduleArgs),
 }
 
 const EXAMPLES: &str = "\
@@ -82,6 +84,7 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
         BackupCommand::Prune(args) => prune::run(args, context),
         BackupCommand::Fetch(args) => list::fetch(args, context),
         BackupCommand::Import(args) => import::run(args, context),
+        BackupCommand::Schedule(args) => super::schedule::run(args, context),
         BackupCommand::Trust(args) => trust::run(args, context),
     }
 }
@@ -99,8 +102,8 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
         let taken = backup_certs::take(&site, &hosts, &paths, &record).await;
         finish(&record, &site.places(), taken, |set| {
             format!(
-                "{} nodes in {}",
-                set.manifest.nodes.len(),
+                "{} in {}",
+                count_of(set.manifest.nodes.len(), "node"),
                 set.dir.display()
             )
         })
@@ -179,11 +182,14 @@ async fn finish(
                 false => (RunEnd::Failed, ExitKind::Failed.code(), message),
             }
         }
-        Err(error) => (
-            RunEnd::Failed,
-            ExitKind::Failed.code(),
-            error.message.clone(),
-        ),
+        Err(error) => {
+            next.clone_from(&error.hints);
+            (
+                RunEnd::Failed,
+                ExitKind::Failed.code(),
+                error.message.clone(),
+            )
+        }
     };
     let finished = RunEvent::RunFinished {
         end,
@@ -194,10 +200,7 @@ async fn finish(
     record
         .emit_synced(finished)
         .map_err(run_record::unwritable)?;
-    taken.map(|_| exit_code).map_err(|error| CliFailure {
-        kind: ExitKind::Failed,
-        ..CliFailure::from(error)
-    })
+    Ok(exit_code)
 }
 
 /// Where copies are and where not; and whether they are everywhere.

@@ -36,10 +36,7 @@ pub(super) struct CheckCertsArgs {
 pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     if !site.inventory.has_host(&args.node) {
-        return Err(CliFailure::new(
-            ExitKind::Input,
-            format!("the inventory has no host '{}'", args.node),
-        ));
+        return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
     block_on(context, async {
         let checked = check_certs::check(&site, &args.node, args.set.as_deref()).await?;

@@ -7,6 +7,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::certs::check_certs;
+use crate::operations::certs::list_certs;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -56,8 +57,8 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
                         one.what.join("; ")
                     ));
                 }
-                for (node, why) in &compared.unread {
-                    text.push_str(&format!("{node} can't be read: {why}\n"));
+                for cause in list_certs::describe_unread(&compared.unread) {
+                    text.push_str(&format!("{cause}\n"));
                 }
                 text.push_str(&format!(
                     "{} of {} files differ from {}\n",

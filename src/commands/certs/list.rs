@@ -6,17 +6,24 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
+use crate::cluster::common_cause::group_by_cause;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
 use crate::output::table::TextTable;
 use clap::Args;
+use indexmap::IndexMap;
 use jiff::SignedDuration;
 
 const EXAMPLES: &str = "\
 Examples:
   kopsrun certs list -i inventory.yml
+  kopsrun certs list -i inventory.yml --all
   kopsrun certs list -i inventory.yml --warning 60 --critical 14 --output json
 
 Reads the certificate files of kubespray and kubeadm, and the certificates in
@@ -29,7 +36,10 @@ The exit code is 2 if:
 - a process still serves an old certificate
 - a node can't be read";
 
-/// List the certificates of all nodes by expiry date
+/// The summary names this many certificates that need attention. In a kubeadm cluster all expire on one day.
+const MOST_URGENT: usize = 10;
+
+/// Show when the certificates of all nodes expire
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ListCertsArgs {
@@ -42,7 +52,10 @@ pub(super) struct ListCertsArgs {
     /// Also read this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
-    /// Show only certificates with a warning or a problem
+    /// List every certificate instead of a summary
+    #[arg(long, conflicts_with = "bad")]
+    all: bool,
+    /// List every certificate with a warning or a problem
     #[arg(long)]
     bad: bool,
     #[command(flatten)]
@@ -62,45 +75,114 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
         critical: days(args.critical),
     };
     block_on(context, async {
-        let mut listing = list_certs::list(&site, &hosts, &args.paths, limits).await;
+        let read = list_certs::list(&site, &hosts, &args.paths, limits);
+        let mut listing = slow_hosts::with_notice(&site, &hosts, context, read).await;
         let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {
             0
         };
-        if args.bad {
-            let marked = |line: &CertificateLine| {
-                line.state > CertificateState::Fine || !line.problems.is_empty()
-            };
-            listing.certificates.retain(marked);
-        }
         match context.format {
             OutputFormat::Json => {
+                if args.bad {
+                    listing.certificates.retain(needs_attention);
+                }
                 let document = serde_json::to_value(&listing)
                     .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
                 context.print_json(&document)?;
             }
-            OutputFormat::Text => context.print(&text(&listing))?,
+            OutputFormat::Text => context.print_report(&draw(&listing, args))?,
         }
         Ok(code)
     })
 }
 
-fn text(listing: &CertificateListing) -> String {
-    let mut table = TextTable::new(["NODE", "DAYS", "STATE", "KEY", "SUBJECT", "LOCATION"]);
+fn needs_attention(line: &CertificateLine) -> bool {
+    line.state > CertificateState::Fine || !line.problems.is_empty()
+}
+
+fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
+    let mut report = ReportText::default();
+    let all = listing.certificates.iter();
+    let mut shown: Vec<_> = all.filter(|l| args.all || needs_attention(l)).collect();
+    let is_summary = !args.all && !args.bad;
+    let mut hidden = 0;
+    if is_summary && !listing.certificates.is_empty() {
+        report.table(&node_table(listing));
+        report.gap();
+        hidden = shown.len().saturating_sub(MOST_URGENT);
+        shown.truncate(MOST_URGENT);
+    }
+    if !shown.is_empty() {
+        let mut table = certificate_table(&shown);
+        if is_summary {
+            table.remove_column("KEY");
+            table.remove_column("SUBJECT");
+        }
+        report.table(&table);
+    }
+    if hidden > 0 {
+        report.line(
+            LineTone::Plain,
+            &format!("and {hidden} more: kopsrun certs list --bad"),
+        );
+    }
+    report.gap();
+    draw_problems(&mut report, listing);
+    if !listing.certificates.is_empty() {
+        report.gap();
+        report.line(LineTone::Plain, &summarize(listing));
+        if is_summary {
+            report.line(LineTone::Plain, "list them all: kopsrun certs list --all");
+        }
+    }
+    report
+}
+
+fn describe_state(line: &CertificateLine) -> (LineTone, &'static str) {
+    match line.state {
+        CertificateState::Expired => (LineTone::Bad, "EXPIRED"),
+        CertificateState::Critical => (LineTone::Bad, "CRITICAL"),
+        _ if !line.problems.is_empty() => (LineTone::Bad, "PROBLEM"),
+        CertificateState::Warning => (LineTone::ATTENTION, "expiring"),
+        CertificateState::Fine => (LineTone::Good, "ok"),
+    }
+}
+
+/// Each node with its worst state. The node whose certificate expires first comes first.
+fn node_table(listing: &CertificateListing) -> TextTable {
+    let mut nodes: IndexMap<&str, Vec<&CertificateLine>> = IndexMap::new();
     for line in &listing.certificates {
-        let state = match line.state {
-            CertificateState::Fine => "",
-            CertificateState::Warning => "expires soon",
-            CertificateState::Critical => "CRITICAL",
-            CertificateState::Expired => "EXPIRED",
-        };
-        let key = match line.found.key {
-            KeyState::Match if line.found.place.starts_with("tls:") => "on disk",
-            KeyState::Match => "matches",
-            KeyState::Mismatch => "MISMATCH",
-            KeyState::Unread => "not checked",
-            KeyState::None => "",
+        nodes.entry(&line.node).or_default().push(line);
+    }
+    let mut table = TextTable::new(["NODE", "CERTIFICATES", "STATE", "FIRST EXPIRY", "DAYS"]);
+    for (node, lines) in nodes {
+        let first = lines[0];
+        let mut states = lines.iter().map(|line| describe_state(line));
+        let worst = states.find(|(tone, _)| *tone == LineTone::Bad);
+        let (tone, state) = worst.unwrap_or_else(|| describe_state(first));
+        table.row([
+            node.to_owned(),
+            lines.len().to_string(),
+            state.to_owned(),
+            first.found.certificate.not_after.strftime("%F").to_string(),
+            first.days.to_string(),
+        ]);
+        table.set_tone("STATE", tone);
+    }
+    table
+}
+
+fn certificate_table(lines: &[&CertificateLine]) -> TextTable {
+    let mut table = TextTable::new(["NODE", "DAYS", "STATE", "KEY", "SUBJECT", "LOCATION"]);
+    for line in lines {
+        let (tone, state) = describe_state(line);
+        let (key_tone, key) = match line.found.key {
+            KeyState::Match if line.found.place.starts_with("tls:") => (LineTone::Plain, "on disk"),
+            KeyState::Match => (LineTone::Plain, "matches"),
+            KeyState::Mismatch => (LineTone::Bad, "MISMATCH"),
+            KeyState::Unread => (LineTone::ATTENTION, "not checked"),
+            KeyState::None => (LineTone::Plain, ""),
         };
         table.row([
             line.node.clone(),
@@ -110,15 +192,41 @@ fn text(listing: &CertificateListing) -> String {
             line.found.certificate.subject.clone(),
             line.found.place.clone(),
         ]);
+        table.set_tone("STATE", tone);
+        table.set_tone("KEY", key_tone);
     }
-    let mut text = table.text();
+    table
+}
+
+fn draw_problems(report: &mut ReportText, listing: &CertificateListing) {
+    let mut problems = Vec::new();
     for line in &listing.certificates {
-        for problem in &line.problems {
-            text.push_str(&format!("{}: {}: {problem}\n", line.node, line.found.place));
-        }
+        let describe = |problem| (&*line.node, format!("{}: {problem}", line.found.place));
+        problems.extend(line.problems.iter().map(describe));
     }
-    for (node, why) in &listing.unread {
-        text.push_str(&format!("{node} can't be read: {why}\n"));
+    for cause in group_by_cause(problems.iter().map(|(node, text)| (*node, &**text))) {
+        report.line(LineTone::Bad, &cause.to_string());
     }
-    text
+    for cause in list_certs::describe_unread(&listing.unread) {
+        report.line(LineTone::Bad, &cause);
+    }
+    for hint in &listing.advice {
+        report.paragraph(
+            vec![(LineTone::Dim, "hint: ".to_owned())],
+            LineTone::Plain,
+            hint,
+        );
+    }
+}
+
+fn summarize(listing: &CertificateListing) -> String {
+    let mut states: IndexMap<&str, usize> = IndexMap::new();
+    for line in &listing.certificates {
+        *states.entry(describe_state(line).1).or_default() += 1;
+    }
+    let states = states
+        .iter()
+        .map(|(state, count)| format!("{count} {state}"));
+    let total = count_of(listing.certificates.len(), "certificate");
+    format!("{total}: {}", states.collect::<Vec<_>>().join(", "))
 }

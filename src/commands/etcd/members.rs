@@ -1,5 +1,6 @@
 //! `kopsrun etcd members|add|remove|promote|move-leader|defrag|compact|alarms|hashkv|quorum`.
 
+use super::status::read_status;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -9,7 +10,9 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cluster::etcd::quorum::{VoterCount, replacement};
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::etcd::members::{self, MemberChange};
-use crate::operations::etcd::status;
+use crate::operations::wording::count_of;
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
 use crate::output::table::TextTable;
 use clap::Args;
 
@@ -120,13 +123,6 @@ pub(super) struct QuorumArgs {
     operation: OperationArgs,
 }
 
-fn unreachable_failure(error: crate::operations::engine::StepFailure) -> CliFailure {
-    CliFailure {
-        kind: ExitKind::Input,
-        ..CliFailure::from(error)
-    }
-}
-
 pub(super) fn add(args: &AddMemberArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     change(
         "etcd add",
@@ -177,11 +173,7 @@ pub(super) fn alarms(args: &AlarmsArgs, context: &CommandContext) -> Result<u8, 
     }
     let site = args.common.operation.site(context)?;
     block_on(context, async {
-        let alarms = status::etcd(&site)
-            .await
-            .map_err(unreachable_failure)?
-            .view
-            .alarms;
+        let alarms = read_status(&site, context).await?.view.alarms;
         match context.format {
             OutputFormat::Json => context.print_json(&serde_json::json!(alarms))?,
             OutputFormat::Text => context.print(&match alarms.as_slice() {
@@ -210,22 +202,26 @@ pub(crate) fn change(
     let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
     block_on(context, async {
         let prepared = members::prepare(&site, member_change, &run).await;
+        if let Some(prepared) = prepared.as_ref().ok().filter(|one| !one.plan.is_empty()) {
+            let plan = RunEvent::Plan {
+                title: format!("Plan for {verb}"),
+                notes: prepared.plan.clone(),
+                steps: Vec::new(),
+            };
+            run.emit_synced(plan).map_err(run_record::unwritable)?;
+        }
         let (end, exit_code, message, next) = match prepared {
             Err(why) => (RunEnd::Refused, 5, why.message, why.hints),
             Ok(prepared) if prepared.plan.is_empty() => {
                 (RunEnd::Done, 0, "nothing to do".to_owned(), Vec::new())
             }
-            Ok(prepared) if common.check => {
-                let text = format!("would: {}", prepared.plan.join("; "));
+            Ok(_) if common.check => {
+                let text = "plan only; nothing was changed".to_owned();
                 (RunEnd::Done, 0, text, Vec::new())
             }
             Ok(prepared) => {
                 let plan = prepared.plan.clone();
-                if common.yes
-                    || site
-                        .confirm("Apply this change?".to_owned(), plan.clone())
-                        .await
-                {
+                if common.yes || site.confirm("Apply this change?".to_owned(), plan).await {
                     match prepared
                         .run(&site, &LockHolder::from_run(run.meta()), &run)
                         .await
@@ -240,7 +236,7 @@ pub(crate) fn change(
                     }
                 } else {
                     let text = "not confirmed (--yes skips the confirmation)".to_owned();
-                    (RunEnd::Refused, 5, text, plan)
+                    (RunEnd::Refused, 5, text, Vec::new())
                 }
             }
         };
@@ -258,7 +254,7 @@ pub(crate) fn change(
 pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let view = status::etcd(&site).await.map_err(unreachable_failure)?.view;
+        let view = read_status(&site, context).await?.view;
         let members: Vec<_> = view.members.iter().map(|s| &s.member).collect();
         if context.format == OutputFormat::Json {
             let document = serde_json::to_value(&members)
@@ -276,12 +272,13 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
                 member.client_urls.join(","),
             ]);
         }
-        let old = "this list is not confirmed by a quorum and may be out of date\n";
-        context.print(&format!(
-            "{}{}",
-            table.text(),
-            if view.stale { old } else { "" }
-        ))?;
+        let mut report = ReportText::default();
+        report.table(&table);
+        if view.stale {
+            let text = "this list is not confirmed by a quorum and may be out of date";
+            report.line(LineTone::ATTENTION, text);
+        }
+        context.print_report(&report)?;
         Ok(0)
     })
 }
@@ -310,7 +307,7 @@ pub(super) fn hashkv(args: &HashKvArgs, context: &CommandContext) -> Result<u8, 
 pub(super) fn quorum(args: &QuorumArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let view = status::etcd(&site).await.map_err(unreachable_failure)?.view;
+        let view = read_status(&site, context).await?.view;
         let voters = view.voters();
         let healthy: Vec<&str> = view
             .members
@@ -325,7 +322,7 @@ pub(super) fn quorum(args: &QuorumArgs, context: &CommandContext) -> Result<u8, 
                 "tolerance": voters.tolerance(), "fatal_crashes": fatal,
             }))?;
         } else {
-            context.print(&text(voters, &fatal, args.crashes))?;
+            context.print_report(&draw_quorum(voters, &fatal, args.crashes))?;
         }
         Ok(if voters.has_quorum() {
             0
@@ -359,35 +356,47 @@ fn fatal(healthy: &[&str], voters: VoterCount, most: usize) -> Vec<String> {
     found.iter().map(names).filter(|n| !n.is_empty()).collect()
 }
 
-fn text(voters: VoterCount, fatal: &[String], crashes: u8) -> String {
-    let line = |voters: VoterCount| {
-        format!(
-            "{} of {} voters healthy, {} needed, {} more may fail",
-            voters.healthy,
-            voters.total,
-            voters.quorum(),
-            voters.tolerance()
-        )
+fn draw_quorum(voters: VoterCount, fatal: &[String], crashes: u8) -> ReportText {
+    let describe = |voters: VoterCount| {
+        let (healthy, all) = (voters.healthy, count_of(voters.total, "voter"));
+        let count = format!("{healthy} of {all} healthy, {} needed", voters.quorum());
+        match voters.tolerance() {
+            ..0 => (LineTone::Bad, format!("{count}: QUORUM IS LOST")),
+            0 => (LineTone::ATTENTION, format!("{count}, 0 more may fail")),
+            spare => (LineTone::Good, format!("{count}, {spare} more may fail")),
+        }
     };
-    let mut text = format!("now: {}\n", line(voters));
-    text.push_str(&match fatal {
-        [] => format!("the quorum survives the failure of any {crashes} of the healthy members\n"),
-        fatal => format!("the quorum is lost if these fail: {}\n", fatal.join(", ")),
-    });
+    let mut report = ReportText::default();
+    let (tone, text) = describe(voters);
+    report.line(tone, &format!("now: {text}"));
+    if !voters.has_quorum() {
+        report.line(
+            LineTone::Plain,
+            "recover with the least data loss: kopsrun recover",
+        );
+        return report;
+    }
+    let outlook = match fatal {
+        [] => format!("the quorum survives the failure of any {crashes} of the healthy members"),
+        fatal => format!("the quorum is lost if these fail: {}", fatal.join(", ")),
+    };
+    report.line(LineTone::Plain, &outlook);
+    report.line(LineTone::Plain, "after each step of a member replacement:");
     let dead = voters.dead() > 0;
-    text.push_str("after each step of a member replacement:\n");
     let mut now = voters;
     for change in replacement(dead, dead) {
+        let lead = vec![(LineTone::Plain, format!("  {:<24}", change.to_string()))];
         match now.step(*change) {
             Ok(then) => now = then,
             Err(why) => {
-                text.push_str(&format!("  {change:?}: refused: {why}\n"));
+                report.paragraph(lead, LineTone::Bad, &format!("refused: {why}"));
                 break;
             }
         }
-        text.push_str(&format!("  {change:?}: {}\n", line(now)));
+        let (tone, text) = describe(now);
+        report.paragraph(lead, tone, &text);
     }
-    text
+    report
 }
 
 #[cfg(test)]

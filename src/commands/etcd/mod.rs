@@ -28,12 +28,17 @@ enum EtcdCommand {
     Snapshot(snapshot::SnapshotArgs),
     Add(members::AddMemberArgs),
     /// Promote a learner to a voter once it has caught up
+    #[command(after_help = "Examples:\n  kopsrun etcd promote node4 -i inventory.yml")]
     Promote(members::OfMember),
     /// Transfer the leadership to a member
+    #[command(after_help = "Examples:\n  kopsrun etcd move-leader node2 -i inventory.yml")]
     MoveLeader(members::OfMember),
     /// Remove a member, if the quorum allows it
     ///
     /// The member's data stays on its disk.
+    #[command(
+        after_help = "Examples:\n  kopsrun etcd remove node3 -i inventory.yml\n  kopsrun etcd remove 8e9e05c52164694d -i inventory.yml"
+    )]
     Remove(members::OfMember),
     Compact(members::CompactArgs),
     Defrag(members::DefragArgs),

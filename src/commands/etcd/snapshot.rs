@@ -8,6 +8,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal::{EventSink, RunEnd, RunEvent};
 use crate::operations::etcd::snapshot;
+use crate::operations::wording::count_of;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -66,8 +67,8 @@ fn sentence(set: &BackupSet) -> String {
     };
     let summary = &snapshot.summary;
     format!(
-        "{} keys at revision {}, {:.1} MiB, intact, in {}",
-        summary.keys,
+        "{} at revision {}, {:.1} MiB, intact, in {}",
+        count_of(summary.keys, "key"),
         summary.revision,
         snapshot.size as f64 / 1_048_576.0,
         set.dir.display()

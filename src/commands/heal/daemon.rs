@@ -11,6 +11,7 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cluster::kube::KubeClient;
 use crate::healing::notify::Notifier;
 use crate::healing::policy::{Diagnosis, Evaluation, NextAction, NodeDecision};
+use crate::healing::reconciler::EvaluationSender;
 use crate::healing::settings::{self, HealMode, HealSettings, NotifySettings};
 use crate::healing::{
     HealerDependencies, SpawnCommand, StartedHealer, describe, restart_api_servers, start,
@@ -52,7 +53,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site_or_none(context)?;
     block_on(context, async {
         if !args.once {
-            heal_beside(settings, &site, &args.operation, None, context).await?;
+            heal_beside(settings, &site, &args.operation, None, None, context).await?;
             return Ok(0);
         }
         let mut started = open(settings, &site, &args.operation, None, false, context).await?;
@@ -80,7 +81,7 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     let site = operation.site(context)?;
     let own = Some(args.node.clone());
     block_on(context, async {
-        heal_beside(settings, &site, &operation, own, context).await?;
+        heal_beside(settings, &site, &operation, own, None, context).await?;
         Ok(0)
     })
 }
@@ -116,12 +117,13 @@ pub(crate) async fn heal_beside(
     site: &ClusterSite,
     operation: &OperationArgs,
     own: Option<String>,
+    evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     tokio::select! {
         // It ends only where nothing is to be revived.
         () = async { restart_api_servers(site, &settings).await; std::future::pending().await } => Ok(()),
-        ended = heal(&settings, site, operation, own, context) => ended,
+        ended = heal(&settings, site, operation, own, evaluations, context) => ended,
     }
 }
 
@@ -130,6 +132,7 @@ async fn heal(
     site: &ClusterSite,
     operation: &OperationArgs,
     own: Option<String>,
+    evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     let (mut has_run, notifier) = (false, open_notifier(&settings.notify).await?);
@@ -153,6 +156,7 @@ async fn heal(
                 Err(why) => return Err(why),
             };
         has_run = true;
+        started.healer.evaluations = evaluations.cloned();
         started.healer.run(&context.cancel).await;
         started.end().await;
         if context.cancel.is_cancelled() {
@@ -326,7 +330,10 @@ fn launch(
                 .lines()
                 .filter(|line| !line.trim().is_empty())
                 .collect();
-            let last = lines[lines.len().saturating_sub(4)..].join("; ");
+            // The summary of an operation begins with the cause, above its next steps.
+            let cause = lines.iter().rposition(|line| *line == "Next steps:");
+            let from = cause.map_or(lines.len().saturating_sub(4), |at| at.saturating_sub(1));
+            let last = lines[from..].join("; ");
             Err(format!("kopsrun {}: {}: {last}", words[0], output.status))
         })
     }))

@@ -61,6 +61,7 @@ enum HealCommand {
 
 /// Run on a node and heal only that node
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun heal agent -c heal.yml --node node4")]
 struct HealAgentArgs {
     /// Name of the node in Kubernetes
     #[arg(long, value_name = "NODE", env = "KOPSRUN_NODE")]
@@ -73,6 +74,7 @@ struct HealAgentArgs {
 
 /// Show a node's health and what blocks its remediation
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun heal explain node4 -c heal.yml -i inventory.yml")]
 struct HealExplainArgs {
     /// Name of the node in Kubernetes
     node: String,

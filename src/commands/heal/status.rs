@@ -7,11 +7,14 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
+use crate::cluster::common_cause::group_by_cause;
 use crate::healing::policy::{
     FleetState, HealRequest, HealingPause as Written, IncidentPhase, PauseScope,
 };
 use crate::healing::state_store::{HealingStateStore, HealingStatus as Found};
 use crate::operations::node;
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
 use crate::output::table::TextTable;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
@@ -27,6 +30,7 @@ struct FleetArgs {
 
 /// Show incidents, pauses and the current leader
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun heal status -i inventory.yml")]
 pub(super) struct HealStatusArgs {
     #[command(flatten)]
     fleet: FleetArgs,
@@ -55,6 +59,9 @@ pub(super) struct PauseArgs {
 
 /// Resume healing for all nodes, one node or one rule
 #[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  kopsrun heal resume -i inventory.yml\n  kopsrun heal resume node4 -i inventory.yml"
+)]
 pub(super) struct ResumeHealingArgs {
     node: Option<String>,
     #[arg(long, value_name = "RULE", conflicts_with = "node")]
@@ -65,6 +72,7 @@ pub(super) struct ResumeHealingArgs {
 
 /// Heal a node now, ignoring attempt limits and the window
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun heal now node4 -i inventory.yml")]
 pub(super) struct HealNowArgs {
     node: String,
     /// Heal the node even if all its checks pass
@@ -189,40 +197,48 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
             &serde_json::to_value(&found)
                 .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?,
         )?,
-        OutputFormat::Text => context.print(&text(&found, Timestamp::now()))?,
+        OutputFormat::Text => context.print_report(&draw(&found, Timestamp::now()))?,
     }
     Ok(0)
 }
 
-fn text(found: &Found, now: Timestamp) -> String {
-    let mut text = match &found.leader {
-        Some(leader) => format!("leader        {leader}\n"),
-        None => "leader        none (no daemon holds the Kubernetes Lease)\n".to_owned(),
+fn draw(found: &Found, now: Timestamp) -> ReportText {
+    let mut report = ReportText::default();
+    let (tone, leader) = match &found.leader {
+        Some(leader) => (LineTone::Plain, leader.as_str()),
+        None => (
+            LineTone::ATTENTION,
+            "none (no daemon holds the Kubernetes Lease)",
+        ),
     };
+    report.field("leader", tone, leader);
     for pause in found.pauses.iter().filter(|pause| pause.is_valid(now)) {
-        text.push_str(&format!("PAUSED        {}\n", describe_pause(pause)));
+        report.field("PAUSED", LineTone::ATTENTION, &describe_pause(pause));
     }
     if let Some(storm) = found.storm {
         let at = storm.strftime("%F %T UTC");
-        text.push_str(&format!(
-            "storm         too many nodes were unhealthy at once, last at {at}\n"
-        ));
+        let text = format!("too many nodes were unhealthy at once, last at {at}");
+        report.field("storm", LineTone::ATTENTION, &text);
     }
-    for (node, why) in &found.held {
-        text.push_str(&format!("UNHEALTHY     {node}: {why}\n"));
+    for cause in group_by_cause(found.held.iter().map(|(node, why)| (&**node, &**why))) {
+        report.field("UNHEALTHY", LineTone::Bad, &cause.to_string());
     }
     if found.incidents.is_empty() {
         if found.held.is_empty() {
-            text.push_str("incidents     none\n");
+            report.field("incidents", LineTone::Plain, "none");
         }
-        return text;
+        return report;
     }
     let mut table = TextTable::new(["NODE", "STATE", "SINCE (UTC)", "RULE", "WHY"]);
     for (node, record) in &found.incidents {
-        let state = match &record.phase {
-            IncidentPhase::NeedsHuman { why } => format!("NEEDS MANUAL ACTION: {why}"),
-            phase if record.well.is_some() => format!("{}, healthy again", phase.name()),
-            phase => phase.name().to_owned(),
+        let (tone, state) = match &record.phase {
+            IncidentPhase::NeedsHuman { why } => {
+                (LineTone::Bad, format!("NEEDS MANUAL ACTION: {why}"))
+            }
+            phase if record.well.is_some() => {
+                (LineTone::Good, format!("{}, healthy again", phase.name()))
+            }
+            phase => (LineTone::ATTENTION, phase.name().to_owned()),
         };
         let since = record.since.strftime("%F %T").to_string();
         table.row([
@@ -232,14 +248,18 @@ fn text(found: &Found, now: Timestamp) -> String {
             record.rule.clone(),
             record.why.clone(),
         ]);
+        table.set_tone("STATE", tone);
     }
-    format!("{text}\n{}", table.text())
+    report.gap();
+    report.table(&table);
+    report
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::healing::policy::{AppliedChanges, NodeIncident};
+    use crate::output::color::AnsiPainter;
     use std::collections::BTreeMap;
 
     #[test]
@@ -270,7 +290,7 @@ mod tests {
             pauses,
             storm: None,
         };
-        insta::assert_snapshot!(text(&found, now), @"
+        insta::assert_snapshot!(draw(&found, now).paint(AnsiPainter { on: false }), @"
         leader        ops@one_1
         PAUSED        healing is paused for node7 until 2026-12-18 05:00:00 UTC (alice: I debug it)
 

@@ -9,9 +9,9 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun node drain node4 -i inventory.yml --plan
-  kopsrun node drain node4 -i inventory.yml --delete-emptydir-data --drain-timeout 900
-  kopsrun node uncordon node4 -i inventory.yml
+  kopsrun drain node4 -i inventory.yml --plan
+  kopsrun drain node4 -i inventory.yml --delete-emptydir-data --drain-timeout 900
+  kopsrun uncordon node4 -i inventory.yml
 
 DaemonSet pods and static pods stay. All other pods are evicted, which respects
 their PodDisruptionBudgets (PDBs). An eviction that a PDB blocks is retried.
@@ -21,7 +21,7 @@ workload are reported.";
 /// Cordon a node and evict its pods
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
-pub(super) struct DrainArgs {
+pub(crate) struct DrainArgs {
     /// Node name, from the inventory or from Kubernetes
     node: String,
     /// Show which pods would be evicted without changing anything
@@ -36,7 +36,7 @@ pub(super) struct DrainArgs {
     operation: OperationArgs,
 }
 
-pub(super) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(crate) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let options = RemoveOptions {
         node: args.node.clone(),

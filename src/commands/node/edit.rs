@@ -10,7 +10,10 @@ use crate::operations::node::{self, maintenance_cordon, parse_labels};
 use clap::Args;
 
 #[derive(Debug, Args)]
-pub(super) struct NodesArgs {
+#[command(
+    after_help = "Examples:\n  kopsrun cordon node4 node5 -i inventory.yml\n  kopsrun uncordon node4 node5 -i inventory.yml"
+)]
+pub(crate) struct NodesArgs {
     /// Node names, from the inventory or from Kubernetes
     #[arg(required = true)]
     nodes: Vec<String>,
@@ -44,7 +47,7 @@ pub(super) struct TaintArgs {
     operation: OperationArgs,
 }
 
-pub(super) fn cordon(
+pub(crate) fn cordon(
     args: &NodesArgs,
     on: bool,
     context: &CommandContext,

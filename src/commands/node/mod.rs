@@ -1,13 +1,14 @@
-//! `kopsrun node`: whether a node takes pods, its labels and taints.
+//! `kopsrun node`: all commands that work on single nodes.
 
-mod drain;
-mod edit;
+pub(super) mod drain;
+pub(super) mod edit;
 
+use super::{add_node, remove_node, replace_node};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Cordon, drain, label and taint nodes
+/// Add, replace, remove, drain, label and taint nodes
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -16,6 +17,9 @@ pub(crate) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
+    Add(add_node::AddNode),
+    Replace(replace_node::ReplaceNode),
+    Remove(remove_node::RemoveNode),
     /// Mark nodes as unschedulable
     ///
     /// Your user name is recorded on the nodes.
@@ -29,6 +33,9 @@ enum NodeCommand {
 
 pub(super) fn run(args: &NodeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
+        NodeCommand::Add(args) => add_node::run(args, context),
+        NodeCommand::Replace(args) => replace_node::run(args, context),
+        NodeCommand::Remove(args) => remove_node::run(args, context),
         NodeCommand::Cordon(args) => edit::cordon(args, true, context),
         NodeCommand::Uncordon(args) => edit::cordon(args, false, context),
         NodeCommand::Drain(args) => drain::run(args, context),

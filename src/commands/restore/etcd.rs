@@ -118,9 +118,12 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
         if !args.yes && !site.confirm(question, lines.clone()).await {
             return Err(CliFailure::new(
                 ExitKind::Refused,
-                "not confirmed (--yes skips the confirmation)",
+                format!(
+                    "not confirmed; this old etcd data was not deleted: {}",
+                    lines.join("; ")
+                ),
             )
-            .hint(lines.join("; ")));
+            .hint("--yes skips the confirmation"));
         }
         let operation = &args.operation;
         let verb = "restore commit";

@@ -12,6 +12,7 @@ use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::backup::backup_locations;
 use crate::operations::certs::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
+use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 
 /// Restore etcd or a node's certificates from a backup
@@ -69,10 +70,7 @@ pub(super) fn run(args: &RestoreArgs, context: &CommandContext) -> Result<u8, Cl
 fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     if !site.inventory.has_host(&args.node) {
-        return Err(CliFailure::new(
-            ExitKind::Input,
-            format!("the inventory has no host '{}'", args.node),
-        ));
+        return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
     block_on(context, async {
         let set = args.set.as_deref();
@@ -121,8 +119,8 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
                     RunEnd::Done,
                     0,
                     format!(
-                        "{} files {would} on {} from {}",
-                        done.changed.len(),
+                        "{} {would} on {} from {}",
+                        count_of(done.changed.len(), "file"),
                         args.node,
                         done.set
                     ),
@@ -137,15 +135,14 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             end,
             exit_code,
             message: Some(message),
-            next: Vec::new(),
+            next: restored
+                .err()
+                .map_or_else(Vec::new, |error| error.failure().hints.clone()),
         };
         record
             .emit_synced(finished)
             .map_err(run_record::unwritable)?;
-        restored.map(|_| exit_code).map_err(|error| CliFailure {
-            kind: restore_end(&error).1,
-            ..CliFailure::from(error.failure().clone())
-        })
+        Ok(exit_code)
     })
 }
 

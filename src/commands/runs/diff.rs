@@ -12,10 +12,13 @@ use std::collections::BTreeMap;
 
 /// Compare the task and step results of two runs
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun runs diff 4f2a last")]
 pub(super) struct DiffRunsArgs {
     /// First run: its id, the last characters of it, or `last`
+    #[arg(value_name = "RUN")]
     one: String,
     /// Second run
+    #[arg(value_name = "RUN")]
     other: String,
     #[command(flatten)]
     records: RecordArgs,

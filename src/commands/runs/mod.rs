@@ -1,22 +1,29 @@
 //! `kopsrun runs`: what was done, when, by whom, and how it ended.
 
 mod diff;
+mod dismiss;
 mod prune;
 mod report;
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::live_output;
 use crate::cli::run_record;
 use crate::cli::shared_args::{OutputFormat, RecordArgs};
-use crate::journal::{self, RunState, RunSummary};
+use crate::journal::{self, RunEnd, RunState, RunSummary};
+use crate::output::color::LineTone;
+use crate::output::operation::{OperationRenderer, OperationStyle};
+use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
 use crate::output::text::TextRenderer;
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use std::io;
 
 const EXAMPLES: &str = "\
 Examples:
   kopsrun runs                 # list all runs, the newest last
+  kopsrun runs -v              # also show who started each run
   kopsrun runs show last       # show the output of the last run
   kopsrun runs show 4f2a -v    # include the results of all tasks
   kopsrun runs report last --to upgrade.html
@@ -36,14 +43,17 @@ pub(crate) struct RunsArgs {
 #[derive(Debug, Subcommand)]
 enum RunsCommand {
     /// Show the recorded output of a run
+    #[command(after_help = "Examples:\n  kopsrun runs show last\n  kopsrun runs show 4f2a -v")]
     Show {
         /// Run id, the last characters of it, or `last`
+        #[arg(value_name = "RUN")]
         id: String,
         #[command(flatten)]
         records: RecordArgs,
     },
     Report(report::ReportArgs),
     Diff(diff::DiffRunsArgs),
+    Dismiss(dismiss::DismissRunArgs),
     Prune(prune::PruneRunsArgs),
 }
 
@@ -53,6 +63,7 @@ pub(super) fn run(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFa
         Some(RunsCommand::Show { id, records }) => show(id, records, context),
         Some(RunsCommand::Report(args)) => report::run(args, context),
         Some(RunsCommand::Diff(args)) => diff::run(args, context),
+        Some(RunsCommand::Dismiss(args)) => dismiss::run(args, context),
         Some(RunsCommand::Prune(args)) => prune::run(args, context),
     }
 }
@@ -73,27 +84,39 @@ fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure
         context.print_json(&rows.into())?;
         return Ok(0);
     }
-    let mut table = TextTable::new(["RUN", "STARTED", "TOOK", "BY", "STATE", "COMMAND"]);
+    // The id has the start time in it.
+    let mut table = TextTable::new(["RUN", "AGE", "TOOK", "BY", "STATE", "COMMAND"]);
     for run in &runs {
         let took = run.last.duration_since(run.meta.started).as_secs_f64();
         table.row([
             run.meta.id.clone(),
-            run.meta
-                .started
-                .strftime("%Y-%m-%d %H:%M:%S UTC")
-                .to_string(),
+            format_age(run.meta.started, Timestamp::now()),
             format!("{took:.1} s"),
             format!("{}@{}", run.meta.user, run.meta.host),
             state(run).to_owned(),
             run.meta.line(),
         ]);
+        table.set_tone("STATE", state_tone(run.state));
     }
-    context.print(&if runs.is_empty() {
-        "no runs yet\n".to_owned()
-    } else {
-        table.text()
-    })?;
+    if context.verbosity == 0 {
+        table.remove_column("BY");
+    }
+    let mut report = ReportText::default();
+    match runs.is_empty() {
+        true => report.line(LineTone::Plain, "no runs yet"),
+        false => report.table(&table),
+    }
+    context.print_report(&report)?;
     Ok(0)
+}
+
+fn state_tone(state: RunState) -> LineTone {
+    match state {
+        RunState::Ended(RunEnd::Done) => LineTone::Good,
+        RunState::Killed | RunState::Ended(RunEnd::Stuck | RunEnd::Failed) => LineTone::Bad,
+        RunState::Ended(RunEnd::Refused) => LineTone::Plain,
+        _ => LineTone::ATTENTION,
+    }
 }
 
 fn state(run: &RunSummary) -> &'static str {
@@ -109,7 +132,7 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
         for event in &events {
             let line = serde_json::to_string(event)
                 .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
-            context.print(&(line + "\n"))?;
+            context.print(&format!("{}{line}\n", context.line_begin()))?;
         }
         return Ok(0);
     }
@@ -120,6 +143,17 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
         meta.host,
         meta.started.strftime("%Y-%m-%d %H:%M:%S UTC"),
     ))?;
+    if !meta.is_repeated() {
+        let style = OperationStyle {
+            needs_plan: true,
+            ..live_output::style(context)
+        };
+        let mut renderer = OperationRenderer::new(io::stdout(), style, &meta.id, &meta.command);
+        for event in &events {
+            renderer.draw(event);
+        }
+        return Ok(0);
+    }
     let mut human = TextRenderer::new(
         io::stdout().lock(),
         Box::new(io::stderr()),

@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 
 /// Remove old run records
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun runs prune --keep-days 30")]
 pub(super) struct PruneRunsArgs {
     /// Keep the records of the last N days
     #[arg(long, value_name = "N", default_value_t = 90)]

@@ -12,8 +12,10 @@ use std::path::PathBuf;
 
 /// Write a report of a run: plan, tasks and result
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun runs report last --to upgrade.html")]
 pub(super) struct ReportArgs {
     /// Run id, the last characters of it, or `last`
+    #[arg(value_name = "RUN")]
     id: String,
     /// Write to this file: HTML, or Markdown if the name ends in .md
     ///

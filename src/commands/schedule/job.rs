@@ -72,9 +72,16 @@ fn work(
 ) -> Result<(), (u8, String)> {
     let command = |words: &[String]| {
         let failed = |code, why: String| (code, format!("{}: {why}", words[..2].join(" ")));
+        let begin = Timestamp::now();
         match crate::cli::run_command_line(words, &job.directory) {
             Ok(0) => Ok(()),
-            Ok(code) => Err(failed(code, format!("exit code {code}"))),
+            Ok(code) => {
+                let why = end_message_since(begin, context);
+                Err(failed(
+                    code,
+                    why.unwrap_or_else(|| format!("exit code {code}")),
+                ))
+            }
             Err(failure) => {
                 let why = failure.faults.first().map(|f| f.message.clone());
                 crate::cli::report(&failure, context);
@@ -115,14 +122,32 @@ fn work(
     Ok(())
 }
 
-/// The set that this process has taken since then, as its record says: other jobs take theirs at the same time.
-fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSet> {
+/// The folder of records, and the last run of this process since then: other jobs run at the same time.
+fn own_run_since(then: Timestamp, context: &CommandContext) -> Option<(PathBuf, String)> {
     let runs_dir = context.variable("KOPSRUN_RUNS").map(PathBuf::from);
     let root = run_record::root(&RecordArgs { runs_dir }, context);
     let runs = journal::list_since(&root, then).ok()?;
-    let pid = std::process::id();
-    let run = runs.iter().rev().find(|run| run.meta.pid == pid)?;
-    let place = std::fs::read_to_string(root.join(&run.meta.id).join(TAKEN)).ok()?;
+    let is_own = |run: &&journal::RunSummary| run.meta.pid == std::process::id();
+    let run = runs
+        .iter()
+        .filter(is_own)
+        .max_by_key(|run| run.meta.started)?;
+    Some((root, run.meta.id.clone()))
+}
+
+fn end_message_since(then: Timestamp, context: &CommandContext) -> Option<String> {
+    let (root, id) = own_run_since(then, context)?;
+    let last = journal::open(&root, &id).ok()?.1.pop()?;
+    match last.event {
+        journal::RunEvent::RunFinished { message, .. } if last.time >= then => message,
+        _ => None,
+    }
+}
+
+/// The set that this process has taken since then, as its record says.
+fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSet> {
+    let (root, id) = own_run_since(then, context)?;
+    let place = std::fs::read_to_string(root.join(id).join(TAKEN)).ok()?;
     backup::load(Path::new(&place)).ok()
 }
 

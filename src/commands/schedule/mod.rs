@@ -29,6 +29,7 @@ pub(crate) struct ScheduleArgs {
 #[derive(Debug, Subcommand)]
 enum ScheduleCommand {
     Add(Box<AddScheduleArgs>),
+    #[command(after_help = "Examples:\n  kopsrun backup schedule list")]
     List(ListSchedulesArgs),
     Run(RunScheduleArgs),
     Remove(RemoveScheduleArgs),
@@ -36,11 +37,11 @@ enum ScheduleCommand {
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --drill --keep-last 4 --keep-daily 14 \\
+  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --drill --keep-last 4 --keep-daily 14 \\
       --metrics /var/lib/node_exporter/textfile/kopsrun.prom --ping https://hc.example.org/ping/etcd
-  kopsrun schedule add etcd-backup --cron '30 3 * * 1-5' -i inventory.yml --store s3://backups/prod?region=eu-central-1
-  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print cron
-  kopsrun schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
+  kopsrun backup schedule add etcd-backup --cron '30 3 * * 1-5' -i inventory.yml --store s3://backups/prod?region=eu-central-1
+  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print cron
+  kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
 
 Installs a hardened systemd service and a timer with a random delay. A job
 never runs twice at the same time. A run that was missed while the controller
@@ -113,6 +114,7 @@ struct ListSchedulesArgs {}
 
 /// Run a job now, as its timer does
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun backup schedule run etcd-backup")]
 struct RunScheduleArgs {
     name: String,
     /// Wait for a random time first, as the systemd timer does
@@ -122,6 +124,7 @@ struct RunScheduleArgs {
 
 /// Remove a job and its units, but keep its backup sets
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kopsrun backup schedule remove etcd-backup")]
 struct RemoveScheduleArgs {
     name: String,
 }

@@ -7,13 +7,16 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
+use crate::operations::checks::cluster_status::ClusterOverview;
+use crate::output::color::LineTone;
+use crate::output::report::ReportText;
 use clap::Args;
 use jiff::Timestamp;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use ratatui::layout::{Constraint, Layout};
 use ratatui::style::{Color, Modifier, Style};
-use ratatui::text::{Line, Text};
-use ratatui::widgets::{Block, Paragraph};
+use ratatui::text::{Line, Span, Text};
+use ratatui::widgets::{Block, Paragraph, Wrap};
 use ratatui::{DefaultTerminal, Frame};
 use source::TopSource;
 use std::path::PathBuf;
@@ -45,13 +48,15 @@ pub(crate) struct TopArgs {
 /// What is on the screen.
 #[derive(Default)]
 struct TopScreen {
-    text: String,
-    at: Option<Timestamp>,
+    /// The last answer, and when it came.
+    answer: Option<(TopAnswer, Timestamp)>,
     scroll: u16,
 }
 
+type TopAnswer = Result<Box<ClusterOverview>, String>;
+
 enum TopUpdate {
-    Seen(String),
+    Seen(TopAnswer),
     Key(KeyCode),
     Redraw,
 }
@@ -72,11 +77,8 @@ pub(super) fn run(args: &TopArgs, context: &CommandContext) -> Result<u8, CliFai
         std::thread::spawn(move || listen(&keys));
         let looking = tokio::spawn(async move {
             loop {
-                let text = match source.read_overview().await {
-                    Ok(overview) => status::text(&overview, Timestamp::now()),
-                    Err(why) => format!("PROBLEM       {why}\n"),
-                };
-                if say.send(TopUpdate::Seen(text)).await.is_err() {
+                let answer = source.read_overview().await.map(Box::new);
+                if say.send(TopUpdate::Seen(answer)).await.is_err() {
                     return;
                 }
                 tokio::time::sleep(every).await;
@@ -122,7 +124,7 @@ async fn watch(
 ) -> std::io::Result<()> {
     let mut screen = TopScreen::default();
     loop {
-        terminal.draw(|frame| draw(&screen, frame))?;
+        terminal.draw(|frame| draw(&screen, context.color, frame))?;
         let news = tokio::select! {
             news = news.recv() => news,
             () = context.cancel.cancelled() => None,
@@ -130,10 +132,7 @@ async fn watch(
         match news {
             None => return Ok(()),
             Some(TopUpdate::Redraw) => {}
-            Some(TopUpdate::Seen(text)) => {
-                screen.text = text;
-                screen.at = Some(Timestamp::now());
-            }
+            Some(TopUpdate::Seen(answer)) => screen.answer = Some((answer, Timestamp::now())),
             Some(TopUpdate::Key(key)) => match key {
                 KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
                 KeyCode::Down | KeyCode::Char('j') => {
@@ -149,44 +148,45 @@ async fn watch(
     }
 }
 
-/// What needs a look is in words that stand out in `status` too.
-fn line(text: &str) -> Line<'_> {
-    let bad = [
-        "NotReady",
-        "PROBLEM",
-        "NO LEADER",
-        "NONE on this controller",
-        "EXPIRE WITHIN",
-    ];
-    let warn = [
-        "cordoned by",
-        "unfinished ",
-        "locked ",
-        ", OLD",
-        "none VERIFIED",
-    ];
-    let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    let style = match () {
-        () if has(&bad) => Style::new().fg(Color::Red).add_modifier(Modifier::BOLD),
-        () if has(&warn) => Style::new().fg(Color::Yellow),
-        () if text.starts_with("NODE ") => Style::new().add_modifier(Modifier::BOLD),
-        () => Style::new(),
-    };
-    Line::styled(text, style)
+fn style(tone: LineTone) -> Style {
+    match tone {
+        LineTone::Good => Style::new().fg(Color::Green),
+        LineTone::ATTENTION => Style::new().fg(Color::Yellow),
+        LineTone::Bad => Style::new().fg(Color::Red).add_modifier(Modifier::BOLD),
+        LineTone::Strong => Style::new().add_modifier(Modifier::BOLD),
+        LineTone::Dim => Style::new().add_modifier(Modifier::DIM),
+        _ => Style::new(),
+    }
 }
 
-fn draw(screen: &TopScreen, frame: &mut Frame<'_>) {
+fn draw(screen: &TopScreen, color: bool, frame: &mut Frame<'_>) {
     let rows = Layout::vertical([Constraint::Min(1), Constraint::Length(1)]).split(frame.area());
-    let title = match screen.at {
-        Some(at) => format!(" kopsrun, updated {} UTC ", at.strftime("%T")),
+    let title = match &screen.answer {
+        Some((_, at)) => format!(" kopsrun, updated {} UTC ", at.strftime("%T")),
         None => " kopsrun, checking the cluster… ".to_owned(),
     };
-    let text: Text<'_> = screen.text.lines().map(line).collect();
+    let block = Block::bordered().title(title);
+    let mut report = ReportText::with_width(block.inner(rows[0]).width.into());
+    match &screen.answer {
+        Some((Ok(overview), at)) => status::draw(&mut report, overview, &[], *at),
+        Some((Err(why), _)) => report.field("PROBLEM", LineTone::Bad, why),
+        None => {}
+    }
+    let span = |(tone, text)| match color {
+        true => Span::styled(text, style(tone)),
+        false => Span::raw(text),
+    };
+    let lines = report.lines.into_iter();
+    let text: Text<'_> = lines
+        .map(|line| line.into_iter().map(span).collect::<Line<'_>>())
+        .collect();
     let last = u16::try_from(text.lines.len())
         .unwrap_or(u16::MAX)
         .saturating_sub(1);
     let page = Paragraph::new(text)
-        .block(Block::bordered().title(title))
+        .block(block)
+        // For words that are longer than a line.
+        .wrap(Wrap { trim: false })
         .scroll((screen.scroll.min(last), 0));
     frame.render_widget(page, rows[0]);
     frame.render_widget(Line::from(" q: quit, arrows: scroll "), rows[1]);
@@ -200,24 +200,32 @@ mod tests {
 
     #[test]
     fn what_needs_a_look_stands_out() {
-        let mut terminal = Terminal::new(TestBackend::new(44, 7)).expect("a terminal");
+        let node = |name, ready| {
+            serde_json::json!({
+                "name": name, "ready": ready, "roles": ["control-plane", "etcd"], "version": "v1.34.3", "address": "192.168.100.101",
+                "taints": [],
+            })
+        };
+        let overview = serde_json::json!({
+            "kubernetes": { "version": "v1.34.3", "nodes": [node("PROBLEM", "True"), node("node2", "Unknown")] },
+            "certificates_soon": 0, "runs": [],
+            "problems": ["the kubelet on node2 has stopped reporting, and this sentence is longer than a line"],
+        });
+        let overview = serde_json::from_value(overview).expect("an overview");
         let screen = TopScreen {
-            text: "NODE   STATE\nnode1  Ready\nnode2  NotReady\n".to_owned(),
-            at: Some(Timestamp::UNIX_EPOCH),
+            answer: Some((Ok(overview), Timestamp::UNIX_EPOCH)),
             scroll: 0,
         };
-        terminal.draw(|frame| draw(&screen, frame)).expect("drawn");
-        insta::assert_snapshot!(terminal.backend(), @r#"
-        "┌ kopsrun, updated 00:00:00 UTC ───────────┐"
-        "│NODE   STATE                              │"
-        "│node1  Ready                              │"
-        "│node2  NotReady                           │"
-        "│                                          │"
-        "└──────────────────────────────────────────┘"
-        " q: quit, arrows: scroll                    "
-        "#);
+        let mut terminal = Terminal::new(TestBackend::new(80, 14)).expect("a terminal");
+        let drawn = terminal.draw(|frame| draw(&screen, true, frame));
+        drawn.expect("drawn");
+        let text = terminal.backend().to_string();
+        for words in ["192.168.100.101", "heartbeat)", "longer than a line"] {
+            assert!(text.contains(words), "{words} is cut off: {text}");
+        }
         let buffer = terminal.backend().buffer();
-        assert_eq!(buffer[(1, 3)].fg, Color::Red);
-        assert_eq!(buffer[(1, 2)].fg, Color::Reset);
+        assert_eq!(buffer[(1, 2)].fg, Color::Reset, "a name is not a state");
+        assert_eq!(buffer[(10, 2)].fg, Color::Green, "{text}");
+        assert_eq!(buffer[(10, 3)].fg, Color::Red, "{text}");
     }
 }

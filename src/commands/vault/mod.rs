@@ -30,23 +30,38 @@ pub(crate) struct VaultArgs {
 #[derive(Debug, Subcommand)]
 enum VaultCommand {
     /// Create a new encrypted file in an editor
+    #[command(after_help = "Examples:\n  kopsrun vault create group_vars/all/vault.yml")]
     Create(OneFileArgs),
-    /// Decrypt files in place, or to --output
+    /// Decrypt files in place, or to --output-file
+    #[command(
+        after_help = "Examples:\n  kopsrun vault decrypt secrets.yml\n  kopsrun vault decrypt secrets.yml --output-file plain.yml"
+    )]
     Decrypt(ManyFilesArgs),
     /// Edit an encrypted file
     ///
     /// During editing, the plain text is kept in a private directory.
+    #[command(after_help = "Examples:\n  kopsrun vault edit secrets.yml --vault-id prod@prompt")]
     Edit(OneFileArgs),
     /// Show the contents of encrypted files
+    #[command(
+        after_help = "Examples:\n  kopsrun vault view secrets.yml --vault-password-file ~/.vault-password"
+    )]
     View(ShownPlaintext),
-    /// Encrypt files in place, or to --output
+    /// Encrypt files in place, or to --output-file
     ///
     /// Without a file, standard input is encrypted.
+    #[command(
+        after_help = "Examples:\n  kopsrun vault encrypt secrets.yml\n  kopsrun vault encrypt plain.yml --output-file secrets.yml"
+    )]
     Encrypt(ManyFilesArgs),
     /// Encrypt values for use as !vault in YAML
     #[command(visible_alias = "encrypt_string")]
+    #[command(after_help = "Examples:\n  kopsrun vault encrypt-string --prompt --name db_password")]
     EncryptString(string::EncryptString),
     /// Re-encrypt files with a new password
+    #[command(
+        after_help = "Examples:\n  kopsrun vault rekey secrets.yml --new-vault-id prod@prompt"
+    )]
     Rekey(RekeyArgs),
 }
 

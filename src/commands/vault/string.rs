@@ -5,7 +5,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::language::vault::VaultSecret;
 use clap::Args;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use zeroize::Zeroizing;
 
 /// How deep Ansible indents a ciphertext.
@@ -141,6 +141,11 @@ fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedVa
     Ok(wanted)
 }
 
+fn ask_line(question: &str) -> Result<String, CliFailure> {
+    crate::cli::prompt::ask_line(question)
+        .map_err(|failed| error(format!("the answer can't be read: {failed}")))
+}
+
 fn prompt_for_value(
     name: Option<String>,
     show: bool,
@@ -151,11 +156,7 @@ fn prompt_for_value(
             let secret = context.ask_secret(text)?;
             return Ok(Zeroizing::new(secret.expose().clone()));
         }
-        let mut answer = Zeroizing::new(String::new());
-        write!(io::stderr(), "{text}: ")
-            .and_then(|()| io::stdin().read_line(&mut answer))
-            .map_err(|failed| error(format!("the answer can't be read: {failed}")))?;
-        Ok(Zeroizing::new(answer.trim_end_matches('\n').to_owned()))
+        ask_line(&format!("{text}: ")).map(Zeroizing::new)
     };
     let plain = question("String to encrypt")?;
     if plain.is_empty() {
@@ -166,10 +167,7 @@ fn prompt_for_value(
     let name = match name {
         Some(name) => Some(name),
         None => {
-            let mut answer = String::new();
-            write!(io::stderr(), "Variable name (enter for no name): ")
-                .and_then(|()| io::stdin().read_line(&mut answer))
-                .map_err(|failed| error(format!("the answer can't be read: {failed}")))?;
+            let answer = ask_line("Variable name (enter for no name): ")?;
             Some(answer.trim().to_owned()).filter(|name| !name.is_empty())
         }
     };

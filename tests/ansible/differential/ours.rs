@@ -43,17 +43,6 @@ pub fn outcomes(case: &DifferentialCase, below: &Path) -> Vec<ProgramRun> {
     case.runs.iter().map(run).collect()
 }
 
-/// Ansible's programs as verbs.
-fn verb(program: &str) -> &'static str {
-    match program {
-        "ansible-playbook" => "play",
-        "ansible" => "exec",
-        "ansible-inventory" => "inventory",
-        "ansible-vault" => "vault",
-        other => panic!("{other} has no verb"),
-    }
-}
-
 /// The programs of this machine, and last Ansible's, which packs modules of Python.
 fn path_with_ansible() -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -64,8 +53,7 @@ fn path_with_ansible() -> std::ffi::OsString {
 fn perform(case: &DifferentialCase, run: &[String], dir: &Path, state: &Path) -> ProgramRun {
     let [out, err] = ["stdout", "stderr"].map(|name| state.join(name));
     let mut child = Command::new(env!("CARGO_BIN_EXE_kopsrun"))
-        .arg(verb(&run[0]))
-        .args(&run[1..])
+        .args(run)
         .current_dir(dir)
         .env_clear()
         .envs([("LC_ALL", "C.UTF-8"), ("USER", "root")])

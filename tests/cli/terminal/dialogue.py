@@ -2,6 +2,7 @@
 
 dialogue.py [PATTERN ANSWER]... -- PROGRAM ARGUMENT...
 Each answer is typed once its pattern (a regular expression) has appeared after the last one; \\n in it is the key Enter.
+The answer SIGTERM sends that signal.
 Prints what the terminal showed, and last the program's exit code. After a minute without an end the program is killed.
 """
 
@@ -39,7 +40,11 @@ def main():
             # What is typed before the program has turned the echo off would be thrown away.
             time.sleep(0.3)
             position = len(seen)
-            os.write(terminal, answers.pop(0)[1].replace("\\n", "\n").encode())
+            answer = answers.pop(0)[1]
+            if answer == "SIGTERM":
+                os.kill(child, signal.SIGTERM)
+            else:
+                os.write(terminal, answer.replace("\\n", "\n").encode())
     else:
         os.kill(child, signal.SIGKILL)
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])

@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-const DIALOGUE: &str = concat!(
+pub(crate) const DIALOGUE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/cli/terminal/dialogue.py"
 );
@@ -193,7 +193,7 @@ fn vaults_are_opened() {
 fn who_has_no_files_is_asked_for_the_machines() {
     let answers = [
         ("Control-plane nodes: ", "\\n"),
-        ("Control-plane nodes: ", "cp1=10.0.0.11\\n"),
+        ("Control-plane nodes: ", "cp1=cp1.invalid\\n"),
         ("etcd members.*: ", "\\n"),
         ("Worker nodes: ", "w1 w2\\n"),
         ("SSH user.*: ", "ops\\n"),
@@ -206,7 +206,8 @@ fn who_has_no_files_is_asked_for_the_machines() {
     let shown = dialogue(&answers, &["sh", "-c"], &["", &script]);
     let shown = shown.replace('\r', "");
     assert!(shown.contains("new.yml: 3 hosts"), "{shown}");
-    let host = "    cp1:\n      ansible_host: 10.0.0.11\n      ansible_user: ops\n";
+    assert!(shown.contains("login works on 0 of 3 hosts"), "{shown}");
+    let host = "    cp1:\n      ansible_host: cp1.invalid\n      ansible_user: ops\n";
     assert!(shown.contains(host), "{shown}");
     assert!(
         shown.contains("    etcd:\n      hosts:\n        cp1:\n"),

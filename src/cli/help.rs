@@ -1,0 +1,192 @@
+//! The layout of the help: commands in groups, and a short `-h` beside the complete `--help`.
+
+use clap::Command;
+
+/// The commands in the order of the help.
+const GROUPS: [(&str, &str); 8] = [
+    ("Start", "init doctor status top"),
+    (
+        "Nodes",
+        "add-node replace-node remove-node drain cordon uncordon node upgrade patch",
+    ),
+    ("Data", "backup restore recover etcd certs"),
+    ("Access", "kubeconfig tunnel dashboard"),
+    (
+        "Playbooks",
+        "play exec lint inventory facts vault doc config",
+    ),
+    ("Daemons", "serve heal"),
+    ("History", "runs resume"),
+    ("More", "explain lab completions man schema version"),
+];
+
+/// Headings of options that many commands share, and the commands whose `-h` shows them nevertheless.
+const SHARED_HEADINGS: [(&str, &[&str]); 6] = [
+    ("Connection", &[]),
+    ("Privilege escalation", &[]),
+    ("Sharding", &[]),
+    ("Output and records", &[]),
+    ("Vault", &["vault"]),
+    ("Backup sets", &["backup", "restore", "schedule"]),
+];
+
+const EXAMPLES_IN_SHORT_HELP: usize = 3;
+
+pub(super) fn arrange(root: Command) -> Command {
+    let template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{}\n{header}Options:{header:#}\n{{options}}{{after-help}}",
+        list_commands(&root),
+        header = root.get_styles().get_header(),
+    );
+    root.help_template(template).mut_subcommands(|command| {
+        let verb = command.get_name().to_owned();
+        shorten(command, &verb, "kopsrun")
+    })
+}
+
+/// clap knows only one heading for all subcommands.
+fn list_commands(root: &Command) -> String {
+    let (header, literal) = (
+        root.get_styles().get_header(),
+        root.get_styles().get_literal(),
+    );
+    let mut lines = Vec::new();
+    for (group, names) in GROUPS {
+        lines.push(format!("\n{header}{group}:{header:#}\n"));
+        for command in names
+            .split(' ')
+            .filter_map(|name| root.find_subcommand(name))
+        {
+            let (name, summary) = (
+                command.get_name(),
+                command.get_about().cloned().unwrap_or_default(),
+            );
+            lines.push(format!("  {literal}{name:12}{literal:#}  {summary}\n"));
+        }
+    }
+    lines.concat()
+}
+
+/// Leaves to `--help` the shared options, the explanations and all examples but the first ones.
+fn shorten(command: Command, verb: &str, parent: &str) -> Command {
+    let path = format!("{parent} {}", command.get_name());
+    let text = command.get_after_help().map(ToString::to_string);
+    let examples = first_examples(text.as_deref().unwrap_or_default());
+    let command = match text {
+        Some(text) => command.after_long_help(text),
+        // Without a long text, clap shows the short one in both.
+        None => command.after_long_help(""),
+    };
+    command
+        .after_help(format!("{examples}All options and details: {path} --help"))
+        .mut_args(|option| {
+            let mut shared = SHARED_HEADINGS.iter();
+            let shared = shared.find(|(heading, _)| option.get_help_heading() == Some(*heading));
+            match shared {
+                Some((_, verbs)) if !verbs.contains(&verb) => option.hide_short_help(true),
+                _ => option,
+            }
+        })
+        .mut_subcommands(|subcommand| shorten(subcommand, verb, &path))
+}
+
+fn first_examples(text: &str) -> String {
+    let lines = text.lines().skip_while(|line| !line.starts_with("Example"));
+    let (mut examples, mut count) = (String::new(), 0);
+    for line in lines.take_while(|line| !line.is_empty()) {
+        let is_continuation = !line.starts_with("  ") || line.starts_with("   ");
+        count += usize::from(!is_continuation);
+        if count <= EXAMPLES_IN_SHORT_HELP {
+            examples.extend([line, "\n"]);
+        }
+    }
+    if !examples.is_empty() {
+        examples.push('\n');
+    }
+    examples
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each visible command below the root, with its full name.
+    fn all_commands() -> Vec<(String, Command)> {
+        let mut root = crate::cli::grammar().term_width(100);
+        root.build();
+        let (mut all, mut rest) = (Vec::new(), vec![root]);
+        while let Some(parent) = rest.pop() {
+            let commands = parent.get_subcommands();
+            for command in commands.filter(|one| !one.is_hide_set() && one.get_name() != "help") {
+                let name = command.get_bin_name().unwrap_or_default();
+                all.push((name.to_owned(), command.clone()));
+                rest.push(command.clone());
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn each_command_is_in_one_group() {
+        let root = crate::cli::grammar();
+        let visible = root.get_subcommands().filter(|one| !one.is_hide_set());
+        let mut visible: Vec<&str> = visible.map(Command::get_name).collect();
+        let mut listed: Vec<&str> = GROUPS.iter().flat_map(|group| group.1.split(' ')).collect();
+        visible.sort_unstable();
+        listed.sort_unstable();
+        assert_eq!(listed, visible);
+    }
+
+    #[test]
+    fn summaries_are_short_imperatives() {
+        const VERBS: &str = "Add Back Check Clear Compact Compare Convert Copy Cordon Create Decrypt Defragment Delete Dismiss Edit \
+            Encrypt Explain Export Extract Forward Gather Generate Heal Import Inspect Install List Mark Monitor Open Pause Print \
+            Promote Re-encrypt Recover Remove Renew Replace Replay Restore Resume Run Save Schedule Serve Set Show Start Take \
+            Transfer Trust Upgrade Verify Write Cancel Change Manage Watch";
+        let mut wrong = Vec::new();
+        for (name, command) in all_commands() {
+            let summary = command
+                .get_about()
+                .map(ToString::to_string)
+                .unwrap_or_default();
+            let first = summary.split([' ', ',']).next();
+            let is_imperative = VERBS.split(' ').any(|verb| Some(verb) == first);
+            if !is_imperative || summary.chars().count() > 60 || summary.ends_with('.') {
+                wrong.push(format!("{name}: {summary}"));
+            }
+        }
+        assert!(
+            wrong.is_empty(),
+            "see STYLE.md, or add the verb: {wrong:#?}"
+        );
+    }
+
+    #[test]
+    fn short_help_has_own_options_and_a_few_examples() {
+        let mut wrong = Vec::new();
+        for (name, mut command) in all_commands() {
+            let help = command.render_help().to_string();
+            let examples = help.lines().filter(|line| line.starts_with("  kopsrun "));
+            let has_examples = help.contains("Example") || command.has_subcommands();
+            if !has_examples || examples.count() > 3 || help.contains("--ssh-common-args <") {
+                wrong.push(name);
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    #[test]
+    fn options_stand_below_their_heading() {
+        for (name, command) in all_commands() {
+            for option in command.get_arguments() {
+                let heading = match option.get_long() {
+                    Some("inventory" | "limit" | "check" | "yes" | "plan") => None,
+                    Some("private-key") => Some("Connection"),
+                    Some("runs-dir" | "output") => Some("Output and records"),
+                    _ => continue,
+                };
+                assert_eq!(option.get_help_heading(), heading, "{name} {option}");
+            }
+        }
+    }
+}
