@@ -11,6 +11,7 @@ mod failure;
 pub mod files;
 pub mod globs;
 pub mod modules;
+pub mod platform;
 mod privilege_escalation;
 mod process;
 pub mod regex;
@@ -24,7 +25,8 @@ pub mod words;
 pub use context::ModuleContext;
 pub use failure::ModuleFailure;
 pub use modules::Module;
-pub use process::{HostProcess, ProcessOutput, keep_memory_private};
+pub use platform::keep_memory_private;
+pub use process::{HostProcess, ProcessOutput};
 pub use serve::{FIRST, MAX_TASKS, serve, serve_as};
 pub use spec::{normalise, spec, specs, validate};
 

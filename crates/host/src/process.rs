@@ -2,7 +2,7 @@
 
 use crate::{ModuleContext, ModuleFailure};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{DumpableBehavior, Pid, WaitId, WaitIdOptions, set_dumpable_behavior};
+use rustix::process::{Pid, WaitId, WaitIdOptions};
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsFd;
@@ -22,12 +22,6 @@ const SYSTEM_PATH: &[&str] = &[
     "/usr/bin",
     "/bin",
 ];
-
-/// Keeps what this process knows out of core dumps, and away from debuggers of the same user. Programs that it starts aren't concerned.
-pub fn keep_memory_private() {
-    // Where the kernel can't do it, the work is still to be done.
-    set_dumpable_behavior(DumpableBehavior::NotDumpable).ok();
-}
 
 /// A program about to be started, with the environment of the task.
 pub struct HostProcess<'a> {

@@ -1,7 +1,7 @@
 //! Many files written at once: the disk takes their contents together, and their names come when all are there.
 
 use super::{AtomicFile, sync_parent};
-use rustix::fs::{Advice, fadvise};
+use crate::platform::bypass_cache;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
@@ -40,7 +40,7 @@ impl FileBatch {
     pub(crate) fn add(&mut self, mut file: AtomicFile) -> Result<(), FileFault> {
         file.complete();
         // The disk begins to take it now.
-        fadvise(&file.file, 0, None, Advice::DontNeed).ok();
+        bypass_cache(&file.file);
         let open = file.file.try_clone();
         let written = WrittenFile {
             file: Some(open.map_err(|error| (file.target.clone(), error))?),

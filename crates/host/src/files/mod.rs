@@ -5,8 +5,9 @@ mod extended;
 mod mode;
 mod scratch;
 
+pub use crate::platform::umask;
 pub(crate) use batch::FileBatch;
-pub use mode::{FileMode, ModeClause, umask};
+pub use mode::{FileMode, ModeClause};
 pub(crate) use scratch::{ScratchDirectory, write_new};
 
 use rustix::fs::{FlockOperation, flock};

@@ -1,6 +1,6 @@
 //! File modes as people write them: octal or symbolic, as chmod and Ansible read them.
 
-use std::fs;
+use crate::platform::umask;
 
 /// A file mode as a person writes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,19 +137,6 @@ fn bits_of(what: char, who: char, mode: u32, is_dir: bool) -> u32 {
         'u' | 'g' | 'o' => (mode >> shift_of(what) & 0o7) << shift,
         _ => 0,
     }
-}
-
-/// The umask of this process, read without changing it (other threads create files meanwhile).
-pub fn umask() -> u32 {
-    fs::read_to_string("/proc/self/status")
-        .ok()
-        .and_then(|status| {
-            let line = status
-                .lines()
-                .find_map(|line| line.strip_prefix("Umask:"))?;
-            u32::from_str_radix(line.trim(), 8).ok()
-        })
-        .unwrap_or(0o022)
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Directories for what a task needs on the disk only while it runs.
 
 use super::random_hex;
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use crate::platform::NOEXEC_FLAG;
+use rustix::fs::statvfs;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -17,7 +18,7 @@ impl ScratchDirectory {
         for parent in ["/var/tmp", "/tmp", "/dev/shm"].map(Path::new) {
             let dir = parent.join(format!(".kopsrun-{}", random_hex()));
             let made = statvfs(parent).map_err(io::Error::from).and_then(|disk| {
-                if executed && disk.f_flag.contains(StatVfsMountFlags::NOEXEC) {
+                if executed && disk.f_flag.intersects(NOEXEC_FLAG) {
                     return Err(io::Error::other("mounted noexec"));
                 }
                 DirBuilder::new().mode(0o700).create(&dir)

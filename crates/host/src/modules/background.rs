@@ -74,7 +74,7 @@ impl Module for BackgroundArgs {
 
 /// Starts this program once more, with the arguments that make it an agent, and gives it its one task.
 fn launch(task: ModuleTask, limit: u64, dir: &Path) -> io::Result<(String, PathBuf)> {
-    let mut child = Command::new("/proc/self/exe")
+    let mut child = Command::new(crate::platform::own_executable())
         .args(std::env::args_os().skip(1))
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

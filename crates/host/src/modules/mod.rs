@@ -177,6 +177,43 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<x509::RequestInfo>::ENTRY,
 ];
 
+/// They manage parts of Linux. Elsewhere they would fail halfway, or write files that nothing reads.
+const LINUX_MODULES: &[&str] = &[
+    "alternatives",
+    "apt",
+    "apt_key",
+    "apt_repository",
+    "deb822_repository",
+    "dnf",
+    "dpkg_selections",
+    "getent",
+    "group",
+    "hostname",
+    "iptables",
+    "locale_gen",
+    "modprobe",
+    "mount",
+    "package",
+    "package_facts",
+    "pam_limits",
+    "rpm_key",
+    "selinux",
+    "service",
+    "service_facts",
+    "sysctl",
+    "systemd_service",
+    "timezone",
+    "user",
+    "yum_repository",
+];
+
+#[test]
+fn linux_modules_have_their_own_names() {
+    for name in LINUX_MODULES {
+        assert_eq!(entry(name).expect("a module").spec.name, *name);
+    }
+}
+
 fn start<M: Module>(
     args: Map<String, Value>,
     cx: &ModuleContext,
@@ -193,6 +230,12 @@ fn read<M: Module>(args: Map<String, Value>) -> Result<M, serde_json::Error> {
 /// Runs one task in this process, as this user. Whatever goes wrong is a failed outcome.
 pub fn run(task: &ModuleTask, cx: &ModuleContext) -> ModuleOutcome {
     let result = entry(&task.module).and_then(|entry| {
+        if !crate::platform::IS_LINUX && LINUX_MODULES.contains(&entry.spec.name) {
+            return Err(ModuleFailure::new(format!(
+                "the module {} needs Linux, so it can't run on this controller",
+                entry.spec.name
+            )));
+        }
         let args = normalise(entry.spec, &task.args)?;
         if task.check && !entry.spec.check_mode {
             let mut skipped = ModuleOutcome::ok().msg(format!(

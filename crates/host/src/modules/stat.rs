@@ -4,7 +4,7 @@ use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     files, users,
 };
-use rustix::fs::{Access, IFlags, access};
+use rustix::fs::{Access, access};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::fs::{self, File, Metadata};
@@ -204,15 +204,15 @@ fn add_link(path: &Path, stat: &mut Map<String, Value>) -> Result<(), ModuleFail
 }
 
 /// Names and letters of `lsattr`.
-const FLAGS: &[(IFlags, char, &str)] = &[
-    (IFlags::IMMUTABLE, 'i', "immutable"),
-    (IFlags::APPEND, 'a', "append"),
-    (IFlags::NODUMP, 'd', "nodump"),
-    (IFlags::NOATIME, 'A', "noatime"),
-    (IFlags::COMPRESSED, 'c', "compressed"),
-    (IFlags::NOCOW, 'C', "nocow"),
-    (IFlags::JOURNALING, 'j', "journal-data"),
-    (IFlags::SYNC, 'S', "synchronous"),
+const FLAGS: &[(u32, char, &str)] = &[
+    (0x0000_0010, 'i', "immutable"),
+    (0x0000_0020, 'a', "append"),
+    (0x0000_0040, 'd', "nodump"),
+    (0x0000_0080, 'A', "noatime"),
+    (0x0000_0004, 'c', "compressed"),
+    (0x0080_0000, 'C', "nocow"),
+    (0x0000_4000, 'j', "journal-data"),
+    (0x0000_0008, 'S', "synchronous"),
 ];
 
 fn add_flags(path: &Path, stat: &mut Map<String, Value>) {
@@ -222,15 +222,15 @@ fn add_flags(path: &Path, stat: &mut Map<String, Value>) {
     let flags = Some(path)
         .filter(|_| plain)
         .and_then(|path| File::open(path).ok())
-        .and_then(|file| rustix::fs::ioctl_getflags(&file).ok())
-        .unwrap_or(IFlags::empty());
+        .and_then(|file| crate::platform::read_file_flags(&file).ok())
+        .unwrap_or_default();
     let mut letters = String::new();
     let mut names = Vec::new();
-    for (_, letter, name) in FLAGS.iter().filter(|(flag, ..)| flags.contains(*flag)) {
+    for (_, letter, name) in FLAGS.iter().filter(|(flag, ..)| flags & flag != 0) {
         letters.push(*letter);
         names.push(*name);
     }
-    if flags.bits() & EXTENTS != 0 {
+    if flags & EXTENTS != 0 {
         letters.push('e');
         names.push("extents");
     }

@@ -3,6 +3,7 @@
 use super::refuse;
 use crate::context::lock;
 use crate::files;
+use crate::platform::{NOEXEC_FLAG, own_executable, process_exists};
 use crate::users::PasswdEntry;
 use crate::wire::{AgentRefusal, RefusalKind};
 use std::ffi::OsString;
@@ -31,7 +32,7 @@ impl SharedProgram {
     }
 
     pub(super) fn path_for(&self, user: &PasswdEntry) -> Result<PathBuf, AgentRefusal> {
-        match fs::read_link("/proc/self/exe") {
+        match fs::canonicalize(own_executable()) {
             // A replaced program shows as "... (deleted)", which isn't there.
             Ok(path) if path.is_file() && (user.uid == 0 || everyone_can_execute(&path)) => {
                 Ok(path)
@@ -80,10 +81,7 @@ fn everyone_can_execute(file: &Path) -> bool {
 }
 
 fn place_copy(parent: &Path) -> io::Result<PathBuf> {
-    if rustix::fs::statvfs(parent)?
-        .f_flag
-        .contains(rustix::fs::StatVfsMountFlags::NOEXEC)
-    {
+    if rustix::fs::statvfs(parent)?.f_flag.intersects(NOEXEC_FLAG) {
         return Err(io::Error::other("mounted noexec"));
     }
     remove_leftovers(parent);
@@ -101,7 +99,7 @@ fn place_copy(parent: &Path) -> io::Result<PathBuf> {
             .create_new(true)
             .mode(0o600)
             .open(&path)?;
-        io::copy(&mut File::open("/proc/self/exe")?, &mut to)?;
+        io::copy(&mut File::open(own_executable())?, &mut to)?;
         to.set_permissions(Permissions::from_mode(0o555))?;
         fs::set_permissions(&dir, Permissions::from_mode(0o711))
     })();
@@ -128,7 +126,7 @@ fn remove_leftovers(parent: &Path) {
         let Some(pid) = pid else { continue };
         let ours =
             fs::symlink_metadata(entry.path()).is_ok_and(|meta| meta.is_dir() && meta.uid() == me);
-        if ours && !Path::new("/proc").join(pid).exists() {
+        if ours && !process_exists(pid) {
             fs::remove_dir_all(entry.path()).ok();
         }
     }

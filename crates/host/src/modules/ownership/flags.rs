@@ -1,8 +1,8 @@
 //! Flags of the file system (`chattr`): immutable and the like.
 
 use super::OwnershipDiff;
+use crate::platform::{read_file_flags, write_file_flags};
 use crate::{ModuleContext, ModuleFailure};
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 use std::fs::File;
 use std::path::Path;
 
@@ -73,15 +73,14 @@ impl FileFlags {
             ModuleFailure::io("cannot access the file attributes of", path, error)
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
-        let now = ioctl_getflags(&file).map_err(|error| failed(&error.into()))?;
-        let after = self.apply_to(now.bits());
-        if after == now.bits() {
+        let now = read_file_flags(&file).map_err(|error| failed(&error))?;
+        let after = self.apply_to(now);
+        if after == now {
             return Ok(false);
         }
-        changes.add("attributes", letters(now.bits()), letters(after));
+        changes.add("attributes", letters(now), letters(after));
         if !cx.check() {
-            ioctl_setflags(&file, IFlags::from_bits_retain(after))
-                .map_err(|error| failed(&error.into()))?;
+            write_file_flags(&file, after).map_err(|error| failed(&error))?;
         }
         Ok(true)
     }

@@ -2,9 +2,7 @@
 
 use super::{FactMap, put, read};
 use crate::ModuleContext;
-use rustix::net::{
-    AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, send, socket_with,
-};
+use rustix::net::{RecvFlags, SendFlags, recv, send};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -343,15 +341,10 @@ fn ipv6_addresses(text: &str) -> Vec<InterfaceAddress> {
         .collect()
 }
 
-/// Asks the kernel over netlink (whose protocol 0 is routing): /proc doesn't tell which interface has which IPv4 address.
+/// Asks the kernel over netlink: /proc doesn't tell which interface has which IPv4 address.
 fn ipv4_addresses(names: &BTreeMap<u32, String>) -> Vec<InterfaceAddress> {
     let mut addresses = Vec::new();
-    let Ok(socket) = socket_with(
-        AddressFamily::NETLINK,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        None,
-    ) else {
+    let Ok(socket) = crate::platform::open_netlink() else {
         return addresses;
     };
     if send(&socket, &address_request(), SendFlags::empty()).is_err() {
