@@ -24,7 +24,8 @@ pub(crate) fn open_many_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current < limit.maximum || limit.maximum.is_none() && limit.current.is_some() {
         let more = Rlimit {
-            current: limit.maximum,
+            // macOS reports no maximum, and refuses more than its OPEN_MAX.
+            current: limit.maximum.or(limit.current.max(Some(10_240))),
             ..limit
         };
         // Where it isn't allowed, connections fail one by one and say so.

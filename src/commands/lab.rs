@@ -36,6 +36,10 @@ pub(crate) struct LabArgs {
 }
 
 pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if !host::platform::IS_LINUX {
+        return Err(CliFailure::new(ExitKind::Input, "the lab needs Linux")
+            .hint("run it in a virtual machine with Debian 12 or newer"));
+    }
     let dir = context.state().join(format!("lab-{}", version()));
     unpack(&dir).map_err(|error| {
         let dir = dir.display();

@@ -1,7 +1,6 @@
 //! Files of a set, compressed by zstd and encrypted by age on request: written, read back, unpacked. Streams throughout.
 use super::encryption::{decrypting_reader, encryptor};
 use age::{Recipient, x25519};
-use rustix::fs::{Advice, fadvise};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -84,8 +83,7 @@ fn compress<W: Write>(plain: &mut File, into: W) -> io::Result<W> {
 /// What really lies on the disk: read anew, not from memory where the system lets go of it.
 pub(super) fn on_disk(path: &Path) -> io::Result<StreamDigest> {
     let mut file = File::open(path)?;
-    // Advice: a file system that doesn't take it isn't an error.
-    let _advised = fadvise(&file, 0, None, Advice::DontNeed);
+    host::platform::bypass_cache(&file);
     let mut sum = HashingWriter::new(io::sink());
     io::copy(&mut file, &mut sum)?;
     Ok(sum.finish().1)

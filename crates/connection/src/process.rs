@@ -281,13 +281,7 @@ impl AskPass {
         std::fs::DirBuilder::new().mode(0o700).create(&folder)?;
         let ask = Self { folder };
         let pipe = ask.folder.join("pipe");
-        rustix::fs::mknodat(
-            rustix::fs::CWD,
-            &pipe,
-            rustix::fs::FileType::Fifo,
-            0o600.into(),
-            0,
-        )?;
+        host::platform::create_fifo(&pipe)?;
         let mut script = std::fs::OpenOptions::new()
             .write(true)
             .create_new(true)

@@ -154,6 +154,12 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         )
         .hint("use only letters, digits and dashes"));
     }
+    if args.print.is_none() && !host::platform::IS_LINUX {
+        return Err(
+            CliFailure::new(ExitKind::Input, "systemd timers need a Linux controller")
+                .hint("for a crontab line, add: --print cron"),
+        );
+    }
     // What is wrong with the inventory or a key is told now, not at night.
     let stores = args.operation.site(context)?.stores;
     check_self_contained(&stores, context)?;

@@ -116,7 +116,7 @@ impl BackupStore for DirectoryStore {
         Box::pin(async move {
             let file = open_in(&self.folder(set)?, file, OFlags::RDONLY)?;
             // What is read is to come from the disk, not from the memory of the write just before.
-            let _advice = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+            host::platform::bypass_cache(&file);
             Ok(Box::new(tokio::fs::File::from_std(file)) as StoreReader)
         })
     }

@@ -1,6 +1,6 @@
 //! The time by which leadership is judged.
 
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ pub type MonotonicClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 /// believe in a lease that another has long taken.
 pub fn since_boot() -> MonotonicClock {
     Arc::new(|| {
-        let time = clock_gettime(ClockId::Boottime);
+        let time = clock_gettime(host::platform::CLOCK_WITH_SLEEP);
         let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
         Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or_default())
     })

@@ -62,8 +62,8 @@ fn remove_stale_temporaries(dir: &Path, begin: &str) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let process = name.to_str().and_then(|name| name.strip_prefix(begin));
-        let process = process.and_then(|end| end.parse::<u32>().ok());
-        if process.is_some_and(|id| !Path::new("/proc").join(id.to_string()).exists()) {
+        let process = process.filter(|end| end.parse::<u32>().is_ok());
+        if process.is_some_and(|id| !host::platform::process_exists(id)) {
             drop(std::fs::remove_file(entry.path()));
         }
     }

@@ -86,6 +86,10 @@ impl fmt::Display for EtcdVersion {
 impl EtcdBinaries {
     /// The programs in a directory; None where etcd or the one that restores isn't there or doesn't run.
     pub async fn find(dir: &Path) -> Option<Self> {
+        // Programs that run on macOS must not be copied to nodes, and `connect` needs /proc.
+        if !host::platform::IS_LINUX {
+            return None;
+        }
         let etcd = dir.join("etcd");
         let restorer = ["etcdutl", "etcdctl"]
             .iter()

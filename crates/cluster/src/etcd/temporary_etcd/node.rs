@@ -5,7 +5,6 @@
 
 use super::{EtcdVersion, PEER, SOCKET};
 use crate::{RemoteHost, RemoteHostError, quote};
-use kopsrun_safe_types::foreign::JoinName;
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 use std::path::Path;
@@ -88,7 +87,7 @@ impl NodeEtcd {
                 continue;
             };
             let process = rest.split('.').nth(1);
-            if process.is_some_and(|id| Path::new("/proc").entry(id).join("stat").exists()) {
+            if process.is_some_and(host::platform::process_exists) {
                 continue;
             }
             let left = Self {

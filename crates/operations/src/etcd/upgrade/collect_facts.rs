@@ -94,7 +94,7 @@ pub(super) async fn releases(
             .filter(|_| dir.join("etcdutl").is_file() && dir.join("etcdctl").is_file());
         let found = found.ok_or_else(|| {
             StepFailure::new(format!(
-                "{} must contain etcd, etcdctl and etcdutl binaries that run on the controller",
+                "{} must contain etcd, etcdctl and etcdutl binaries for Linux that run on the controller",
                 dir.display()
             ))
         })?;
