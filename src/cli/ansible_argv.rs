@@ -46,11 +46,9 @@ pub(super) fn translate_program(words: &mut Vec<OsString>) {
 pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
     let texts: Vec<String> = words.iter().map(|w| w.to_string_lossy().into()).collect();
     let text = |at: usize| texts.get(at).map_or("", String::as_str);
-    // Taken for a format, the name of a file would have these work in place.
-    let always_file = is_ansible || text(1) == "vault" && ["decrypt", "encrypt"].contains(&text(2));
     let options = words.iter_mut().enumerate().skip(2);
     for (at, word) in options.take_while(|(at, _)| text(*at) != "--") {
-        let is_format = !always_file && FORMATS.contains(&text(at + 1));
+        let is_format = !is_ansible && FORMATS.contains(&text(at + 1));
         match (text(1), text(at)) {
             ("exec", _) if ["-a", "--args"].contains(&text(at - 1)) => {}
             ("exec", "-o") if is_format => {}
@@ -58,7 +56,7 @@ pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
             ("vault" | "inventory", "--output") if !is_format => *word = "--output-file".into(),
             ("vault" | "inventory", option) => {
                 let file = option.strip_prefix("--output=");
-                if let Some(file) = file.filter(|file| always_file || !FORMATS.contains(file)) {
+                if let Some(file) = file.filter(|file| is_ansible || !FORMATS.contains(file)) {
                     *word = format!("--output-file={file}").into();
                 }
             }

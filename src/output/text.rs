@@ -114,8 +114,9 @@ impl<W: Write> TextRenderer<W> {
                 false => self.callbacks.draw(record, &mut self.screen)?,
             },
             RunEvent::Note { text, .. } if text == NO_HOSTS || text == NO_MORE_HOSTS => {
-                if !self.ad_hoc {
-                    self.callbacks.draw(record, &mut self.screen)?;
+                match self.ad_hoc {
+                    true => {}
+                    false => self.callbacks.draw(record, &mut self.screen)?,
                 }
             }
             RunEvent::Note { level, text, host } => self.note(*level, text, host.as_deref())?,

@@ -176,7 +176,10 @@ mod tests {
         assert_eq!(TextEncoding::Utf8.encode_all(&text), Ok(mixed.to_vec()));
         let ascii = TextEncoding::from_python_name("us-ascii").expect("known");
         assert!(ascii.encode("é").is_err());
-        assert_eq!(ascii.decode(b"a\xe9"), Err("byte 1 isn't ascii".to_owned()));
+        assert_eq!(
+            ascii.decode(b"a\xe9"),
+            Err("byte 1 is not valid ascii".to_owned())
+        );
         assert!(TextEncoding::from_python_name("koi8-r").is_err());
     }
 }

@@ -74,28 +74,27 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
     }
     block_on(context, async {
         let set = args.set.as_deref();
-        Ok(backup_locations::fetch(&site, set, &args.node, &StderrProgress).await?)
-    })?;
-    let sources = context.sources(&args.operation.hosts)?;
-    let record = run_record::create(
-        "restore",
-        &context.typed,
-        &sources,
-        &args.operation.records,
-        context,
-    )?;
-    let wanted = Wanted {
-        node: args.node.clone(),
-        set: args.set.clone(),
-        options: RestoreOptions {
-            check: args.check,
-            only: args.only.clone(),
-            force_ca: args.force_ca,
-            keys: site.backup_keys.clone(),
-        },
-        yes: args.yes,
-    };
-    block_on(context, async {
+        // In the same runtime as the restore: the connections that it opens end with their runtime.
+        backup_locations::fetch(&site, set, &args.node, &StderrProgress).await?;
+        let sources = context.sources(&args.operation.hosts)?;
+        let record = run_record::create(
+            "restore",
+            &context.typed,
+            &sources,
+            &args.operation.records,
+            context,
+        )?;
+        let wanted = Wanted {
+            node: args.node.clone(),
+            set: args.set.clone(),
+            options: RestoreOptions {
+                check: args.check,
+                only: args.only.clone(),
+                force_ca: args.force_ca,
+                keys: site.backup_keys.clone(),
+            },
+            yes: args.yes,
+        };
         let restored = backup_certs::restore(
             &site,
             &wanted,

@@ -14,11 +14,7 @@ fn another_machine_takes_the_place(version: &str) {
     // Nothing is believed of a machine with another key, and both keys are shown.
     let refused = cluster.replace("node3", &[]);
     refused.says(5, &["--accept-new-host-key node3", "known host key"]);
-    assert_eq!(
-        refused.text().matches("SHA256:").count() % 2,
-        0,
-        "{refused}"
-    );
+    assert_eq!(refused.text().matches("SHA256:").count(), 2, "{refused}");
     cluster
         .replace("node3", &["--accept-new-host-key", "node2"])
         .says(5, &["--accept-new-host-key node3"]);

@@ -150,7 +150,7 @@ impl Remediator {
         match self.healing_store.update(change).await {
             Ok(()) => order.is_kept = true,
             Err(why) => {
-                tracing::warn!("cannot save the state of the replacement, will retry: {why}")
+                tracing::warn!("cannot save the state of the replacement, will retry: {why}");
             }
         }
     }

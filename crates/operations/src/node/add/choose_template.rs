@@ -139,7 +139,7 @@ fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -
             let listed = by_directory
                 .iter()
                 .map(|(directory, files)| match files.len() {
-                    ..=3 => format!("{directory}/{}", files.join(&format!(", {directory}/"))),
+                    ..=3 => format!("{} in {directory}", files.join(", ")),
                     count => format!("{count} files in {directory}"),
                 });
             notes.push(format!(

@@ -95,12 +95,12 @@ mod tests {
     #[test]
     fn mistakes_say_where_and_what() {
         for (expression, part) in [
-            ("a.[", "ends"),
+            ("a.[", "at the end"),
             ("a b", "'b'"),
             ("nope(@)", "nope"),
             ("length(`1`)", "length"),
             ("abs(@, @)", "abs"),
-            ("a[?b", "ends"),
+            ("a[?b", "at the end"),
         ] {
             let text = found(expression, "{'a': 1}");
             assert!(
