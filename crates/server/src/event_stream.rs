@@ -120,6 +120,7 @@ fn strip(value: &mut Value) {
     if let Value::Object(entries) = value {
         entries.remove("result");
         entries.remove("diff");
+        entries.remove("item");
         // What a task says; the run's own words stay.
         if entries.contains_key("task") {
             entries.remove("message");
@@ -143,7 +144,7 @@ mod tests {
 
     #[test]
     fn who_only_looks_on_sees_no_results() {
-        let line = r#"{"seq":7,"event":{"task":"read admin.conf","host":"node1","message":"KEY","result":{"content":"KEY"},"diff":["KEY"]}}"#;
+        let line = r#"{"seq":7,"event":{"task":"read admin.conf","host":"node1","message":"KEY","item":"KEY","result":{"content":"KEY"},"diff":["KEY"]}}"#;
         let told = without_results(line);
         assert!(
             !told.contains("KEY") && told.contains("read admin.conf"),

@@ -2,7 +2,7 @@
 
 use super::backup_cache::{BackupCache, BackupSummary};
 use super::cluster_cache::ClusterCache;
-use super::http::users::AuthenticatedUser;
+use super::http::users::{AuthenticatedUser, UserRole};
 use super::operation_catalog::OperationForm;
 use super::run_details::{self, RunDetails, RunRow};
 use super::run_processes::{ChildExit, RunProcess, RunProcesses};
@@ -166,7 +166,15 @@ impl ClusterService {
             .ok_or_else(|| ApiError::not_found(format!("run {id} not found on this controller")))
     }
 
-    pub async fn run(&self, id: &str) -> Result<RunDetails, ApiError> {
+    pub async fn run(&self, id: &str, user: &AuthenticatedUser) -> Result<RunDetails, ApiError> {
+        let mut details = self.load_run(id).await?;
+        if user.role < UserRole::Operator {
+            details.remove_task_output();
+        }
+        Ok(details)
+    }
+
+    async fn load_run(&self, id: &str) -> Result<RunDetails, ApiError> {
         let run = self.summary(id).await?;
         let wanted = run.meta.id.clone();
         let reading = self.reading.acquire().await;

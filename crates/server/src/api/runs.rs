@@ -64,9 +64,10 @@ pub async fn start(
 
 pub async fn show(
     State(cluster_service): State<Arc<ClusterService>>,
+    Extension(guest): Extension<AuthenticatedUser>,
     Path(id): Path<String>,
 ) -> ApiResult {
-    Ok(answer(&cluster_service.run(&id).await?))
+    Ok(answer(&cluster_service.run(&id, &guest).await?))
 }
 
 /// Events as they are recorded, from the first, or from behind the one that a browser has seen last.

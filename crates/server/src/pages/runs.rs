@@ -44,7 +44,7 @@ fn matches_filter(run: &RunRow, search: &str, state: &str) -> bool {
 }
 
 pub(super) async fn show(page: PageRequest, Path(id): Path<String>) -> Response {
-    let mut details = match page.service.run(&id).await {
+    let mut details = match page.service.run(&id, &page.user).await {
         Ok(details) => details,
         Err(why) => return page.render_error(why),
     };
