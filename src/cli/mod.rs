@@ -71,7 +71,9 @@ pub(crate) struct Cli {
 /// All verbs with their options.
 pub(crate) fn grammar() -> clap::Command {
     let daemons = ["heal", "serve"].into_iter();
-    help::arrange(daemons.fold(Cli::command(), |cli, name| {
+    let cli =
+        Cli::command().mut_subcommands(|command| shared_args::refuse_unused_limit(command, ""));
+    help::arrange(daemons.fold(cli, |cli, name| {
         cli.mut_subcommand(name, shared_args::settings_by_c)
     }))
 }

@@ -274,3 +274,35 @@ fn add_short_flags(command: clap::Command) -> clap::Command {
         _ => command,
     }
 }
+
+/// The commands that read `--limit`.
+const LIMITED: [&str; 11] = [
+    "play",
+    "exec",
+    "inventory",
+    "facts",
+    "upgrade",
+    "patch",
+    "backup create",
+    "backup certs",
+    "certs list",
+    "certs renew",
+    "certs diff",
+];
+
+/// All other commands have `--limit` only because they share [`HostArgs`]. To ignore it would change more hosts than were named.
+pub(crate) fn refuse_unused_limit(command: clap::Command, parent: &str) -> clap::Command {
+    let path = format!("{parent} {}", command.get_name());
+    if LIMITED.contains(&path.trim_start()) {
+        return command;
+    }
+    let refuse = |_: &str| Err::<String, _>("this command can't be limited to some hosts");
+    command
+        .mut_args(
+            |option| match option.get_id() == "limit" && option.get_short() == Some('l') {
+                true => option.hide(true).value_parser(refuse),
+                false => option,
+            },
+        )
+        .mut_subcommands(|subcommand| refuse_unused_limit(subcommand, &path))
+}

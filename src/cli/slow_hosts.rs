@@ -2,7 +2,10 @@
 
 use super::context::CommandContext;
 use super::shared_args::OutputFormat;
+use crate::cluster::kube::KubeClient;
+use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::node;
 use crate::output::result_text::escape_control;
 use futures::future::join_all;
 use std::io::{self, IsTerminal, Write};
@@ -38,6 +41,18 @@ pub(crate) async fn with_notice<T>(
         result = work => result,
         never = notice => never,
     }
+}
+
+/// Any API server that answers, with a notice if that takes long.
+pub(crate) async fn open_kubernetes(
+    site: &ClusterSite,
+    context: &CommandContext,
+) -> Result<KubeClient, StepFailure> {
+    let hosts = match site.kubeconfig {
+        Some(_) => Vec::new(),
+        None => node::planes(site),
+    };
+    with_notice(site, &hosts, context, node::open(site)).await
 }
 
 fn describe_wait(slow: &[&str]) -> String {

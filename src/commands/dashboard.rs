@@ -5,6 +5,7 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::slow_hosts;
 use crate::operations::{dashboard, tunnel};
 use clap::Args;
 
@@ -39,7 +40,8 @@ pub(super) fn run(args: &DashboardArgs, context: &CommandContext) -> Result<u8, 
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
-        let open = dashboard::open(&site, &args.role).await?;
+        let open = slow_hosts::with_notice(&site, &[], context, dashboard::open(&site, &args.role))
+            .await?;
         context.print(&format!(
             "https://127.0.0.1:{port}/   (press Ctrl-C to stop)\ntoken: {}\n",
             open.temporary_account.token.expose()

@@ -5,6 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::profile::ProfileFormat;
 use crate::cli::run_playbooks;
 use crate::cli::run_record;
+use crate::cli::shared_args::OutputFormat;
 use crate::cli::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs, RunArgs};
 use crate::language::inventory::UnknownNamePolicy;
 use crate::runner::{PlaySource, PlaybookRequest};
@@ -77,6 +78,12 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
     let inventory = context.inventory_or_none(&args.hosts)?;
     let limit = args.hosts.limit.as_deref();
     let selection = inventory.select(&args.pattern, limit, UnknownNamePolicy::Fault)?;
+    if args.list_hosts && context.format == OutputFormat::Json {
+        let names: Vec<&str> = selection.hosts.iter().map(AsRef::as_ref).collect();
+        let listing = serde_json::json!({ "hosts": names });
+        context.print(&format!("{}{listing}\n", context.line_begin()))?;
+        return Ok(0);
+    }
     if args.list_hosts {
         let names = selection.hosts.iter().map(|host| format!("    {host}\n"));
         let names: String = names.collect();

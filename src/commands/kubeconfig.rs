@@ -5,6 +5,7 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
+use crate::cli::slow_hosts;
 use crate::operations::tunnel;
 use crate::secret::Secret;
 use clap::Args;
@@ -48,9 +49,10 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
     block_on(context, async {
         let server = match &args.server {
             Some(server) => server.clone(),
-            None => tunnel::server(&site).await?,
+            None => slow_hosts::with_notice(&site, &[], context, tunnel::server(&site)).await?,
         };
-        let text = tunnel::kubeconfig(&site, &server).await?;
+        let text = slow_hosts::with_notice(&site, &[], context, tunnel::kubeconfig(&site, &server))
+            .await?;
         match file {
             Some(file) => {
                 let file = context.path(file);

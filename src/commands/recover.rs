@@ -6,6 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
 use crate::operations::etcd::members::MemberChange;
 use crate::operations::etcd::{recover, restore_etcd, start_all};
 use crate::operations::node::replace;
@@ -56,7 +57,10 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
     loop {
         let site = args.operation.site(context)?;
         let plan = block_on(context, async {
-            Ok(recovery::assess(&site, &args.fenced).await?)
+            let mut hosts = crate::operations::checks::cluster_status::etcd_hosts(&site);
+            hosts.retain(|host| !args.fenced.contains(host));
+            let assess = recovery::assess(&site, &args.fenced);
+            Ok(slow_hosts::with_notice(&site, &hosts, context, assess).await?)
         })?;
         show(&plan, context)?;
         let Some(action) = plan.actions.first() else {

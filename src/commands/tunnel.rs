@@ -5,6 +5,7 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
+use crate::cli::slow_hosts;
 use crate::operations::tunnel::{self, TunnelTarget};
 use clap::Args;
 use tokio::net::TcpListener;
@@ -40,7 +41,8 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
     let site = args.operation.site(context)?;
     block_on(context, async {
         let (listener, port) = listen(args.port).await?;
-        let dialer = tunnel::open(&site, &args.end).await?;
+        let dialer =
+            slow_hosts::with_notice(&site, &[], context, tunnel::open(&site, &args.end)).await?;
         context.print(&format!(
             "forwarding 127.0.0.1:{port}, currently through {}\n",
             dialer.host()

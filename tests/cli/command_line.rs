@@ -26,6 +26,20 @@ fn a_typo_is_not_an_unhealthy_cluster() {
 }
 
 #[test]
+fn a_limit_is_honoured_or_refused() {
+    let case = case(&[]);
+    for line in [
+        "restore etcd set -l a",
+        "node replace a -l a",
+        "doctor -l a",
+    ] {
+        run(&case, line).says(64, &["can't be limited"]);
+    }
+    let listed = run(&case, "exec all -i a,b -l b --list-hosts -o json");
+    listed.says(0, &[r#"{"hosts":["b"]}"#]);
+}
+
+#[test]
 fn options_may_come_before_the_command() {
     let case = case(&[("other.ini", "c ansible_connection=local\n")]);
     run(&case, "-i other.ini -o yaml inventory --list").says(0, &["c:\n"]);

@@ -36,13 +36,22 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
     }
     context.print("Enter SSH host names or NAME=ADDRESS, separated by spaces.\n")?;
     let planes = loop {
-        let planes = answer("Control-plane nodes: ")?;
+        let planes = answer("Control-plane nodes: ")?
+            .replace(',', " ")
+            .trim()
+            .to_owned();
         if !planes.is_empty() {
             break planes;
         }
     };
-    let members = answer("etcd members [the control-plane nodes]: ")?;
-    let workers = answer("Worker nodes: ")?;
+    let members = answer("etcd members [the control-plane nodes]: ")?
+        .replace(',', " ")
+        .trim()
+        .to_owned();
+    let workers = answer("Worker nodes: ")?
+        .replace(',', " ")
+        .trim()
+        .to_owned();
     let user = answer("SSH user [the SSH default]: ")?;
     let members = if members.is_empty() {
         planes.clone()
