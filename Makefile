@@ -51,7 +51,7 @@ static: builders  ## the same without any library, for containers and other dist
 deb: release  ## a Debian package of the release, with manual pages and completions
 	@packaging/deb
 
-book: setup build  ## docs/ as a book, its reference made anew: target/book/index.html
+book: setup build  ## docs/ as a book, with a generated reference: target/book/index.html
 	@mkdir -p docs/reference && target/debug/kopsrun man --markdown --to docs/reference
 	@mdbook build docs
 
@@ -102,7 +102,7 @@ cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs
 	cp target/demo.cast docs/demo.cast
 	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
 
-runbook: build  ## docs/disaster-recovery.md anew: two of three real machines are destroyed and restored (as root, some minutes)
+runbook: build  ## regenerate docs/disaster-recovery.md: two of three real machines are destroyed and restored (as root, some minutes)
 	./lab/disaster >docs/disaster-recovery.md.new
 	mv docs/disaster-recovery.md.new docs/disaster-recovery.md
 
