@@ -39,8 +39,13 @@ fn the_newer_of_survivor_and_backup_is_taken() {
     lab.etcdctl("node1", &["put", "b", "in no backup"]);
     lab.run(&["replace", "node2", "node3"]);
     lab.sh("node1", STOP);
-    lab.kopsrun(&RECOVER)
-        .says(5, &["--accept-new-host-key node3", "--fenced node3"]);
+    lab.kopsrun(&RECOVER).says(
+        5,
+        &[
+            "--accept-new-host-key node3",
+            "--fenced node2 --fenced node3",
+        ],
+    );
     let plan = lab.kopsrun(&[
         "restore",
         "etcd",

@@ -88,7 +88,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         )));
     }
     let (mut plan, mut remotes, mut data) = (RecoveryPlan::default(), Vec::new(), Vec::new());
-    let mut closed = None;
+    let mut closed = Vec::new();
     for (name, result) in group
         .iter()
         .zip(join_all(group.iter().map(|name| site.host(name))).await)
@@ -101,7 +101,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
             Err(why) => {
                 plan.problems.push(describe_unreached(name));
                 if !fenced.iter().any(|host| **host == **name) {
-                    closed = Some(why.hint(format!("it may have the newest data; to confirm that it is lost or powered off: --fenced {name}")));
+                    closed.push((name.to_string(), why));
                 }
             }
         }
@@ -132,7 +132,9 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         facts.with_quorum(&mut plan).await?;
     } else {
         let action = facts.without_quorum(&census.members, &mut plan.notes).await;
-        if let Some(why) = closed.filter(|_| action != Ok(RecoveryAction::Coldstart)) {
+        if let Some(why) =
+            refuse_unreachable(closed).filter(|_| action != Ok(RecoveryAction::Coldstart))
+        {
             return Err(why);
         }
         plan.actions.push(action?);
@@ -144,6 +146,25 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
         }
     }
     Ok(plan)
+}
+
+fn refuse_unreachable(mut hosts: Vec<(String, StepFailure)>) -> Option<StepFailure> {
+    let options: Vec<String> = hosts
+        .iter()
+        .map(|(host, _)| format!("--fenced {host}"))
+        .collect();
+    let options = options.join(" ");
+    Some(match hosts.len() {
+        0 => return None,
+        1 => hosts.remove(0).1.hint(format!(
+            "it may have the newest data; to confirm that it is lost or powered off: {options}"
+        )),
+        count => StepFailure::new(format!("{count} etcd hosts are unreachable"))
+            .with_causes(&hosts)
+            .hint(format!(
+                "they may have the newest data; to confirm that they are lost or powered off: {options}"
+            )),
+    })
 }
 
 /// One text for members and nodes: a host that is both is listed once.

@@ -5,6 +5,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
 use crate::operations::certs::check_certs;
 use clap::Args;
 
@@ -39,7 +40,8 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
         return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
     block_on(context, async {
-        let checked = check_certs::check(&site, &args.node, args.set.as_deref()).await?;
+        let check = check_certs::check(&site, &args.node, args.set.as_deref());
+        let checked = slow_hosts::with_notice(&site, &[], context, check).await?;
         match context.format {
             OutputFormat::Json => {
                 let document = serde_json::to_value(&checked)

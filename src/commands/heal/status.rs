@@ -7,6 +7,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
 use crate::healing::policy::{
     FleetState, HealRequest, HealingPause as Written, IncidentPhase, PauseScope,
@@ -97,7 +98,7 @@ fn change(
     let site = fleet.operation.site_or_none(context)?;
     block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: kube(&site).await?,
+            kube: slow_hosts::with_notice(&site, &[], context, kube(&site)).await?,
             namespace: fleet.namespace.clone(),
         };
         if let Some(node) = node {
@@ -186,7 +187,7 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
     let site = args.fleet.operation.site_or_none(context)?;
     let found = block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: kube(&site).await?,
+            kube: slow_hosts::with_notice(&site, &[], context, kube(&site)).await?,
             namespace: args.fleet.namespace.clone(),
         };
         let found = healing_store.fleet().await;

@@ -8,6 +8,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
+use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::backup::backup_locations;
@@ -75,7 +76,8 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
     block_on(context, async {
         let set = args.set.as_deref();
         // In the same runtime as the restore: the connections that it opens end with their runtime.
-        backup_locations::fetch(&site, set, &args.node, &StderrProgress).await?;
+        let fetch = backup_locations::fetch(&site, set, &args.node, &StderrProgress);
+        slow_hosts::with_notice(&site, &[], context, fetch).await?;
         let sources = context.sources(&args.operation.hosts)?;
         let record = run_record::create(
             "restore",
