@@ -14,7 +14,7 @@ const TOLERANCE_HEAD: &str = "VOTERS  HEALTHY  TOLERANCE";
 /// Wrapped for a terminal of `columns`. Elsewhere a note stays one line, which can be searched for.
 pub(super) fn draw_notes(notes: &[String], columns: Option<usize>) -> String {
     let room = columns.map_or(usize::MAX, |columns| columns.saturating_sub(4));
-    let notes = notes.iter().map(|note| wrap_words(note, room));
+    let notes = notes.iter().map(|note| wrap_text(note, room));
     notes
         .map(|lines| format!("  - {}\n", lines.join("\n    ")))
         .collect()
@@ -44,12 +44,12 @@ pub(super) fn draw_steps(steps: &[PlannedStep], details: bool, columns: Option<u
     for (number, step) in (1..).zip(steps) {
         let mut margin = format!("{number:>3} {:<2} ", mark(step));
         let mut figures = step.tolerance.map(tolerance_cells).unwrap_or_default();
-        for part in wrap_words(&step.title, room) {
+        for part in wrap_text(&step.title, room) {
             lines.push(row(&margin, &part, &figures));
             (margin, figures) = (MARGIN.to_owned(), String::new());
         }
         if details {
-            let parts = wrap_words(&step.sentence, sentence_room).into_iter();
+            let parts = wrap_text(&step.sentence, sentence_room).into_iter();
             lines.extend(parts.map(|part| format!("{MARGIN}  {part}")));
         }
     }
@@ -80,15 +80,8 @@ fn tolerance_cells(after: QuorumTolerance) -> String {
 }
 
 /// Lines of at most `columns`, broken between words only: what can be copied stays whole.
-fn wrap_words(text: &str, columns: usize) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in escape_control(text).split([' ', '\n']) {
-        match lines.last_mut() {
-            Some(line) if width(line) + 1 + width(word) <= columns => line.extend([" ", word]),
-            _ => lines.push(word.to_owned()),
-        }
-    }
-    lines
+fn wrap_text(text: &str, columns: usize) -> Vec<String> {
+    super::table::wrap_words(&escape_control(text).replace('\n', " "), columns)
 }
 
 #[cfg(test)]

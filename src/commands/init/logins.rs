@@ -4,6 +4,7 @@ use super::ask;
 use crate::connection::LinkError;
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::operations::wording::count_of;
 use futures::future::join_all;
 use indexmap::IndexMap;
 use std::mem::{Discriminant, discriminant};
@@ -24,7 +25,10 @@ impl HostLogins {
         if hosts.is_empty() {
             return;
         }
-        ask::show(&format!("Connecting to {}\n", count_hosts(hosts.len())));
+        ask::show(&format!(
+            "Connecting to {}\n",
+            count_of(hosts.len(), "host")
+        ));
         let results = join_all(hosts.iter().map(|host| site.host(host))).await;
         let errors = results.into_iter().map(Result::err);
         self.0.extend(hosts.into_iter().zip(errors));
@@ -37,7 +41,7 @@ impl HostLogins {
     /// None: no host was tried.
     pub(super) fn summary(&self) -> Option<String> {
         let reachable = self.0.values().filter(|error| error.is_none()).count();
-        let tried = count_hosts(self.0.len());
+        let tried = count_of(self.0.len(), "host");
         (!self.0.is_empty()).then(|| format!("login works on {reachable} of {tried}"))
     }
 
@@ -65,11 +69,4 @@ impl HostLogins {
 pub(super) fn explain(error: &LinkFailure) -> Vec<String> {
     let StepFailure { message, hints } = error.clone().into();
     [vec![message], hints].concat()
-}
-
-pub(super) fn count_hosts(count: usize) -> String {
-    match count {
-        1 => "1 host".to_owned(),
-        _ => format!("{count} hosts"),
-    }
 }

@@ -2,6 +2,7 @@
 
 use super::logins::{self, HostLogins};
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::wording::count_of;
 use crate::operations::{etcd, node};
 
 /// More names than these are counted.
@@ -15,10 +16,7 @@ pub(super) fn text(
     logins: &HostLogins,
 ) -> String {
     let hosts = site.inventory.hosts();
-    let mut text = format!(
-        "{file}: {}, from {from}\n",
-        logins::count_hosts(hosts.len())
-    );
+    let mut text = format!("{file}: {}, from {from}\n", count_of(hosts.len(), "host"));
     let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<15}{value}\n"));
     let members = site.inventory.group_hosts(etcd::GROUP).unwrap_or_default();
     line("control plane", &list_names(&node::planes(site)));

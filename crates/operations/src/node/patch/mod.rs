@@ -24,6 +24,7 @@ use crate::node::drain;
 use crate::node::maintenance_cordon;
 use crate::node::readiness;
 use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget};
+use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
@@ -106,7 +107,7 @@ pub async fn run(
             stop: stop.clone(),
         });
         let targets = targets(&work, &change, &nodes).await?;
-        let count = rolling::count_nodes(targets.len());
+        let count = count_of(targets.len(), "node");
         let mut ended = match targets.is_empty() {
             true => crate::engine::report::from_end(
                 RunEnd::Done,

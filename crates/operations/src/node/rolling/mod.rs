@@ -192,10 +192,3 @@ pub(crate) fn worker_waves(
         .chain(budget.waves(workers)?)
         .collect())
 }
-
-pub(crate) fn count_nodes(count: usize) -> String {
-    match count {
-        1 => "1 node".to_owned(),
-        count => format!("{count} nodes"),
-    }
-}

@@ -8,7 +8,8 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::node::maintenance_cordon;
 use crate::node::provisioner::NodeProvisioner;
-use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget};
+use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
+use crate::wording::count_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,7 +146,7 @@ impl KubernetesChange {
             NodeProvisioner::Kubeadm
                 .run(UpgradePart::Follow, &hosts.join(","), software)
                 .await?;
-            Ok(format!("on {}", rolling::count_nodes(hosts.len())))
+            Ok(format!("on {}", count_of(hosts.len(), "node")))
         }
         let version = &self.version;
         StepDefinition::once(&format!("kubeadm-{version}"), run)

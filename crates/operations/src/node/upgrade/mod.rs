@@ -27,6 +27,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, RollingContext, RollingOptions};
 use crate::node::{self};
+use crate::wording::count_of;
 use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::KubeClient;
@@ -148,7 +149,7 @@ async fn run_locked(
     for (change, work) in &rolls {
         part = part.followed_by(PlanPart::new(Vec::new(), change.steps(work)?));
     }
-    let nodes = rolling::count_nodes(targets.len());
+    let nodes = count_of(targets.len(), "node");
     let done = format!("v{to} runs on {nodes}, all healthy");
     last.roll_out(goal.title(&nodes), part, done).await
 }
