@@ -3,11 +3,17 @@
 /// What is asked for, through TLS.
 pub const PATH: &str = "/readyz";
 
-/// By the HTTP status of the answer, if there was one. None: it is ready.
+/// A request without credentials was refused. That proves only that the server runs: it may have `--anonymous-auth=false`, or it is
+/// starting and hasn't read its RBAC rules yet.
+pub fn is_refusal(status: Option<u16>) -> bool {
+    matches!(status, Some(401 | 403))
+}
+
+/// By the HTTP status of the answer, if there was one. None: it is ready, or it [refuses](is_refusal) to say.
 pub fn why_not_ready(status: Option<u16>) -> Option<String> {
     match status {
-        // Where nobody may ask without a name, a refusal is all there is.
-        Some(200 | 401 | 403) => None,
+        Some(200) => None,
+        _ if is_refusal(status) => None,
         Some(status) => Some(format!("isn't ready: {PATH} returns {status}")),
         None => Some("doesn't answer".to_owned()),
     }

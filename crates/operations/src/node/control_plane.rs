@@ -2,9 +2,11 @@
 
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
+use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, pki::port_certificate, quote};
 use kopsrun_health::api_server;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +88,11 @@ impl ControlPlane {
         }
         let (address, port) = self.api.as_ref()?;
         let status = port_certificate::status(remote, address, *port, api_server::PATH).await;
-        api_server::why_not_ready(status).map(|why| format!("the API server on port {port} {why}"))
+        let why = match api_server::is_refusal(status) {
+            true => why_not_ready_for_admin(&readyz_as_admin(remote).await.err()?),
+            false => api_server::why_not_ready(status),
+        };
+        why.map(|why| format!("the API server on port {port} {why}"))
     }
 
     /// The certificate that its API server shows.
@@ -96,6 +102,23 @@ impl ControlPlane {
     ) -> Option<IssuedCertificate> {
         let (address, port) = self.api.as_ref()?;
         IssuedCertificate::der(&port_certificate::server_certificate(remote, address, *port).await?)
+    }
+}
+
+async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
+    let kube = KubeClient::open(vec![Arc::new(remote.clone())]).await?;
+    kube.readyz().await
+}
+
+/// None where the host's kubeconfig is of no use (missing, expired, for another port): then a running server is all that can be known.
+fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
+    match error {
+        KubeError::Api { status, .. } if status.code == 401 => None,
+        // An administrator gets 403 from a server that hasn't read its RBAC rules yet.
+        KubeError::Api { status, .. } if status.code == 403 => Some("is starting".to_owned()),
+        KubeError::Api { status, .. } => api_server::why_not_ready(Some(status.code)),
+        KubeError::Timeout { .. } => api_server::why_not_ready(None),
+        _ => None,
     }
 }
 
@@ -131,6 +154,21 @@ pub(crate) async fn start_and_wait(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_that_refuses_anonymous_requests_is_judged_by_its_answer_to_the_admin() {
+        let answer = |code: u16| {
+            let status = serde_json::from_value(serde_json::json!({ "code": code }));
+            why_not_ready_for_admin(&KubeError::Api {
+                what: String::new(),
+                status: status.expect("a status"),
+            })
+        };
+        assert!(answer(403).is_some() && answer(500).is_some());
+        assert_eq!(answer(401), None);
+        let no_kubeconfig = KubeError::NoWayIn { closed: Vec::new() };
+        assert_eq!(why_not_ready_for_admin(&no_kubeconfig), None);
+    }
 
     #[test]
     fn what_runs_and_what_should_is_read() {

@@ -3,6 +3,7 @@
 use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
 use crate::certs::sign_certs;
+use crate::engine::poll::poll_until;
 use crate::engine::{StepCheck, StepFailure};
 use crate::wording::count_of;
 use kopsrun_cluster::RemoteHost;
@@ -10,7 +11,12 @@ use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, RwLock};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
+
+/// A busy API server fails a single `/readyz` now and then, when etcd takes over two seconds to answer it.
+const SETTLE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct RenewContext {
     pub(super) run: Arc<RecordedRun>,
@@ -97,9 +103,9 @@ impl RenewContext {
             .flat_map(|target| target.places.iter().map(|place| &place.host))
             .collect();
         for host in &hosts {
-            if let Some(why) = self.unfinished_on(host).await? {
-                return Err(StepFailure::new(format!("{host}: {why}")));
-            }
+            let look = async || Ok(self.unfinished_on(host).await?.map_or(Ok(()), Err));
+            let late = |why| StepFailure::new(format!("{host}: {why}"));
+            poll_until(look, (PAUSE, SETTLE), &self.stop, late).await?;
         }
         let health = self.health.gate(true).await?;
         for host in &hosts {
