@@ -129,6 +129,13 @@ impl ClusterView {
         }
     }
 
+    /// Unhealthy members that are a cause. Without a quorum every member is unhealthy, but those that run have not failed.
+    pub fn failed_members(&self) -> impl Iterator<Item = &ObservedMember> {
+        let has_quorum = self.voters().has_quorum();
+        let unhealthy = self.members.iter().filter(|seen| !seen.healthy());
+        unhealthy.filter(move |seen| has_quorum || seen.status.is_none())
+    }
+
     pub fn by_id(&self, id: u64) -> Option<&ObservedMember> {
         self.members.iter().find(|s| s.member.id == id)
     }

@@ -14,7 +14,6 @@ use crate::etcd::status::{self, EtcdStatus};
 use crate::node;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::common_cause::merge_hints;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
@@ -249,14 +248,8 @@ fn node_problem(node: &NodeLine) -> Option<String> {
 }
 
 fn ailing(status: &EtcdStatus) -> Vec<String> {
-    let sick = status
-        .view
-        .members
-        .iter()
-        .filter(|seen| !ObservedMember::healthy(seen));
-    // Without a quorum every member is unhealthy: those that run are not the cause.
     let has_quorum = status.view.voters().has_quorum();
-    let sick = sick.filter(|seen| has_quorum || seen.status.is_none());
+    let sick = status.view.failed_members();
     let sick = sick.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
     let lost = (!has_quorum).then(|| "etcd has lost its quorum: no writes are possible".to_owned());
     let alarms = status

@@ -5,9 +5,9 @@ use crate::cluster_cache::ClusterSnapshot;
 use axum::response::Response;
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
-use kopsrun_operations::checks::cluster_status::NodeLine;
+use kopsrun_cluster::etcd::etcd_settings::host_of;
+use kopsrun_operations::checks::cluster_status::{NodeLine, etcd_hosts};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::GROUP;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 use std::collections::BTreeSet;
@@ -28,14 +28,12 @@ pub(super) async fn show(page: PageRequest) -> Response {
 
 /// Only for a link: operations find the member of a host themselves.
 fn member_host(site: &ClusterSite, seen: &ObservedMember) -> Option<String> {
-    let url = url::Url::parse(seen.member.peer_urls.first()?).ok()?;
-    let address = url.host_str()?.trim_matches(['[', ']']);
+    let address = host_of(seen.member.peer_urls.first()?);
     let has_address = |host: &str| {
         let is_address = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
         ["ip", "ansible_host"].iter().any(is_address)
     };
-    let hosts = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    let mut hosts = hosts.iter().map(ToString::to_string);
+    let mut hosts = etcd_hosts(site).into_iter();
     hosts.find(|host| *host == seen.member.name || host == address || has_address(host))
 }
 
@@ -65,8 +63,8 @@ fn overview(site: &ClusterSite, seen: &ClusterSnapshot, all: bool) -> Value {
             context! { leads => leads, host => host, ..Value::from(Serde(member)) }
         })
     });
-    let all_members = view.iter().flat_map(|view| &view.members);
-    let unhealthy = all_members.filter(|member| !member.healthy() && !member.member.learner);
+    let failed_members = view.iter().flat_map(|view| view.failed_members());
+    let unhealthy = failed_members.filter(|member| !member.member.learner);
     failed.extend(unhealthy.filter_map(|member| member_host(site, member)));
     if failed.len() > FEW {
         failed.clear();

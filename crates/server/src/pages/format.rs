@@ -1,7 +1,7 @@
 //! Times, lengths and sizes in words.
 
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_operations::wording::format_duration;
+use kopsrun_operations::wording::{count_of, format_duration};
 use minijinja::{Environment, Value};
 
 pub(super) fn filters(environment: &mut Environment<'static>) {
@@ -38,10 +38,7 @@ fn time_element(time: &str, attribute: &str, text: impl Fn(Timestamp) -> String)
 fn ago(then: Timestamp, now: Timestamp) -> String {
     let passed: SignedDuration = now.duration_since(then);
     let (days, hours, minutes) = (passed.as_hours() / 24, passed.as_hours(), passed.as_mins());
-    let said = |count: i64, what: &str| {
-        let more = if count == 1 { "" } else { "s" };
-        format!("{count} {what}{more} ago")
-    };
+    let said = |count: i64, unit: &str| format!("{} ago", count_of(count, unit));
     match () {
         () if passed.as_secs() < 0 => "just now".to_owned(),
         () if days >= 2 => said(days, "day"),

@@ -138,14 +138,7 @@ fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
 fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFinding> {
     let (view, voters) = (&etcd.view, etcd.view.voters());
     let mut findings = Vec::new();
-    // Without a quorum every member is unhealthy: those that run are not the cause.
-    let is_cause = |seen: &&ObservedMember| voters.has_quorum() || seen.status.is_none();
-    for seen in view
-        .members
-        .iter()
-        .filter(|seen| !seen.healthy())
-        .filter(is_cause)
-    {
+    for seen in view.failed_members() {
         let label = seen.member.label();
         let start = "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node NODE";
         let (told, advice) = match &seen.health {
