@@ -5,6 +5,7 @@ use super::failure::{CliFailure, ExitKind};
 use super::output_settings;
 use super::resource_limits;
 use super::run_programs;
+use super::runtime::CommandRuntime;
 use super::shared_args::{
     BecomeArgs, ColorWhen, ConnectionArgs, HostArgs, OutputArgs, OutputFormat, OutputStyle,
 };
@@ -53,6 +54,7 @@ pub(crate) struct CommandContext {
     pub interactive: bool,
     /// Cancelled by Ctrl-C and SIGTERM.
     pub cancel: CancellationToken,
+    pub(super) runtime: CommandRuntime,
     keyring: OnceLock<Arc<VaultKeyring>>,
     /// Asked for once, whoever needs it first.
     login_password: OnceLock<Option<Secret<String>>>,
@@ -121,6 +123,7 @@ impl CommandContext {
             terminal,
             interactive: io::stdin().is_terminal() && io::stderr().is_terminal(),
             cancel: CancellationToken::new(),
+            runtime: CommandRuntime::default(),
             keyring: OnceLock::new(),
             login_password: OnceLock::new(),
             only_reads: AtomicBool::new(false),
@@ -423,43 +426,4 @@ fn terminal_width(terminal: bool) -> Option<usize> {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
     let columns = size.filter(|_| terminal)?.ws_col;
     (columns > 0).then_some(columns.into())
-}
-
-/// Cancels on Ctrl-C and SIGTERM; a second Ctrl-C ends the process at once.
-pub(crate) fn watch_signals(cancel: CancellationToken) -> io::Result<()> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::spawn(async move {
-        let mut asked = false;
-        loop {
-            tokio::select! {
-                _ = interrupt.recv() => {}
-                _ = terminate.recv() => {}
-            }
-            if asked {
-                super::live_output::pause_before_exit();
-                // The operator insists; the journal is synced at every step, so nothing is lost.
-                #[expect(
-                    clippy::exit,
-                    reason = "the second Ctrl-C ends the process without waiting for anything"
-                )]
-                std::process::exit(ExitKind::Interrupted.code().into());
-            }
-            asked = true;
-            cancel.cancel();
-            if super::prompt::interrupt() {
-                continue;
-            }
-            // Output can block, and the next signal must still be seen.
-            tokio::task::spawn_blocking(|| {
-                let _pause = super::live_output::pause();
-                let _closed = writeln!(
-                    io::stderr(),
-                    "\nstopping: running tasks are cancelled, an operation finishes its current step first\npress Ctrl-C again to exit immediately"
-                );
-            });
-        }
-    });
-    Ok(())
 }

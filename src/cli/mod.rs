@@ -29,6 +29,7 @@ pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;
 pub(crate) mod run_programs;
 pub(crate) mod run_record;
+mod runtime;
 pub(crate) mod self_exec;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
@@ -41,9 +42,9 @@ use crate::commands::{CliCommand, dispatch};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use context::CommandContext;
 use failure::{CliFailure, ExitKind};
+pub(crate) use runtime::block_on;
 use shared_args::OutputFormat;
 use std::ffi::OsString;
-use std::future::Future;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -158,38 +159,6 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
     })?;
     let context = CommandContext::new(&cli.output, arguments)?;
     dispatch(&cli.verb, &context)
-}
-
-/// Runs a verb that talks to hosts. Ctrl-C cancels it through the context.
-pub(crate) fn block_on<T>(
-    context: &CommandContext,
-    work: impl Future<Output = Result<T, CliFailure>>,
-) -> Result<T, CliFailure> {
-    resource_limits::open_many_files();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| {
-            CliFailure::new(
-                ExitKind::Broken,
-                format!("threads can't be started: {error}"),
-            )
-        })?;
-    let result = runtime.block_on(async {
-        context::watch_signals(context.cancel.clone()).map_err(|error| {
-            CliFailure::new(
-                ExitKind::Broken,
-                format!("signal handlers can't be installed: {error}"),
-            )
-        })?;
-        if self_exec::is_supervised(context) {
-            self_exec::end_with_input(context.cancel.clone());
-        }
-        work.await
-    });
-    // Connections that don't close must not keep the command from ending.
-    runtime.shutdown_timeout(std::time::Duration::from_millis(500));
-    result
 }
 
 /// Says why a verb ended early: on standard error for people, on standard output for machines.

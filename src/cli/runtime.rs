@@ -1,0 +1,94 @@
+//! The one tokio runtime of a command, and the signals that stop it.
+
+use super::context::CommandContext;
+use super::failure::{CliFailure, ExitKind};
+use super::{resource_limits, self_exec};
+use std::io::{self, Write};
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+
+/// Started by the first [`block_on`] and kept for the next: a connection works only while the runtime that opened it runs.
+#[derive(Default)]
+pub(super) struct CommandRuntime(OnceLock<Runtime>);
+
+impl CommandRuntime {
+    fn get_or_start(&self) -> io::Result<&Runtime> {
+        if let Some(runtime) = self.0.get() {
+            return Ok(runtime);
+        }
+        resource_limits::open_many_files();
+        let runtime = Builder::new_multi_thread().enable_all().build()?;
+        Ok(self.0.get_or_init(|| runtime))
+    }
+}
+
+impl Drop for CommandRuntime {
+    fn drop(&mut self) {
+        // Connections that don't close must not keep the command from ending.
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_timeout(Duration::from_millis(500));
+        }
+    }
+}
+
+/// Runs the part of a command that talks to hosts. Ctrl-C cancels it through the context.
+pub(crate) fn block_on<T>(
+    context: &CommandContext,
+    work: impl Future<Output = Result<T, CliFailure>>,
+) -> Result<T, CliFailure> {
+    let broken = |what: &str, error| CliFailure::new(ExitKind::Broken, format!("{what}: {error}"));
+    let runtime = context.runtime.get_or_start();
+    let runtime = runtime.map_err(|error| broken("threads can't be started", error))?;
+    runtime.block_on(async {
+        let signals = watch_signals(context.cancel.clone())
+            .map_err(|error| broken("signal handlers can't be installed", error))?;
+        if self_exec::is_supervised(context) {
+            self_exec::end_with_input(context.cancel.clone());
+        }
+        let result = work.await;
+        // The next part, or a command that this one starts, watches for itself.
+        signals.abort();
+        result
+    })
+}
+
+/// Cancels on Ctrl-C and SIGTERM; a second Ctrl-C ends the process at once.
+fn watch_signals(cancel: CancellationToken) -> io::Result<JoinHandle<()>> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    Ok(tokio::spawn(async move {
+        let mut asked = false;
+        loop {
+            tokio::select! {
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+            }
+            if asked {
+                super::live_output::pause_before_exit();
+                // The operator insists; the journal is synced at every step, so nothing is lost.
+                #[expect(
+                    clippy::exit,
+                    reason = "the second Ctrl-C ends the process without waiting for anything"
+                )]
+                std::process::exit(ExitKind::Interrupted.code().into());
+            }
+            asked = true;
+            cancel.cancel();
+            if super::prompt::interrupt() {
+                continue;
+            }
+            // Output can block, and the next signal must still be seen.
+            tokio::task::spawn_blocking(|| {
+                let _pause = super::live_output::pause();
+                let _closed = writeln!(
+                    io::stderr(),
+                    "\nstopping: running tasks are cancelled, an operation finishes its current step first\npress Ctrl-C again to exit immediately"
+                );
+            });
+        }
+    }))
+}
