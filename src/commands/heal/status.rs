@@ -19,6 +19,7 @@ use crate::output::report::ReportText;
 use crate::output::table::TextTable;
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
+use std::sync::{Mutex, PoisonError};
 
 #[derive(Debug, Args)]
 struct FleetArgs {
@@ -154,11 +155,27 @@ fn describe_pause(pause: &Written) -> String {
 
 pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let scope = scope(args.node.as_ref(), args.rule.as_ref());
+    let pauses = Mutex::new((false, Vec::new()));
     change(&args.fleet, None, context, |fleet_state| {
+        let before = fleet_state.pauses.len();
         fleet_state.resume(scope.as_ref());
+        let left = fleet_state.pauses.iter();
+        let left = left.filter(|pause| pause.is_valid(Timestamp::now()));
+        *pauses.lock().unwrap_or_else(PoisonError::into_inner) = (
+            fleet_state.pauses.len() < before,
+            left.map(describe_pause).collect(),
+        );
     })?;
+    let (was_paused, left) = pauses.into_inner().unwrap_or_else(PoisonError::into_inner);
     let what = scope.unwrap_or(PauseScope::Fleet);
-    context.print(&format!("healing resumed for {what}\n"))?;
+    context.print(&match was_paused {
+        true => format!("healing resumed for {what}\n"),
+        false => format!("nothing changed: there is no pause for {what}\n"),
+    })?;
+    // One of them may still cover the node.
+    for pause in left {
+        context.print(&format!("note: {pause}\n"))?;
+    }
     Ok(0)
 }
 

@@ -259,6 +259,8 @@ fn another_daemon_goes_on_where_one_was_killed(cluster: &KubeCluster, daemon: He
     );
     daemon.until_said("paused healing for node4");
     assert_eq!(isolated(cluster, "node4"), [false, false]);
+    lab.kopsrun(&["heal", "resume", "node5"])
+        .says(0, &["no pause for node5", "healing is paused for node4"]);
     lab.kopsrun(&["heal", "resume", "node4"])
         .says(0, &["healing resumed"]);
     cluster.until("node4 is being healed", || {
