@@ -207,7 +207,6 @@ def a_backup_is_proven(browser):
 def backups_are_opened_and_compared(browser):
     page = person(browser, "alice")
     page.goto(f"{BASE}/backups")
-    # The schedule takes one every minute.
     expect(page.locator("tbody a").nth(1)).to_be_visible(timeout=120_000)
     page.locator("tbody a").first.click()
     expect(page.get_by_role("listitem").filter(has_text="deployments")).to_be_visible()

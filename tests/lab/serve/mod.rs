@@ -83,6 +83,16 @@ impl<'a> ServeDaemon<'a> {
         history.as_array().expect("a history").clone()
     }
 
+    /// Returns when the job has succeeded.
+    fn run_now(&self, schedule: &str) {
+        let before = self.ends(schedule).len();
+        self.ask("POST", &format!("/api/v1/schedules/{schedule}/run"));
+        self.cluster
+            .until("the job has ended", || self.ends(schedule).len() > before);
+        let ends = self.ends(schedule);
+        assert!(ends.iter().all(|end| end["code"] == 0), "{ends:?}");
+    }
+
     /// As a machine does that loses its power.
     fn kill(self) {}
 }
@@ -135,14 +145,9 @@ fn prepared(cluster: KubeCluster) -> (KubeCluster, String, Value) {
     (cluster, settings, tokens)
 }
 
-/// The first of several daemons, once it has kept a schedule.
+/// The first of several daemons.
 fn first<'a>(cluster: &'a KubeCluster, tokens: &Value) -> ServeDaemon<'a> {
-    let alice = tokens["alice"].as_str().expect("a token");
-    let one = ServeDaemon::start(cluster, PORT, alice);
-    cluster.until("a schedule was kept", || {
-        one.ends("greeting").iter().any(|done| done["code"] == 0)
-    });
-    one
+    ServeDaemon::start(cluster, PORT, tokens["alice"].as_str().expect("a token"))
 }
 
 #[test]
@@ -151,10 +156,15 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     let (cluster, settings, tokens) = prepared(KubeCluster::new("serve"));
     let lab = &cluster.0;
     lab.write("heal.yml", HEALING);
+    // That schedules are kept is shown by the next test. Here, a backup every minute would only slow the browser down.
+    let settings = settings.replace("* * * * *", "0 0 1 1 *");
     let settings = format!("{settings}  name: shop\n  heal: heal.yml\n");
     lab.write(&format!("{PORT}.yml"), &settings);
     lab.succeed(&["heal", "pause", "--rule", "everything", "-m", "a test"]);
     let one = first(&cluster, &tokens);
+    for schedule in ["greeting", "backup", "backup"] {
+        one.run_now(schedule);
+    }
     let status = one.api("/status");
     assert_eq!(
         status["kubernetes"]["nodes"].as_array().map(Vec::len),
@@ -212,8 +222,6 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
 /// Between the plan and the click, yet another machine takes the address: it must not get in.
 fn a_dead_node_is_replaced(daemon: &ServeDaemon<'_>, browse: impl Fn(&str)) {
     let lab = &daemon.cluster.0;
-    // It would compete for the cluster lock.
-    daemon.ask("POST", "/api/v1/schedules/backup/pause");
     let new_machine = || {
         lab.run(&["replace", "node3"]);
         let shown = lab.sh("node3", "ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub");
@@ -271,6 +279,9 @@ fn strange_requests_are_answered(daemon: &ServeDaemon<'_>, python: &Path) {
 fn another_daemon_takes_over() {
     let (cluster, settings, tokens) = prepared(KubeCluster::with_one_plane("takeover"));
     let (one, port) = (first(&cluster, &tokens), PORT + 1);
+    cluster.until("a schedule was kept", || {
+        one.ends("greeting").iter().any(|done| done["code"] == 0)
+    });
     let settings = settings.replace(&PORT.to_string(), &port.to_string());
     cluster.0.write(&format!("{port}.yml"), &settings);
     let two = ServeDaemon::start(&cluster, port, &one.token);
