@@ -205,7 +205,8 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
     strange_requests_are_answered(&one, &python);
 
     let members = |command: &str| PLANES.map(|member| lab.sh(member, command));
-    members("systemctl stop etcd");
+    // A clean stop waits ten seconds for the API servers to disconnect.
+    members("systemctl stop --no-block etcd; systemctl kill -s KILL etcd; systemctl stop etcd");
     browse(&one.base(), "without etcd").says(0, &[]);
     members("systemctl start --no-block etcd");
     cluster.until("the daemon sees three members again", || {
