@@ -61,6 +61,29 @@ fn ten_tasks_on_three_hosts_and_nothing_to_do_the_second_time() {
     assert_eq!(python, "none", "Python ran nowhere, as there is none");
 }
 
+/// Each task sees a user as he is then, and leaves no process of his. Root's agent stays until root changes.
+const CHANGING_USERS: &str = "\
+- hosts: all
+  gather_facts: false
+  become: true
+  tasks:
+    - group: {name: readers}
+    - user: {name: deployer}
+    - {shell: echo $PPID, register: first}
+    - {command: id -nG, become_user: deployer}
+    - user: {name: deployer, groups: readers, uid: 4500, home: /home/moved, move_home: true}
+    - {shell: echo $(id -u) $(id -nG) $HOME, become_user: deployer, register: moved}
+    - user: {name: deployer, state: absent, remove: true}
+    - {shell: echo $PPID, register: second}
+    - user: {name: root, groups: readers, append: true}
+    - {command: id -nG, register: root}
+    - assert:
+        that:
+          - moved.stdout == '4500 deployer readers /home/moved'
+          - first.stdout == second.stdout
+          - root.stdout == 'root readers'
+";
+
 #[test]
 fn becomes_root_with_a_password_and_without() {
     let lab = TestLab::hosts(1);
@@ -80,6 +103,8 @@ fn becomes_root_with_a_password_and_without() {
     let refused = who("opspw", "sudo", &["-e", "ansible_become_password=wrong"]);
     assert_ne!(refused.code, 0, "{refused}");
     assert!(!refused.text().contains(PASSWORD), "{refused}");
+    lab.write("site.yml", CHANGING_USERS);
+    lab.succeed(&["play", "site.yml", "-e", "ansible_user=ops"]);
 }
 
 #[test]

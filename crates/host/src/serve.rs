@@ -3,15 +3,17 @@
 //! It never listens and has no other way in than its standard input. When that ends (the connection broke, the
 //! controller was killed), whatever its tasks run is ended too.
 
+mod children;
+
 use crate::context::{FramePort, ModuleContext, TaskChannel, lock};
 use crate::privilege_escalation::{self, SharedProgram};
 use crate::wire::{
-    AgentHello, AgentRefusal, ControlMessage, Frame, MAGIC, RefusalKind, WireError, read_frame,
-    read_magic, write_frame,
+    AgentHello, ControlMessage, Frame, MAGIC, WireError, read_frame, read_magic, write_frame,
 };
-use crate::{BecomeUser, ModuleFailure, ModuleOutcome, ModuleTask, modules, users};
+use crate::{ModuleFailure, ModuleOutcome, ModuleTask, modules, users};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use children::ChildKey;
 use std::collections::{HashMap, VecDeque};
 use std::ffi::OsString;
 use std::io::{self, BufReader, Read, Write};
@@ -131,7 +133,7 @@ struct TaskTable {
     tasks: HashMap<u64, TaskSlot>,
     /// By their numbers; one is here while a task of it runs.
     queues: HashMap<u64, TaskQueue>,
-    children: HashMap<BecomeUser, Sender<Frame>>,
+    children: HashMap<ChildKey, Sender<Frame>>,
     /// Child agents that haven't ended, also those that `children` doesn't hold any more.
     alive: usize,
 }
@@ -145,7 +147,7 @@ struct TaskQueue {
 /// Where a task runs.
 enum TaskSlot {
     Here(Arc<TaskChannel>),
-    Child(BecomeUser),
+    Child(ChildKey),
     /// Nowhere yet: in the queue of this number.
     Waiting(u64),
 }
@@ -272,20 +274,7 @@ impl AgentServer {
                     self.finish(id, failure.into());
                 }
             }
-            Some(key) => {
-                let child = table.children.get(&key).cloned().unwrap_or_else(|| {
-                    let (sender, receiver) = channel();
-                    table.children.insert(key.clone(), sender.clone());
-                    table.alive += 1;
-                    let (server, key) = (Arc::clone(self), key.clone());
-                    thread::spawn(move || server.keep_child(&key, &receiver));
-                    sender
-                });
-                child
-                    .send(Frame::Control(ControlMessage::Run { id, task }))
-                    .ok();
-                table.tasks.insert(id, TaskSlot::Child(key));
-            }
+            Some(who) => self.begin_in_child(&mut table, who, id, task),
         }
     }
 
@@ -385,79 +374,6 @@ impl AgentServer {
             self.send(&Frame::Control(ControlMessage::Done {
                 id,
                 outcome: failure.into(),
-            }))
-            .ok();
-        }
-        self.gone.notify_all();
-    }
-
-    /// Starts the agent of another user and passes frames to it until its queue is closed.
-    fn keep_child(self: &Arc<Self>, key: &BecomeUser, frames: &Receiver<Frame>) {
-        match privilege_escalation::start(key, &self.program) {
-            Err(refusal) => self.lose_child(key, &refusal),
-            Ok(mut agent) => {
-                let (server, name, stdout) = (Arc::clone(self), key.clone(), agent.stdout);
-                let reader = thread::spawn(move || server.relay(&name, stdout));
-                let mut open = agent.stdin.write_all(MAGIC).is_ok();
-                for frame in frames {
-                    open = open && write_frame(&mut agent.stdin, &frame).is_ok();
-                }
-                drop(agent.stdin);
-                reader.join().ok();
-                agent.process.wait().ok();
-            }
-        }
-        lock(&self.table).alive -= 1;
-        self.gone.notify_all();
-    }
-
-    /// Passes on what a child says, until it ends.
-    fn relay(self: &Arc<Self>, key: &BecomeUser, stdout: impl Read) {
-        let mut stdout = BufReader::with_capacity(256 * 1024, stdout);
-        let reason = loop {
-            match read_frame(&mut stdout) {
-                Ok(Some(frame)) => {
-                    if let Frame::Control(
-                        ControlMessage::Done { id, .. } | ControlMessage::Refused { id, .. },
-                    ) = &frame
-                    {
-                        self.leave(*id);
-                    }
-                    self.send(&frame).ok();
-                    self.gone.notify_all();
-                }
-                Ok(None) => break String::new(),
-                Err(error) => break format!(": {error}"),
-            }
-        };
-        self.lose_child(
-            key,
-            &AgentRefusal {
-                kind: RefusalKind::Lost,
-                message: format!(
-                    "the agent of user {} exited while its task was running{reason}",
-                    key.user
-                ),
-            },
-        );
-    }
-
-    /// Forgets a child that couldn't start or has ended, and tells so of every task that it had.
-    fn lose_child(self: &Arc<Self>, key: &BecomeUser, refusal: &AgentRefusal) {
-        let mut table = lock(&self.table);
-        table.children.remove(key);
-        let orphans: Vec<u64> = table
-            .tasks
-            .iter()
-            .filter(|(_, slot)| matches!(slot, TaskSlot::Child(child) if child == key))
-            .map(|(id, _)| *id)
-            .collect();
-        drop(table);
-        for id in orphans {
-            self.leave(id);
-            self.send(&Frame::Control(ControlMessage::Refused {
-                id,
-                refusal: refusal.clone(),
             }))
             .ok();
         }

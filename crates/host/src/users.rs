@@ -5,7 +5,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 /// A line of /etc/passwd.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PasswdEntry {
     pub name: String,
     pub uid: u32,
@@ -73,9 +73,18 @@ pub fn gid_of(name: &str) -> Option<u32> {
 pub fn groups_with(user: &str) -> Vec<GroupEntry> {
     lines("/etc/group")
         .iter()
+        // Each task that becomes root asks: most lines needn't be taken apart.
+        .filter(|line| line.contains(user))
         .filter_map(|line| GroupEntry::parse(line))
         .filter(|group| group.members.iter().any(|member| member == user))
         .collect()
+}
+
+/// A user of /etc/passwd; the name service isn't asked.
+pub(crate) fn local_user(name: &str) -> Option<PasswdEntry> {
+    let lines = lines("/etc/passwd");
+    let mut users = lines.iter().filter_map(|line| PasswdEntry::parse(line));
+    users.find(|user| user.name == name)
 }
 
 /// All users of /etc/passwd.

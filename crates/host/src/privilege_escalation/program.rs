@@ -44,7 +44,9 @@ impl SharedProgram {
     /// A copy that everybody can execute, made at the first call.
     pub(super) fn shared_copy(&self) -> Result<PathBuf, AgentRefusal> {
         let mut copy = lock(&self.copy);
-        if let Some(path) = &*copy {
+        // A task may have emptied /var/tmp, and anybody may have taken the name since.
+        let is_intact = |path: &&PathBuf| is_own_directory(files::parent(path)) && path.is_file();
+        if let Some(path) = copy.as_ref().filter(is_intact) {
             return Ok(path.clone());
         }
         let mut reasons = Vec::new();
@@ -114,9 +116,13 @@ fn prefix() -> String {
     format!(".kopsrun-{}-", rustix::process::geteuid().as_raw())
 }
 
+fn is_own_directory(path: &Path) -> bool {
+    let me = rustix::process::geteuid().as_raw();
+    fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir() && meta.uid() == me)
+}
+
 /// Removes copies of agents that were killed.
 fn remove_leftovers(parent: &Path) {
-    let me = rustix::process::geteuid().as_raw();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let name = name.to_string_lossy();
@@ -124,9 +130,7 @@ fn remove_leftovers(parent: &Path) {
             .strip_prefix(&prefix())
             .and_then(|rest| rest.split('-').next());
         let Some(pid) = pid else { continue };
-        let ours =
-            fs::symlink_metadata(entry.path()).is_ok_and(|meta| meta.is_dir() && meta.uid() == me);
-        if ours && !process_exists(pid) {
+        if is_own_directory(&entry.path()) && !process_exists(pid) {
             fs::remove_dir_all(entry.path()).ok();
         }
     }

@@ -1,8 +1,8 @@
 //! The agent over pipes in memory, with real programs.
 
 use super::*;
-use crate::BlobRef;
-use crate::wire::{FrameDecoder, WINDOW};
+use crate::wire::{FrameDecoder, RefusalKind, WINDOW};
+use crate::{BecomeUser, BlobRef};
 use serde_json::json;
 use sha1::{Digest, Sha1};
 use std::io::{PipeReader, PipeWriter};
