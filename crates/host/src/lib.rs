@@ -11,6 +11,7 @@ mod failure;
 pub mod files;
 pub mod globs;
 pub mod modules;
+mod os_error;
 pub mod platform;
 mod privilege_escalation;
 mod process;
@@ -23,7 +24,7 @@ pub mod wire;
 pub mod words;
 
 pub use context::ModuleContext;
-pub use failure::ModuleFailure;
+pub use failure::{ANSIBLE_WORDS, ModuleFailure};
 pub use modules::Module;
 pub use platform::keep_memory_private;
 pub use process::{HostProcess, ProcessOutput};

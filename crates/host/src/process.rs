@@ -1,5 +1,6 @@
 //! Starting programs: their output collected within bounds, the whole process group ended when the task is cancelled.
 
+use crate::os_error::OsError;
 use crate::{ModuleContext, ModuleFailure};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, WaitId, WaitIdOptions};
@@ -169,8 +170,10 @@ fn cannot_start(name: &str, dir: Option<&Path>, error: &io::Error) -> ModuleFail
         (ErrorKind::PermissionDenied, _) => "it can't be executed by this user".to_owned(),
         _ => error.to_string(),
     };
+    let cause = error.raw_os_error().map_or(OsError::NOT_FOUND, OsError);
     ModuleFailure::new(format!("cannot start {name}: {reason}"))
-        .with("rc", error.raw_os_error().unwrap_or(2))
+        .words(cause.at_bytes(Path::new(name)))
+        .with("rc", cause.0)
         .with("cmd", name)
         .with("stdout", "")
         .with("stderr", "")
@@ -199,6 +202,13 @@ pub(crate) fn find_program(of_task: Option<&String>, name: &str) -> Option<PathB
         .find(|path| {
             path.is_file() && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok()
         })
+}
+
+/// What Ansible's `get_bin_path` says of a program that [`find_program`] doesn't find.
+pub(crate) fn missing_program_words(cx: &ModuleContext, name: &str) -> String {
+    let paths = system_path(cx.environment.get("PATH"));
+    let paths = paths.to_string_lossy();
+    format!("Failed to find required executable \"{name}\" in paths: {paths}")
 }
 
 enum ProcessEnd {

@@ -25,19 +25,30 @@
     argv: [sysctl, -e, -q, -p, /etc/sysctl.d/99-kubernetes.conf]
   changed_when: false
 
+- name: Look for the users that own node files
+  command:
+    argv: [getent, passwd, "{{ item }}"]
+  loop: "{{ node_users }}"
+  register: node_users_there
+  changed_when: false
+  failed_when: node_users_there.rc not in [0, 2]
+  check_mode: false
+
 - name: Create the groups that own node files
   group:
     name: "{{ item }}"
     system: true
-  loop: "{{ node_groups }}"
+  loop: "{{ node_groups | union(node_users_there.results | selectattr('rc') | map(attribute='item') | list) }}"
 
+# A user that exists keeps its group.
 - name: Create the users that own node files
   user:
     name: "{{ item }}"
+    group: "{{ item }}"
     system: true
     create_home: false
     shell: /usr/sbin/nologin
-  loop: "{{ node_users }}"
+  loop: "{{ node_users_there.results | selectattr('rc') | map(attribute='item') | list }}"
 
 - name: Create /etc/kubernetes
   file:

@@ -23,6 +23,8 @@ pub struct ModuleCase {
     pub check: bool,
     /// Times of modification are compared.
     pub times: bool,
+    /// Warnings are compared.
+    pub warnings: bool,
 }
 
 /// The cases of each file of a directory, in order.
@@ -52,7 +54,7 @@ fn read(file: &Path) -> Vec<ModuleCase> {
 impl ModuleCase {
     fn new(topic: &str, case: &Value) -> Self {
         let known = [
-            "name", "files", "task", "ignore", "differs", "times", "check",
+            "name", "files", "task", "ignore", "differs", "times", "check", "warnings",
         ];
         for key in case.as_object().expect("a case is a mapping").keys() {
             assert!(known.contains(&key.as_str()), "{topic}: {key}?");
@@ -71,12 +73,14 @@ impl ModuleCase {
             differs: case["differs"].as_str().map(ToOwned::to_owned),
             check: case["check"].as_bool().unwrap_or(true),
             times: case["times"].as_bool().unwrap_or_default(),
+            warnings: case["warnings"].as_bool().unwrap_or_default(),
         }
     }
 
     /// All that the outcome depends on.
     pub fn text(&self) -> String {
-        let text = format!("{:?} {} {}", self.files, self.task, self.times);
+        let warnings = if self.warnings { " warnings" } else { "" };
+        let text = format!("{:?} {} {}{warnings}", self.files, self.task, self.times);
         // Packages bring services.
         let machine = ["/etc/group", "/var/lib/dpkg/status"];
         let machine = machine.iter().filter(|_| self.is_of_the_machine());
@@ -144,6 +148,9 @@ impl ModuleCase {
             if let Some(owner) = owner.and_then(|owner| u32::try_from(owner).ok()) {
                 chown(&path, Some(owner), Some(owner)).expect("root may");
             }
+            if file["acl"] == true {
+                set_extended_attributes(&path);
+            }
         }
         self.lay_out_times(dir);
         for name in self.immutable() {
@@ -186,6 +193,17 @@ impl ModuleCase {
         task["diff"] = true.into();
         task["check_mode"] = (phase == 0).into();
         task
+    }
+}
+
+/// An access list by which nobody may write and the group may only read, and a note.
+fn set_extended_attributes(path: &Path) {
+    // As the kernel has it: a version, then tag, rights and id of each entry.
+    let list = "02000000 01000600ffffffff 02000600feff0000 04000400ffffffff 10000600ffffffff 20000000ffffffff";
+    let list = hex::decode(list.replace(' ', "")).expect("hexadecimal");
+    for (name, value) in super::disk::ATTRIBUTES.iter().zip([&list[..], b"ours"]) {
+        rustix::fs::setxattr(path, *name, value, rustix::fs::XattrFlags::empty())
+            .expect("root may");
     }
 }
 

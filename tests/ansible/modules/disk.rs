@@ -11,6 +11,9 @@ use std::sync::LazyLock;
 /// Paths below the directory, and what is there.
 pub type DiskState = BTreeMap<String, String>;
 
+/// The extended attributes that are compared.
+pub const ATTRIBUTES: [&str; 2] = ["system.posix_acl_access", "user.note"];
+
 pub fn state(dir: &Path, times: bool) -> DiskState {
     let mut state = DiskState::new();
     add(dir, dir, times, &mut state);
@@ -69,13 +72,22 @@ fn add(root: &Path, dir: &Path, times: bool, state: &mut DiskState) {
         };
         let name = path.strip_prefix(root).expect("below").to_string_lossy();
         let line = format!("{mode} {}:{} {time} {what}", meta.uid(), meta.gid());
-        let line = line.replace(&*root.to_string_lossy(), "DIR");
+        let line = line.replace(&*root.to_string_lossy(), "DIR") + &attributes(&path);
         // Several backups have one stable name.
         let all = state.entry(stable(&name)).or_default();
         let mut lines: Vec<&str> = all.lines().chain([line.as_str()]).collect();
         lines.sort_unstable();
         *all = lines.join("\n");
     }
+}
+
+fn attributes(path: &Path) -> String {
+    let read = |name: &&str| {
+        let mut value = [0; 256];
+        let size = rustix::fs::lgetxattr(path, *name, &mut value[..]).ok()?;
+        Some(format!(" {name}={}", hex::encode(&value[..size])))
+    };
+    ATTRIBUTES.iter().filter_map(read).collect()
 }
 
 /// A text without the numbers and times in names of backups and the letters in names of temporary files.

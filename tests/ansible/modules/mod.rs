@@ -191,15 +191,21 @@ fn compare(case: &ModuleCase, phase: &str, theirs: &Value, ours: &Value, faults:
         ));
         return;
     }
+    let is_failure = failed(theirs);
     let empty = Map::new();
     let [theirs, ours] = [theirs, ours].map(|result| result.as_object().unwrap_or(&empty));
+    if let (true, Some(Value::String(said))) = (is_failure, theirs.get("msg")) {
+        let own = ours.get("msg").and_then(Value::as_str).unwrap_or_default();
+        if !case.ignore.iter().any(|name| name == "msg") && !holds_words(own, said) {
+            faults.push(format!("{phase}: msg: Ansible {said:?}, kopsrun {own:?}"));
+        }
+    }
     // kopsrun may tell more, mostly in check mode; what Ansible tells must be equal.
     for name in theirs.keys() {
-        // A failure has words of its own; its code is the module's.
+        // Of a failure, playbooks read the words and the code.
         let about_now = phase == PHASES[0] && ABOUT_NOW.contains(&name.as_str());
         let of_failure = ["changed", "rc"].contains(&name.as_str());
-        let failed = theirs.get("failed") == Some(&Value::Bool(true));
-        let told = !case.ignore.contains(name) && !about_now && (!failed || of_failure);
+        let told = !case.ignore.contains(name) && !about_now && (!is_failure || of_failure);
         let (expected, got) = (theirs.get(name), ours.get(name));
         if told && expected != got && !(name == "diff" && same_diff(expected, got)) {
             if let (Some(Value::Object(theirs)), Some(Value::Object(ours))) = (expected, got) {
@@ -226,6 +232,14 @@ fn compare(case: &ModuleCase, phase: &str, theirs: &Value, ours: &Value, faults:
             ));
         }
     }
+}
+
+/// Whether our message holds Ansible's, apart from the names of its temporary files.
+fn holds_words(ours: &str, theirs: &str) -> bool {
+    let temporary = r"[^\s']*/(\.ansible_tmp\w+|ansible\.\w{8}|tmp\w{8}|[\d.]+\.tmp)\b";
+    let temporary = fancy_regex::Regex::new(temporary).expect("sound");
+    let mut parts = temporary.split(theirs);
+    parts.all(|part| ours.contains(part.expect("a part").trim()))
 }
 
 fn words(failed: bool) -> &'static str {

@@ -73,7 +73,14 @@ fn run(cases: &[ModuleCase], command: &mut Command) -> Vec<CaseOutcome> {
         CaseOutcome {
             results: results[at * 3..at * 3 + 3]
                 .iter()
-                .map(|result| super::plain(result, &place))
+                .map(|result| {
+                    let mut plain = super::plain(result, &place);
+                    if case.warnings {
+                        // Under another name: `plain` drops them from what is recorded too.
+                        plain["its warnings"] = super::plain(&result["warnings"], &place);
+                    }
+                    plain
+                })
                 .collect(),
             disk: disk::state(&dir, case.times),
         }

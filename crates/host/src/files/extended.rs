@@ -17,7 +17,9 @@ const LONGEST: usize = 64 << 10;
 /// than `mode` does, also for a moment.
 pub(super) fn copy(from: &Path, to: &File, mode: u32) -> bool {
     let mut listed = true;
-    let names = names(from);
+    let mut names = names(from);
+    // Last, because it may take away the right to write, which the others need.
+    names.sort_by_key(|name| name == ACCESS_LIST);
     if !names.iter().any(|name| name == ACCESS_LIST) {
         // Its directory may have given it one.
         fremovexattr(to, ACCESS_LIST).ok();

@@ -2,11 +2,13 @@
 
 mod batch;
 mod extended;
+mod links;
 mod mode;
 mod scratch;
 
 pub use crate::platform::umask;
 pub(crate) use batch::FileBatch;
+pub use links::LinkTrail;
 pub use mode::{FileMode, ModeClause};
 pub(crate) use scratch::{ScratchDirectory, write_new};
 
@@ -30,6 +32,25 @@ pub struct FileAttributes {
     pub group: Option<u32>,
 }
 
+impl FileAttributes {
+    /// This mode if there is no file yet; one that is there keeps its own.
+    pub(crate) fn for_new_file(path: &Path, mode: u32) -> Self {
+        Self {
+            mode: (!path.exists()).then_some(mode),
+            ..Self::default()
+        }
+    }
+
+    /// What is left open here is taken from `other`.
+    pub(crate) fn or(self, other: Self) -> Self {
+        Self {
+            mode: self.mode.or(other.mode),
+            owner: self.owner.or(other.owner),
+            group: self.group.or(other.group),
+        }
+    }
+}
+
 /// A file being written beside the one that it replaces.
 ///
 /// Mode and owner are set before the first byte. Dropped without [`Self::commit`], nothing has happened.
@@ -40,6 +61,7 @@ pub struct AtomicFile {
     target: PathBuf,
     /// The file whose attributes it gets: the target, or what it is a copy of.
     like: PathBuf,
+    mode: u32,
     committed: bool,
 }
 
@@ -60,27 +82,44 @@ impl AtomicFile {
         target: &Path,
         attributes: FileAttributes,
     ) -> io::Result<Self> {
-        Self::with_attributes_of(of.to_path_buf(), target.to_path_buf(), attributes)
+        Self::with_attributes_of(
+            of.to_path_buf(),
+            temporary_beside(target)?,
+            target.to_path_buf(),
+            attributes,
+        )
+    }
+
+    /// Takes a file that is written already, on the file system of `target` and closed to others.
+    pub(crate) fn adopt(written: &Path, target: PathBuf) -> io::Result<Self> {
+        let file = (File::open(written)?, written.to_path_buf());
+        Self::with_attributes_of(target.clone(), file, target, FileAttributes::default())
     }
 
     fn create_beside(target: PathBuf, attributes: FileAttributes) -> io::Result<Self> {
-        Self::with_attributes_of(target.clone(), target, attributes)
+        Self::with_attributes_of(
+            target.clone(),
+            temporary_beside(&target)?,
+            target,
+            attributes,
+        )
     }
 
     fn with_attributes_of(
         like: PathBuf,
+        (file, temporary): (File, PathBuf),
         target: PathBuf,
         attributes: FileAttributes,
     ) -> io::Result<Self> {
         let old = fs::symlink_metadata(&like)
             .ok()
             .filter(fs::Metadata::is_file);
-        let (file, temporary) = temporary_beside(&target)?;
-        let this = Self {
+        let mut this = Self {
             file,
             temporary,
             target,
             like,
+            mode: 0,
             committed: false,
         };
         this.set_attributes(attributes, old.as_ref())?;
@@ -88,7 +127,7 @@ impl AtomicFile {
     }
 
     fn set_attributes(
-        &self,
+        &mut self,
         attributes: FileAttributes,
         old: Option<&fs::Metadata>,
     ) -> io::Result<()> {
@@ -124,11 +163,12 @@ impl AtomicFile {
             Some(_) => extended::copy(&self.like, &self.file, mode),
             None => true,
         };
-        let mode = match listed || attributes.mode.is_some() {
+        self.mode = match listed || attributes.mode.is_some() {
             true => mode,
             false => mode & !0o070,
         };
-        self.file.set_permissions(fs::Permissions::from_mode(mode))
+        self.file
+            .set_permissions(fs::Permissions::from_mode(self.mode))
     }
 
     /// The temporary file, for programs that check it before it counts (`validate: visudo -cf %s`).
@@ -145,6 +185,12 @@ impl AtomicFile {
 
     /// All is written: what writing takes away comes back.
     fn complete(&self) {
+        if self.mode & 0o6000 != 0 {
+            // Only root keeps setuid and setgid when he writes.
+            self.file
+                .set_permissions(fs::Permissions::from_mode(self.mode))
+                .ok();
+        }
         extended::copy_capabilities(&self.like, &self.file);
     }
 

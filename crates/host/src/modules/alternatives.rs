@@ -1,5 +1,6 @@
 //! `alternatives`: which of several programs a name means, by update-alternatives (or alternatives, as Red Hat calls it).
 
+use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
 };
@@ -63,6 +64,7 @@ impl Module for AlternativesArgs {
             .find_map(|name| cx.find_program(name))
             .ok_or_else(|| {
                 ModuleFailure::new("update-alternatives is not installed on this host")
+                    .words(missing_program_words(cx, "update-alternatives"))
             })?;
         if self.family.is_some()
             && program.ends_with("update-alternatives")

@@ -45,8 +45,7 @@ impl Module for BackgroundArgs {
             ArgSpec::new("limit", ArgKind::Int, "Time limit in seconds.").required(),
             DIR,
         ],
-    )
-    .without_check_mode();
+    );
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let dir = cx.expand(&self._async_dir);
@@ -58,6 +57,9 @@ impl Module for BackgroundArgs {
         let task = ModuleTask {
             module: self.module,
             args: self.args,
+            // As in Ansible, the job starts in check mode too, and its module decides what that means.
+            check: cx.check(),
+            diff: cx.diff(),
             environment: cx.environment().clone(),
             ..ModuleTask::default()
         };

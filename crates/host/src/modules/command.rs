@@ -1,5 +1,6 @@
 //! `command`: a program with its arguments, without a shell. `shell`: a command line for a shell.
 
+use crate::os_error::OsError;
 use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
     ReturnSpec, clock, globs, words,
@@ -7,6 +8,7 @@ use crate::{
 use jiff::Zoned;
 use serde::Deserialize;
 use serde_json::Value;
+use std::path::Path;
 
 const CHDIR: ArgSpec = ArgSpec::new("chdir", ArgKind::Path, "Directory to run in.");
 const CREATES: ArgSpec = ArgSpec::new(
@@ -57,6 +59,7 @@ pub struct CommandArgs {
     common: CommonCommandArgs,
     argv: Option<Vec<String>>,
     expand_argument_vars: bool,
+    executable: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -101,6 +104,11 @@ impl Module for CommandArgs {
                 "Expand ~ and $NAME in the arguments.",
             )
             .default("yes"),
+            ArgSpec::new(
+                "executable",
+                ArgKind::Str,
+                "Ignored with a warning, as in Ansible. Use the module shell.",
+            ),
         ],
     )
     .free_form()
@@ -111,6 +119,11 @@ impl Module for CommandArgs {
     .with_return_values(RETURNS);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
+        if let Some(shell) = self.executable.as_ref().filter(|shell| !shell.is_empty()) {
+            cx.warn(format!(
+                "As of Ansible 2.4, the parameter 'executable' is no longer supported with the 'command' module. Not using '{shell}'."
+            ));
+        }
         let mut argv = match (&self.argv, self.common.line()) {
             (Some(argv), _) => argv.clone(),
             (None, line) => words::split(line)?,
@@ -180,6 +193,10 @@ impl CommonCommandArgs {
         shown: &Value,
     ) -> Result<ModuleOutcome, ModuleFailure> {
         let outcome = |changed: bool| ModuleOutcome::changed(changed).with("cmd", shown.clone());
+        let dir = self.chdir.as_deref().map(|dir| cx.expand(dir));
+        if let Some(dir) = &dir {
+            check_directory(dir).map_err(|failure| failure.with("cmd", shown.clone()))?;
+        }
         if let Some((reason, short)) = self.skip_reason(cx) {
             let verb = if cx.check() { "Would" } else { "Did" };
             return Ok(add_timing(outcome(false), &clock::now())
@@ -187,15 +204,6 @@ impl CommonCommandArgs {
                 .with("stdout", short)
                 .with("stderr", "")
                 .msg(format!("{verb} not run command since {reason}")));
-        }
-        let dir = self.chdir.as_deref().map(|dir| cx.expand(dir));
-        if let Some(dir) = dir.as_ref().filter(|dir| !dir.is_dir()) {
-            return Err(ModuleFailure::new(format!(
-                "Unable to change directory before execution: {} is not a directory",
-                dir.display()
-            ))
-            .with("cmd", shown.clone())
-            .with("rc", Value::Null));
         }
         if cx.check() {
             let mut would = outcome(self.creates.is_some() || self.removes.is_some());
@@ -268,6 +276,22 @@ impl CommonCommandArgs {
             text
         }
     }
+}
+
+/// Fails as `chdir` would. Ansible enters the directory before it looks at `creates` and `removes`.
+fn check_directory(dir: &Path) -> Result<(), ModuleFailure> {
+    // With the dot, it has to be a directory that may be entered.
+    let Err(errno) = rustix::fs::stat(dir.join(".")) else {
+        return Ok(());
+    };
+    let said = OsError::from_errno(errno).at_bytes(dir);
+    let mut failure = ModuleFailure::new(format!(
+        "Unable to change directory before execution: {said}"
+    ));
+    for key in ["rc", "start", "end", "delta"] {
+        failure = failure.with(key, Value::Null);
+    }
+    Err(failure.with("stdout", "").with("stderr", ""))
 }
 
 /// Adds `start`, `end` and `delta` as Python prints them.

@@ -215,8 +215,7 @@ fn parse_result(output: crate::process::ProcessOutput) -> ModuleOutcome {
     let Some(mut data) = result_in(&stdout) else {
         return failure(&output, &stdout);
     };
-    // What it was called with is for the eyes of its author.
-    data.retain(|name, _| name != "invocation" && !name.starts_with("_ansible_"));
+    data.retain(|name, _| !name.starts_with("_ansible_"));
     let mut flag = |name: &str| data.shift_remove(name).is_some_and(|value| truth(&value));
     let (changed, skipped) = (flag("changed"), flag("skipped"));
     let failed = match data.shift_remove("failed") {
@@ -266,7 +265,7 @@ fn failure(output: &crate::process::ProcessOutput, stdout: &str) -> ModuleOutcom
     let message = if missing && stdout.is_empty() {
         "The module failed to execute correctly, you probably need to set the interpreter.\nSee stdout/stderr for the exact error"
     } else {
-        "MODULE FAILURE: No start of json char found\nSee stdout/stderr for the exact error"
+        crate::failure::NO_RESULT
     };
     let mut outcome = ModuleOutcome::ok()
         .msg(message)

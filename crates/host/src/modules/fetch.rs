@@ -41,11 +41,19 @@ impl Module for FetchArgs {
                         "the remote file does not exist: {}",
                         path.display()
                     ))
+                    .words("the remote file does not exist, not transferring, ignored")
                     .with("file", path.to_string_lossy()));
                 }
                 return Ok(ModuleOutcome::ok()
                     .msg("the remote file does not exist, not transferring, ignored")
                     .with("file", path.to_string_lossy()));
+            }
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                let words = format!("file is not readable: {}", path.display());
+                if self.fail_on_missing {
+                    return Err(ModuleFailure::io("cannot read", &path, &error).words(words));
+                }
+                return Ok(ModuleOutcome::ok().msg(words));
             }
             Err(error) => return Err(ModuleFailure::io("cannot read", &path, &error)),
         };

@@ -133,7 +133,8 @@ impl HostnameStorage {
                 .args(["set-hostname", name])
                 .system()
                 .run()?
-                .check("cannot set the hostname")?;
+                .check("cannot set the hostname")
+                .map_err(command_failure)?;
             return Ok(());
         }
         if now {
@@ -141,7 +142,8 @@ impl HostnameStorage {
                 .arg(name)
                 .system()
                 .run()?
-                .check("cannot set the hostname")?;
+                .check("cannot set the hostname")
+                .map_err(command_failure)?;
         }
         if at_boot { self.write(name) } else { Ok(()) }
     }
@@ -161,13 +163,18 @@ impl HostnameStorage {
             }
         };
         let path = Path::new(file);
-        let attributes = FileAttributes {
-            mode: (!path.exists()).then_some(0o644),
-            ..FileAttributes::default()
-        };
-        files::write(path, text.as_bytes(), attributes)
-            .map_err(|error| ModuleFailure::io("cannot write", path, &error))
+        let attributes = FileAttributes::for_new_file(path, 0o644);
+        files::write(path, text.as_bytes(), attributes).map_err(|error| {
+            ModuleFailure::io("cannot write", path, &error)
+                .os_words(|cause| format!("failed to update hostname: {}", cause.at_text(path)))
+        })
     }
+}
+
+/// Adds what Ansible says of a program that doesn't set the name.
+fn command_failure(failure: ModuleFailure) -> ModuleFailure {
+    let rc = failure.data.get("rc").cloned().unwrap_or_default();
+    failure.stderr_words(|said| format!("Command failed rc={rc}, out=, err={said}"))
 }
 
 /// The text with the line in the place of the one of its key, or at the end.

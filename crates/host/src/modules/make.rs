@@ -1,5 +1,6 @@
 //! `make`: targets of a Makefile.
 
+use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
     ReturnSpec,
@@ -62,6 +63,7 @@ impl Module for MakeArgs {
                 .find_map(|name| cx.find_program(name))
                 .ok_or_else(|| {
                     ModuleFailure::new("make is not installed on this host: install it first")
+                        .words(missing_program_words(cx, "make"))
                 })?,
         };
         let mut command = vec![make.to_string_lossy().into_owned()];
@@ -103,7 +105,9 @@ impl Module for MakeArgs {
             _ => true,
         };
         let done = if changed && !cx.check() {
-            start(false)?.check("make failed")?
+            start(false)?
+                .check("make failed")
+                .map_err(|failure| failure.stderr_words(|said| said.trim_end().to_owned()))?
         } else {
             asked
         };

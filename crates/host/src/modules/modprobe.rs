@@ -78,7 +78,8 @@ impl ModprobeArgs {
         let what = if wanted { "load" } else { "unload" };
         process
             .run()?
-            .check(&format!("cannot {what} the kernel module {}", self.name))?;
+            .check(&format!("cannot {what} the kernel module {}", self.name))
+            .map_err(|failure| failure.stderr_words(str::to_owned))?;
         Ok(())
     }
 }
@@ -174,10 +175,7 @@ impl BootFiles<'_> {
         let file = dir.join(format!("{}.conf", self.name));
         let failed = |error: &std::io::Error| ModuleFailure::io("cannot write", &file, error);
         fs::create_dir_all(dir).map_err(|error| failed(&error))?;
-        let attributes = FileAttributes {
-            mode: Some(0o644),
-            ..FileAttributes::default()
-        };
+        let attributes = FileAttributes::for_new_file(&file, 0o644);
         files::write(&file, text.as_bytes(), attributes).map_err(|error| failed(&error))
     }
 }

@@ -127,7 +127,7 @@ impl Module for PackageArgs {
                     ModuleFailure::new(format!(
                         "Could not find a matching package manager module for this host: it has none of {}",
                         known.join(", ")
-                    ))
+                    )).words("Could not detect a package manager. Try using the \"use\" option.")
                 })?,
             "dnf4" => "dnf",
             named => named,
@@ -135,7 +135,11 @@ impl Module for PackageArgs {
         let entry = TABLE
             .iter()
             .find(|entry| entry.spec.name == module || entry.spec.aliases.contains(&module))
-            .ok_or_else(|| ModuleFailure::new(format!("there is no module {module}")))?;
+            .ok_or_else(|| {
+                ModuleFailure::new(format!("there is no module {module}")).words(format!(
+                    "Could not find a matching action for the \"{module}\" package manager."
+                ))
+            })?;
         (entry.run)(crate::normalise(entry.spec, &self.rest)?, cx)
     }
 }

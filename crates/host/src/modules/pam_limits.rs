@@ -100,6 +100,10 @@ impl Module for PamLimits {
             return Err(ModuleFailure::new(format!(
                 "directory {} is not present",
                 files::parent(&path).display()
+            ))
+            .words(format!(
+                "directory {} is not writable (check presence, access rights, use sudo)",
+                files::parent(&path).display()
             )));
         }
         let before = String::from_utf8(old.clone().unwrap_or_default())

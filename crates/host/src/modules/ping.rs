@@ -28,7 +28,7 @@ impl Module for PingArgs {
 
     fn run(self, _cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         if self.data == "crash" {
-            return Err(ModuleFailure::new("boom"));
+            return Err(ModuleFailure::new("boom").with_exception("Exception: boom"));
         }
         Ok(ModuleOutcome::ok().with("ping", self.data))
     }

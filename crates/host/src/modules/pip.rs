@@ -136,7 +136,8 @@ impl Module for PipArgs {
         said += &output.stdout_text();
         if !output.ok() {
             // Removing what a list of requirements names and isn't there is fine.
-            let message = format!("stdout: {said}\n:stderr: {}", output.stderr_text());
+            let lead = if said.is_empty() { "" } else { "stdout: " };
+            let message = format!("{lead}{said}\n:stderr: {}", output.stderr_text());
             return Err(ModuleFailure::new(message)
                 .with("cmd", command)
                 .with("rc", output.rc));
@@ -262,7 +263,7 @@ impl PipArgs {
                 .into_iter()
                 .find(|path| path.exists());
             return found.ok_or_else(|| {
-                ModuleFailure::new(format!("there is no pip in {}", bin.display()))
+                ModuleFailure::new(format!("there is no pip in {}", bin.display())).words(format!("Unable to find pip in the virtualenv, {}, under any of these names: pip3, pip. Make sure pip is present in the virtualenv.", bin.parent().unwrap_or(&bin).display()))
             });
         }
         if let Some(executable) = &self.executable {

@@ -2,6 +2,7 @@
 
 use crate::files::{AtomicFile, FileAttributes, parent, remove_stale_temporaries};
 use crate::modules::ownership::kind_of;
+use crate::os_error::OsError;
 use crate::{ArgKind, ArgSpec, ModuleContext, ModuleFailure, words};
 use rustix::fs::{Access, access};
 use serde::Deserialize;
@@ -176,7 +177,8 @@ impl RewriteOptions {
         match &self.validate {
             Some(command) if !command.contains("%s") => Err(ModuleFailure::new(format!(
                 "validate must contain %s: {command} (%s stands for the file to check)"
-            ))),
+            ))
+            .words(format!("validate must contain %s: {command}"))),
             _ => Ok(()),
         }
     }
@@ -203,6 +205,11 @@ impl RewriteOptions {
         Err(ModuleFailure::new(format!(
             "failed to validate: `{command}` exited with code {}; the old file is untouched",
             output.rc
+        ))
+        .words(format!(
+            "failed to validate: rc:{} error:{}",
+            output.rc,
+            output.stderr_text()
         ))
         .with("exit_status", output.rc)
         .with("stdout", output.stdout_text())
@@ -238,15 +245,18 @@ pub(crate) fn keep_copy(dest: &Path) -> Result<PathBuf, ModuleFailure> {
     let failed = |size: u64, error: &io::Error| {
         write_failure(&backup, size, true, error)
             .with_context(format!("could not make a backup of {}", dest.display()))
+            .os_words(|cause| {
+                let (dest, copy) = (dest.display(), backup.display());
+                format!(
+                    "Could not make backup of {dest} to {copy}: {}",
+                    cause.at_text(&backup)
+                )
+            })
     };
     let mut input = File::open(dest).map_err(|error| failed(0, &error))?;
     let old = input.metadata().map_err(|error| failed(0, &error))?;
-    let attributes = FileAttributes {
-        mode: Some(old.mode() & 0o7777),
-        owner: Some(old.uid()),
-        group: Some(old.gid()),
-    };
-    let mut copy = AtomicFile::copy_of(dest, &backup, attributes)
+    let mut copy = crate::files::resolve(dest)
+        .and_then(|real| AtomicFile::copy_of(&real, &backup, FileAttributes::default()))
         .map_err(|error| failed(old.size(), &error))?;
     io::copy(&mut input, &mut copy)
         .and_then(|_| copy.commit())
@@ -300,26 +310,50 @@ pub(crate) fn write_failure(
         ErrorKind::StorageFull => "no space left",
         ErrorKind::QuotaExceeded => "disk quota exceeded",
         _ => {
-            let failure = ModuleFailure::io("cannot write", dest, error);
+            let mut failure = ModuleFailure::io("cannot write", dest, error);
+            if is_directory_closed(dest) {
+                failure = failure.os_words(|cause| {
+                    format!(
+                        "The destination directory ({}) is not writable by the current user. Error was: {}",
+                        parent(dest).display(),
+                        cause.at_bytes(dest)
+                    )
+                });
+            }
             return ModuleFailure {
                 message: format!("{}; {rest}", failure.message),
                 ..failure
             };
         }
     };
-    ModuleFailure::new(format!(
+    let message = format!(
         "{limit} on the file system of {} for {}: {needed} bytes needed; {rest}",
         parent(dest).display(),
         dest.display(),
-    ))
+    );
+    let cause = error.raw_os_error().map(OsError);
+    ModuleFailure {
+        cause,
+        ..ModuleFailure::new(&message)
+    }
+    .os_words(|cause| format!("{cause}: {message}"))
+}
+
+/// Whether this user may not make files in the directory of `dest`.
+pub(crate) fn is_directory_closed(dest: &Path) -> bool {
+    access(parent(dest), Access::WRITE_OK).is_err_and(|errno| errno != rustix::io::Errno::NOENT)
 }
 
 /// A file that is edited, whole; `None` when it isn't there.
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, ModuleFailure> {
     let file = match File::open(path) {
         Ok(file) => file,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(ModuleFailure::io("cannot read", path, &error)),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            return Ok(None);
+        }
+        Err(error) => {
+            return Err(ModuleFailure::io("cannot read", path, &error).with_os_exception(path));
+        }
     };
     let mut content = Vec::new();
     file.take(MAX_EDITED + 1)

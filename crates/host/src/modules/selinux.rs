@@ -71,6 +71,7 @@ impl Module for SelinuxArgs {
                 "Unable to find file {}: SELinux isn't installed on this host",
                 config.display()
             ))
+            .words(format!("Unable to find file {}", config.display()))
         })?;
         let before = String::from_utf8_lossy(&before).into_owned();
         let now = SelinuxState::read(Path::new(KERNEL));

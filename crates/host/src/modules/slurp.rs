@@ -40,7 +40,8 @@ impl Module for SlurpArgs {
             std::io::ErrorKind::PermissionDenied => ModuleFailure::new(format!(
                 "file is not readable: {} (does the task need `become: true`?)",
                 path.display()
-            )),
+            ))
+            .words(format!("file is not readable: {}", path.display())),
             _ => ModuleFailure::io("unable to slurp file:", &path, &error),
         })?;
         if file.metadata().is_ok_and(|meta| meta.is_dir()) {

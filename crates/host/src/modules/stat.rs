@@ -1,5 +1,6 @@
 //! `stat`: what a path is.
 
+use crate::os_error::OsError;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     files, users,
@@ -62,15 +63,14 @@ impl Module for StatArgs {
         };
         let meta = match found {
             Ok(meta) => meta,
-            Err(error)
-                if matches!(
-                    error.kind(),
-                    std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory
-                ) =>
-            {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(ModuleOutcome::ok().with("stat", json!({"exists": false})));
             }
-            Err(error) => return Err(ModuleFailure::io("cannot stat", &path, &error)),
+            Err(error) => {
+                return Err(
+                    ModuleFailure::io("cannot stat", &path, &error).os_words(OsError::reason)
+                );
+            }
         };
         let mut stat = describe(&path, &meta);
         if meta.is_symlink() {
@@ -289,9 +289,6 @@ mod tests {
         );
         let stat = run("stat", json!({"path": link, "follow": true})).data["stat"].clone();
         assert_eq!(stat["exists"], false);
-        assert_eq!(
-            run("stat", json!({"path": "/etc/passwd/x"})).data["stat"]["exists"],
-            false
-        );
+        assert!(run("stat", json!({"path": "/etc/passwd/x"})).failed);
     }
 }

@@ -106,12 +106,14 @@ impl Module for SystemdArgs {
         if self.daemon_reexec && !cx.check() {
             systemctl
                 .call(&["daemon-reexec"])?
-                .check("cannot re-execute systemd")?;
+                .check("cannot re-execute systemd")
+                .map_err(|failure| daemon_failure(failure, "daemon-reexec"))?;
         }
         if self.daemon_reload && !cx.check() {
             systemctl
                 .call(&["daemon-reload"])?
-                .check("cannot reload the unit files")?;
+                .check("cannot reload the unit files")
+                .map_err(|failure| daemon_failure(failure, "daemon-reload"))?;
         }
         let Some(name) = &self.name else {
             return Ok(ModuleOutcome::ok()
@@ -152,6 +154,12 @@ impl Module for SystemdArgs {
         }
         Ok(outcome)
     }
+}
+
+/// Adds what Ansible says when systemd doesn't take a command about itself.
+fn daemon_failure(failure: ModuleFailure, verb: &str) -> ModuleFailure {
+    let rc = failure.data.get("rc").cloned().unwrap_or_default();
+    failure.stderr_words(|said| format!("failure {rc} during {verb}: {said}"))
 }
 
 type UnitStatus = std::collections::BTreeMap<String, String>;

@@ -52,6 +52,7 @@ impl Module for TempfileArgs {
         };
         let path = self.make(&dir).map_err(|error| {
             ModuleFailure::io("cannot create a temporary file in", &dir, &error)
+                .os_words(|cause| cause.at_text(&dir.join(&self.prefix)))
         })?;
         let mut outcome = ModuleOutcome::changed(true).with("path", path.to_string_lossy());
         outcome.data.extend(describe(&path));

@@ -73,7 +73,7 @@ fn check_zone(name: &str) -> Result<(), ModuleFailure> {
     }
     Err(ModuleFailure::new(format!(
         "given timezone {name:?} is not available: there is no file {ZONES}/{name} on this host (the package tzdata provides the zones)"
-    )))
+    )).words(format!("Error message:\ngiven timezone \"{name}\" is not available")))
 }
 
 /// The zone that /etc/localtime leads to; of a copy, what /etc/timezone says. `n/a` when neither tells.
@@ -149,10 +149,7 @@ fn set_clock(cx: &ModuleContext, clock: &str, systemd: bool) -> Result<(), Modul
 }
 
 fn put(path: &Path, text: &str) -> Result<(), ModuleFailure> {
-    let attributes = FileAttributes {
-        mode: Some(0o644),
-        ..FileAttributes::default()
-    };
+    let attributes = FileAttributes::for_new_file(path, 0o644);
     files::write(path, text.as_bytes(), attributes)
         .map_err(|error| ModuleFailure::io("cannot write", path, &error))
 }

@@ -3,6 +3,9 @@
 
 use super::RegexFlags;
 
+/// The members of `\w` in ASCII.
+const WORD: &str = "0-9A-Za-z_";
+
 /// An expression of the library, and the flags that hold for all of it.
 pub(super) struct TranslatedPattern {
     pub(super) source: String,
@@ -111,10 +114,18 @@ impl PatternTranslator<'_> {
     fn escape(&mut self) -> Result<(), String> {
         let letter = self.next().ok_or("bad escape (end of pattern)")?;
         match letter {
-            'A' | 'b' | 'B' | 'd' | 'D' | 's' | 'S' | 'w' | 'W' => {
-                self.out.push('\\');
-                self.out.push(letter);
+            'b' | 'B' if self.flags.ascii => {
+                let (inside, outside) = if letter == 'b' {
+                    ('!', '=')
+                } else {
+                    ('=', '!')
+                };
+                self.out.push_str(&format!(
+                    "(?:(?<=[{WORD}])(?{inside}[{WORD}])|(?<![{WORD}])(?{outside}[{WORD}]))"
+                ));
             }
+            'A' | 'b' | 'B' => self.out.extend(['\\', letter]),
+            'd' | 'D' | 's' | 'S' | 'w' | 'W' => self.category(letter),
             'Z' => self.out.push_str("\\z"),
             '1'..='9' => match self.octal(letter) {
                 Some(code) => self.code(code)?,
@@ -129,6 +140,20 @@ impl PatternTranslator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// `\d`, `\s`, `\w` and their opposites, in a class or outside.
+    fn category(&mut self, letter: char) {
+        if !self.flags.ascii {
+            return self.out.extend(['\\', letter]);
+        }
+        let members = match letter.to_ascii_lowercase() {
+            'd' => "0-9",
+            's' => "\\x09-\\x0d\\x20",
+            _ => WORD,
+        };
+        let open = if letter.is_uppercase() { "[^" } else { "[" };
+        self.out.extend([open, members, "]"]);
     }
 
     /// Three octal digits are a character and not the number of a group.
@@ -324,8 +349,7 @@ impl PatternTranslator<'_> {
         let letter = self.next().ok_or("unterminated character set")?;
         Ok(match letter {
             'd' | 'D' | 's' | 'S' | 'w' | 'W' => {
-                self.out.push('\\');
-                self.out.push(letter);
+                self.category(letter);
                 None
             }
             'b' => Some(0x08),
@@ -371,10 +395,10 @@ fn with_flags(
             'm' => flags.multi_line = on,
             's' => flags.dot_all = on,
             'x' => flags.verbose = on,
-            // What patterns for text are, and what patterns for bytes are.
-            'u' if !bytes => {}
-            'a' if bytes => {}
-            'a' | 'L' => return Err(format!("the flag {letter} isn't supported")),
+            'u' if !bytes => flags.ascii = false,
+            // Patterns for bytes are ASCII anyway.
+            'a' => flags.ascii = !bytes,
+            'L' => return Err(format!("the flag {letter} isn't supported")),
             other => return Err(format!("unknown flag {other}")),
         }
     }

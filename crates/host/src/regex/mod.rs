@@ -5,24 +5,30 @@ mod replacement;
 
 pub use replacement::RegexReplacement;
 
-use fancy_regex::{BytesMode, Captures, RegexBuilder};
+use fancy_regex::{BytesMode, Captures, RegexBuilder, RegexInput};
+use std::sync::OnceLock;
 
 /// Longest search in a text, in steps back.
 const BACKTRACKS: usize = 5_000_000;
 
-/// `re.IGNORECASE`, `re.MULTILINE`, `re.DOTALL` and `re.VERBOSE`.
+/// `re.IGNORECASE`, `re.MULTILINE`, `re.DOTALL`, `re.VERBOSE` and `re.ASCII`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct RegexFlags {
     pub ignore_case: bool,
     pub multi_line: bool,
     pub dot_all: bool,
     pub verbose: bool,
+    pub ascii: bool,
 }
 
 /// A pattern, ready to use. One for text is used on text, one for bytes on bytes.
 #[derive(Debug)]
 pub struct PythonRegex {
     inner: fancy_regex::Regex,
+    /// The same without empty matches; None when it has no others.
+    not_empty: OnceLock<Option<Box<fancy_regex::Regex>>>,
+    /// The same from the start to the end of a text.
+    whole: OnceLock<Result<Box<fancy_regex::Regex>, String>>,
     source: String,
     bytes: bool,
     flags: RegexFlags,
@@ -80,6 +86,8 @@ impl PythonRegex {
         let translated = dialect::translate(pattern, flags, bytes)?;
         Ok(Self {
             inner: compile(&translated.source, bytes, false)?,
+            not_empty: OnceLock::new(),
+            whole: OnceLock::new(),
             source: translated.source,
             bytes,
             flags: translated.flags,
@@ -112,6 +120,13 @@ impl PythonRegex {
         Ok(found.is_some_and(|found| found.start() == 0))
     }
 
+    /// Python's `fullmatch` in text.
+    pub fn matches_whole(&self, text: &str) -> Result<bool, String> {
+        let build = || compile(&format!("\\A(?:{})\\z", self.source), self.bytes, false);
+        let whole = self.whole.get_or_init(|| build().map(Box::new)).as_ref()?;
+        whole.is_match(text).map_err(too_long)
+    }
+
     /// Python's `search` in bytes.
     pub fn find<'t>(&self, bytes: &'t [u8]) -> Result<Option<RegexMatch<'t>>, String> {
         self.find_from(bytes, 0)
@@ -135,50 +150,65 @@ impl PythonRegex {
         text: &str,
         replacement: &RegexReplacement,
     ) -> Result<(String, usize), String> {
+        self.replace_first(text, replacement, usize::MAX)
+    }
+
+    /// The same for at most `count` matches.
+    pub fn replace_first(
+        &self,
+        text: &str,
+        replacement: &RegexReplacement,
+        count: usize,
+    ) -> Result<(String, usize), String> {
         let bytes = text.as_bytes();
         let mut out = Vec::with_capacity(bytes.len());
         let (mut at, mut made) = (0, 0);
-        // Python takes an empty match right behind another match, but not two empty ones at one place.
-        let mut search = Some(self.find_from(bytes, 0)?);
-        let mut not_empty = None;
-        while let Some(Some(found)) = search.take() {
+        for found in self.find_all(text).take(count) {
+            let found = found?;
             let (from, to) = found.all();
             out.extend_from_slice(&bytes[at..from]);
             found.expand_into(replacement, &mut out);
             at = to;
             made += 1;
-            search = if from < to {
-                Some(self.find_from(bytes, to)?)
-            } else {
-                self.find_beyond(text, to, &mut not_empty)?
-            };
         }
         out.extend_from_slice(&bytes[at..]);
         let out = String::from_utf8(out).map_err(|error| error.to_string())?;
         Ok((out, made))
     }
 
-    /// The next match after an empty one at `at`: one there that isn't empty, or one further on.
-    fn find_beyond<'t>(
+    /// Python's `finditer`: it takes an empty match right behind another match, but not two empty ones at one place.
+    pub fn find_all<'t>(
         &self,
         text: &'t str,
-        at: usize,
-        not_empty: &mut Option<Option<fancy_regex::Regex>>,
-    ) -> Result<Option<Option<RegexMatch<'t>>>, String> {
+    ) -> impl Iterator<Item = Result<RegexMatch<'t>, String>> {
+        let mut next = Some((0, false));
+        std::iter::from_fn(move || {
+            let found = match next.take()? {
+                (at, true) => self.find_beyond(text, at),
+                (at, false) => self.find_from(text.as_bytes(), at),
+            };
+            if let Ok(Some(found)) = &found {
+                let (from, to) = found.all();
+                next = Some((to, from == to));
+            }
+            found.transpose()
+        })
+    }
+
+    /// The next match after an empty one at `at`: one there that isn't empty, or one further on.
+    fn find_beyond<'t>(&self, text: &'t str, at: usize) -> Result<Option<RegexMatch<'t>>, String> {
         let bytes = text.as_bytes();
-        // A pattern that can only match nothing doesn't compile as one that may not.
-        let regex = not_empty.get_or_insert_with(|| compile(&self.source, self.bytes, true).ok());
-        if let Some(regex) = regex {
-            let found = regex.captures_from_pos(bytes, at).map_err(too_long)?;
-            let found = found.map(RegexMatch).filter(|found| found.all().0 == at);
-            if found.is_some() {
-                return Ok(Some(found));
+        let Some(letter) = text[at..].chars().next() else {
+            return Ok(None);
+        };
+        let build = || compile(&self.source, self.bytes, true).ok().map(Box::new);
+        if let Some(regex) = self.not_empty.get_or_init(build) {
+            let input = RegexInput::new(bytes).from_pos(at).anchored(true);
+            if let Some(found) = regex.captures_input(input).map_err(too_long)? {
+                return Ok(Some(RegexMatch(found)));
             }
         }
-        match text[at..].chars().next() {
-            Some(letter) => self.find_from(bytes, at + letter.len_utf8()).map(Some),
-            None => Ok(None),
-        }
+        self.find_from(bytes, at + letter.len_utf8())
     }
 }
 

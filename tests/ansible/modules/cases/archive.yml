@@ -90,9 +90,11 @@
   files: {f: "1", d: {dir: true}}
   task: {community.general.archive: {path: DIR/f, dest: DIR/d}}
   check: false
+  ignore: [msg]
 - name: no pattern fits
   task: {community.general.archive: {path: "DIR/*.log", dest: DIR/o.tgz}}
 - name: where there is no directory
   files: {f: "1"}
   task: {community.general.archive: {path: DIR/f, dest: DIR/no/f.gz}}
   check: false
+  ignore: [msg]

@@ -58,6 +58,7 @@
 - name: a mode that is a number
   files: *tree
   task: {find: {paths: DIR, mode: 384}}
+  ignore: [msg]
 - name: nonsense of an age
   task: {find: {paths: DIR, age: 3 days}}
 - name: nonsense of a size

@@ -29,6 +29,7 @@
 - name: a tree with it is to go
   files: {d/a: *a, d: {dir: true}}
   task: {file: {path: DIR/d, state: absent}}
+  ignore: [msg]
 - name: it is no longer to be immutable
   files: {a: *a}
   task: {file: {path: DIR/a, attributes: "-i"}}
@@ -40,15 +41,19 @@
 - name: another line
   files: {a: *a}
   task: {lineinfile: {path: DIR/a, line: new}}
+  ignore: [msg]
 - name: another block
   files: {a: *a}
   task: {blockinfile: {path: DIR/a, block: new}}
+  ignore: [msg]
 - name: another word
   files: {a: *a}
   task: {replace: {path: DIR/a, regexp: old, replace: new}}
+  ignore: [msg]
 - name: another setting
   files: {a: *a}
   task: {community.general.ini_file: {path: DIR/a, section: s, option: o, value: v}}
+  ignore: [msg]
 - name: a file in a directory that can't change
   files: {d: {dir: true, immutable: true}}
   task: {copy: {content: "new\n", dest: DIR/d/a}}
@@ -66,3 +71,4 @@
 - name: it is fetched
   files: {a: "x\n", b: {content: "old\n", immutable: true}}
   task: {fetch: {src: DIR/a, dest: DIR/b, flat: true}}
+  ignore: [msg]

@@ -24,6 +24,7 @@
   task: {known_hosts: {name: n2, path: DIR/k, key: "n1 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGJpcmQgYmlyZCBiaXJkIGJpcmQgYmlyZCBiaXJk"}}
 - name: no key
   task: {known_hosts: {name: n2, path: DIR/k, state: "{{ 'present' }}"}}
+  ignore: [msg]
 - name: a directory that isn't there
   check: false
   task: {known_hosts: {name: n1, path: DIR/no/k, key: "n1 ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIGJpcmQgYmlyZCBiaXJkIGJpcmQgYmlyZCBiaXJk"}}

@@ -62,6 +62,7 @@
 - name: a group that isn't there
   files: {a: "k\n"}
   task: {lineinfile: {path: DIR/a, regexp: '^(k)$', line: '\2', backrefs: true}}
+  ignore: [msg]
 - name: a plain text is searched for
   files: {a: "a.b*c\n"}
   task: {lineinfile: {path: DIR/a, search_string: "b*", line: "a.b*d"}}

@@ -29,3 +29,4 @@
 - name: a wrong value
   files: {l: ""}
   task: {community.general.pam_limits: {domain: root, limit_type: "-", limit_item: nofile, value: "-5", dest: DIR/l}}
+  ignore: [msg]

@@ -32,12 +32,15 @@
 - name: a group that isn't there
   files: {a: "ab\n"}
   task: {replace: {path: DIR/a, regexp: 'a', replace: '\1'}}
+  ignore: [msg]
 - name: an escape that isn't there
   files: {a: "ab\n"}
   task: {replace: {path: DIR/a, regexp: 'a', replace: '\q'}}
+  ignore: [msg]
 - name: not an expression
   files: {a: "ab\n"}
   task: {replace: {path: DIR/a, regexp: '(a', replace: 'b'}}
+  ignore: [msg]
 - name: Unicode
   files: {a: "Ähre Öl\n"}
   task: {replace: {path: DIR/a, regexp: '(?i)ä\w+', replace: 'Korn'}}

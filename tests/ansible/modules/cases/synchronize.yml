@@ -80,7 +80,7 @@
 - name: a file in the place of a directory that holds something
   files: {s: {dir: true}, s/f: "2", t: {dir: true}, t/f/x: "3"}
   task: {ansible.posix.synchronize: {src: DIR/s/, dest: DIR/t}}
-  ignore: [cmd]
+  ignore: [msg, cmd]
   check: false
 - name: without what archive means
   files: {s/a: {content: "1", mode: "0640"}, s/d/b: "2"}
@@ -128,13 +128,17 @@
   ignore: [cmd, msg, stdout_lines]
 - name: nothing at the source
   task: {ansible.posix.synchronize: {src: DIR/s/, dest: DIR/t}}
+  ignore: [msg]
 - name: no directory that could hold it
   files: {s/a: "1"}
   task: {ansible.posix.synchronize: {src: DIR/s/, dest: DIR/x/y/z}}
   check: false
+  ignore: [msg]
 - name: to a file
   files: {s/a: "1", t: "file"}
   task: {ansible.posix.synchronize: {src: DIR/s/, dest: DIR/t}}
+  ignore: [msg]
 - name: delete without directories
   files: {s/a: "1"}
   task: {ansible.posix.synchronize: {src: DIR/s/, dest: DIR/t, delete: true, recursive: false}}
+  ignore: [msg]

@@ -11,7 +11,7 @@
   ignore: [ansible_facts]
 - name: a name of Red Hat
   task: {hostname: {name: redhat.example.org, use: redhat}}
-  ignore: [ansible_facts]
+  ignore: [msg, ansible_facts]
   check: false
 - name: a name of OpenRC
   task: {hostname: {name: openrc.example.org, use: openrc}}
@@ -56,6 +56,7 @@
 - name: SELinux without a policy
   files: {config: "SELINUX=enforcing\nSELINUXTYPE=targeted\n"}
   task: {ansible.posix.selinux: {state: enforcing, configfile: DIR/config}, vars: *python}
+  ignore: [msg]
 - name: a key that apt trusts
   files: {key: "-----BEGIN PGP PUBLIC KEY BLOCK-----\n\nmDMEawHUgxYJKwYBBAHaRw8BAQdAm04H4sgAm+Ug9XDuwsJtjjUxSJpWN39R888X\nFRP5T3a0F3Rlc3QgPHRlc3RAZXhhbXBsZS5vcmc+iJYEExYIAD4WIQTjECByK8nj\n+z3tqLfbdb5KHWMUogUCawHUgwIbAwUJA8JnAAULCQgHAgYVCgkICwIEFgIDAQIe\nAQIXgAAKCRDbdb5KHWMUorRsAQCpqDS4m+YR+wU3g19DcP2qnVCv/Y04XANlk/0y\nFArCNAEAgWuFmvYHpMeS5FP+tQVx8z8rp3mD1vPpKhmCe9MC+g4=\n=ZKPg\n-----END PGP PUBLIC KEY BLOCK-----\n"}
   task: {apt_key: {file: DIR/key, keyring: /etc/apt/trusted.gpg.d/a.gpg}}

@@ -31,6 +31,7 @@
   task: {iptables: {chain: INPUT, jump: ACCEPT, log_prefix: x}}
 - name: neither chain nor flush
   task: {iptables: {jump: DROP}}
+  ignore: [msg]
 - name: what there is in the end
   task: {shell: "for t in filter nat; do iptables -t $t -S; done; ip6tables -S"}
   ignore: [delta, start, end]

@@ -73,3 +73,4 @@
 - name: an expression that is none
   files: {a: x}
   task: {wait_for: {path: DIR/a, search_regex: '(', timeout: 1}}
+  ignore: [msg]

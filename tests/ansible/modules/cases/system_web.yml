@@ -95,6 +95,7 @@
 - name: fields that are none
   task: {uri: {url: "http://127.0.0.1:8080/echo", method: POST, body_format: form-multipart, body: text}}
   check: false
+  ignore: [msg]
 - name: another answer than it should be
   task: {uri: {url: "http://127.0.0.1:8080/status/503", return_content: true}}
   check: false

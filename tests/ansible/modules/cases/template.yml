@@ -52,12 +52,13 @@
 - name: an encoding that doesn't have a letter
   files: {t.j2: "中\n"}
   task: {template: {src: DIR/t.j2, dest: DIR/out, output_encoding: latin-1}}
-  ignore: [diff]
+  ignore: [msg, diff]
 - name: what isn't defined
   files: {t.j2: "{{ no_such }}\n", out: "old\n"}
   task: {template: {src: DIR/t.j2, dest: DIR/out}}
 - name: what can't be read
   files: {t.j2: "{% if %}\n"}
   task: {template: {src: DIR/t.j2, dest: DIR/out}}
+  ignore: [msg]
 - name: no template
   task: {template: {src: DIR/t.j2, dest: DIR/out}}

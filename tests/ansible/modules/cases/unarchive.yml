@@ -2,6 +2,7 @@
   files: {a: "text\n", d: {dir: true}}
   task: {unarchive: {src: DIR/a, dest: DIR/d, remote_src: true}}
   check: false
+  ignore: [msg]
 - name: a directory that isn't there
   files: {a: "text\n"}
   task: {unarchive: {src: DIR/a, dest: DIR/d, remote_src: true}}

@@ -61,7 +61,7 @@ impl AptGet {
                 return Err(ModuleFailure::new(format!(
                     "Failed to lock apt for exclusive operation within {} seconds (lock_timeout): {holder}",
                     self.lock_timeout,
-                ))
+                )).words(format!("Failed to lock apt for exclusive operation: {}", output.stderr_text().trim()))
                 .with("rc", output.rc)
                 .with("stdout", output.stdout_text())
                 .with("stderr", output.stderr_text()));

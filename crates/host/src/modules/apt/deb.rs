@@ -63,7 +63,7 @@ impl AptArgs {
             return Err(ModuleFailure::new(format!(
                 "A later version is already installed: {package} {} (allow_downgrade: true installs {version})",
                 installed.unwrap_or_default()
-            )));
+            )).words("A later version is already installed"));
         }
         let path = full.to_string_lossy().into_owned();
         let arguments = ["install".to_owned(), "--".to_owned(), path];

@@ -185,7 +185,10 @@ fn choose(
 }
 
 fn with_update_cache_hint(message: String) -> ModuleFailure {
-    ModuleFailure::new(message + " (update_cache: true updates the package lists first)")
+    ModuleFailure::with_advice(
+        message,
+        "update_cache: true updates the package lists first",
+    )
 }
 
 fn policies(

@@ -41,6 +41,7 @@ impl PackTargets {
                 "Error, no source paths were found: {}",
                 paths.join(", ")
             ))
+            .words("Error, no source paths were found")
             .with("expanded_paths", "")
             .with("expanded_exclude_paths", ""));
         }

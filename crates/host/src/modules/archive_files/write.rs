@@ -2,7 +2,7 @@
 
 use super::PackFormat;
 use super::targets::PackMember;
-use crate::files::{self, random_hex};
+use crate::files::{self, AtomicFile, random_hex};
 use crate::{ModuleContext, ModuleFailure};
 use sha1::{Digest, Sha1};
 use std::collections::BTreeSet;
@@ -22,7 +22,11 @@ impl WorkDirectory {
         DirBuilder::new()
             .mode(0o700)
             .create(&path)
-            .map_err(|error| ModuleFailure::io("cannot write to the directory", dir, &error))?;
+            .map_err(|error| {
+                ModuleFailure::io("cannot write to the directory", dir, &error).os_words(|cause| {
+                    format!("Unable to write to compressed file: {}", cause.at_text(dir))
+                })
+            })?;
         Ok(Self(path))
     }
 }
@@ -317,23 +321,10 @@ fn zip_content(path: &Path) -> Option<BTreeSet<(Vec<u8>, u32, u32)>> {
     Some(content)
 }
 
-/// Puts a new archive in its place, with mode and owner of the one that it replaces.
+/// Puts a new archive in its place, with the owner and all rights of the one that it replaces.
 pub(super) fn place(new: &Path, dest: &Path) -> Result<(), ModuleFailure> {
-    let target =
-        files::resolve(dest).map_err(|error| ModuleFailure::io("cannot write", dest, &error))?;
-    let failed = |error: io::Error| ModuleFailure::io("cannot write", dest, &error);
-    let old = fs::metadata(&target).ok();
-    let mode = old
-        .as_ref()
-        .map_or(0o666 & !files::umask(), |old| old.mode() & 0o7777);
-    let file = File::open(new).map_err(failed)?;
-    if let Some(old) = &old {
-        // Who may write the archive need not be its owner.
-        std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid())).ok();
-    }
-    file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode))
-        .map_err(failed)?;
-    file.sync_all().map_err(failed)?;
-    fs::rename(new, &target).map_err(failed)?;
-    files::sync_parent(&target).map_err(failed)
+    files::resolve(dest)
+        .and_then(|target| AtomicFile::adopt(new, target))
+        .and_then(AtomicFile::commit)
+        .map_err(|error| ModuleFailure::io("cannot write", dest, &error))
 }

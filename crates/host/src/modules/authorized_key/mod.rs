@@ -95,7 +95,7 @@ impl Module for AuthorizedKey {
                 return Err(ModuleFailure::new(format!(
                     "Failed to lookup user {}: there is no such user on this host (create it first with the user module)",
                     self.user
-                )));
+                )).words(format!("Failed to lookup user {0}: \"getpwnam(): name not found: '{0}'\"", self.user)));
             }
         };
         let real = if self.follow {
@@ -201,8 +201,15 @@ impl AuthorizedKey {
 
     /// sshd reads the file only where nobody else can write its directory.
     fn own_dir(&self, dir: &Path, user: Option<&users::PasswdEntry>) -> Result<(), ModuleFailure> {
-        let failed =
-            |error: &std::io::Error| ModuleFailure::io("cannot prepare the directory", dir, error);
+        let failed = |error: &std::io::Error| {
+            ModuleFailure::io("cannot prepare the directory", dir, error).os_words(|cause| {
+                format!(
+                    "Failed to create directory {} : {}",
+                    dir.display(),
+                    cause.at_text(dir)
+                )
+            })
+        };
         if !dir.is_dir() {
             DirBuilder::new()
                 .recursive(true)

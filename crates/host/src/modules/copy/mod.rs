@@ -44,6 +44,9 @@ pub struct CopyArgs {
     checksum: Option<String>,
     /// Name of the controller's file, for a `dest` that is a directory.
     _original_basename: Option<String>,
+    /// What a replaced file gets in the place of its own, unless the task names something.
+    #[serde(skip)]
+    replacing: files::FileAttributes,
     #[serde(flatten)]
     ownership: OwnershipArgs,
     #[serde(flatten)]
@@ -102,7 +105,7 @@ const COPY_ARGS: [ArgSpec; 22] = join(
         ArgSpec::new(
             "local_follow",
             ArgKind::Bool,
-            "Copy the targets of symbolic links in the source tree, not the links.",
+            "Copy the targets of symbolic links in the source tree, not the links. With remote_src, only if this is set.",
         )
         .default("yes"),
         DIRECTORY_MODE,
@@ -388,6 +391,7 @@ impl CopyArgs {
             return Err(ModuleFailure::new(
                 "copied file does not match the expected checksum; nothing was changed",
             )
+            .words("Copied file does not match the expected checksum. Transfer failed.")
             .with("checksum", sha1)
             .with("expected_checksum", expected.as_str()));
         }
@@ -418,10 +422,13 @@ impl CopyArgs {
                 diffs.push(diff(cx, source, &real, old.as_ref())?);
             }
             if cx.check() {
-                self.rewrite.check_writable(&real)?;
+                self.rewrite
+                    .check_writable(&real)
+                    .map_err(|failure| place::copy_failure(failure, &real))?;
             } else {
                 let old = old.as_ref().filter(|old| old.is_file());
-                let attributes = wanted.attributes(old);
+                let replacing = old.map(|_| self.replacing).unwrap_or_default();
+                let attributes = wanted.attributes(old).or(replacing);
                 let size = source.size();
                 let mut input = HashingReader {
                     input: source.open(cx)?,
@@ -431,7 +438,8 @@ impl CopyArgs {
                     input: &mut input,
                     size,
                 };
-                if let Some(backup) = self.rewrite.put(cx, &real, attributes, &mut content)? {
+                let put = self.rewrite.put(cx, &real, attributes, &mut content);
+                if let Some(backup) = put.map_err(|failure| place::copy_failure(failure, &real))? {
                     outcome = outcome.with("backup_file", backup.to_string_lossy());
                 }
                 md5 = Some(hex::encode(input.md5.finalize()));

@@ -1,7 +1,8 @@
-//! Which file `dest` means, and the directories above it.
+//! Which file `dest` means, the directories above it, and the links of a tree.
 
 use super::CopyArgs;
 use crate::modules::ownership::{OwnershipArgs, OwnershipDiff, ResolvedOwnership};
+use crate::modules::replace_file::is_directory_closed;
 use crate::{ModuleContext, ModuleFailure, files};
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
@@ -25,7 +26,8 @@ pub(super) fn file(
         return Err(ModuleFailure::new(format!(
             "{} is a directory: with content, dest must be the path of a file",
             dest.display()
-        )));
+        ))
+        .words("can not use content with a dir as dest"));
     };
     // The name is one that the controller took from a path.
     let name = Path::new(name)
@@ -44,6 +46,18 @@ pub(super) fn file(
     Ok(file)
 }
 
+/// A failure to write `dest`, in the words that only Ansible's `copy` has for it.
+pub(super) fn copy_failure(failure: ModuleFailure, dest: &Path) -> ModuleFailure {
+    if failure.data.contains_key("exit_status") {
+        failure.words("failed to validate")
+    } else if is_directory_closed(dest) {
+        let dir = files::parent(dest).display();
+        failure.words(format!("Destination {dir} not writable"))
+    } else {
+        failure
+    }
+}
+
 /// A file needs a directory to be in. In check mode an earlier task may be the one that makes it.
 fn check_parent(cx: &ModuleContext, dest: &Path) -> Result<(), ModuleFailure> {
     let dir = files::parent(dest);
@@ -52,9 +66,9 @@ fn check_parent(cx: &ModuleContext, dest: &Path) -> Result<(), ModuleFailure> {
         Ok(_) => Err(ModuleFailure::new(format!(
             "{} is not a directory",
             dir.display()
-        ))),
+        )).words(format!("Failed to get information on remote file ({}): Not a directory", dest.display()))),
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(ModuleFailure::io("cannot access", dir, &error))
+            Err(ModuleFailure::io("cannot access", dir, &error).os_words(|cause| format!("Failed to get information on remote file ({}): {}", dest.display(), cause.reason())))
         }
         Err(_) if cx.check() => {
             cx.warn(format!(
@@ -66,7 +80,7 @@ fn check_parent(cx: &ModuleContext, dest: &Path) -> Result<(), ModuleFailure> {
         Err(_) => Err(ModuleFailure::new(format!(
             "destination directory {} does not exist (create it with `file: state=directory`, or end dest with a slash)",
             dir.display()
-        ))),
+        )).words(format!("Destination directory {} does not exist", dir.display()))),
     }
 }
 
@@ -111,4 +125,32 @@ pub(super) fn create(
         .with_mode(own.directory_mode(dir))
         .apply(cx, dir, &mut OwnershipDiff::default())
         .map(drop)
+}
+
+/// Makes a link, also in the place of a file or an empty directory. Whether anything had to change.
+pub(super) fn link(
+    cx: &ModuleContext,
+    content: &Path,
+    dest: &Path,
+    wanted: Option<&ResolvedOwnership>,
+) -> Result<bool, ModuleFailure> {
+    let is_new = !fs::read_link(dest).is_ok_and(|now| now.as_os_str() == content.as_os_str());
+    if is_new {
+        if cx.check() {
+            return Ok(true);
+        }
+        let failed = |error| ModuleFailure::io("cannot create the link", dest, &error);
+        if dest.is_dir() && !dest.is_symlink() {
+            fs::remove_dir(dest).map_err(|error| match error.kind() {
+                ErrorKind::DirectoryNotEmpty => ModuleFailure::new(format!(
+                    "the directory {} is not empty, refusing to convert it",
+                    dest.display()
+                )),
+                _ => failed(error),
+            })?;
+        }
+        files::symlink(content, dest).map_err(failed)?;
+    }
+    let apply = |wanted: &ResolvedOwnership| wanted.apply(cx, dest, &mut OwnershipDiff::default());
+    Ok(wanted.map_or(Ok(false), apply)? || is_new)
 }

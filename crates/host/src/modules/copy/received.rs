@@ -1,6 +1,6 @@
 //! `_copy_tree`: a directory of the controller in one task. Hashes of its files come with it, contents only where they differ.
 
-use super::place::{create, make};
+use super::place::{create, link, make};
 use super::{CopyArgs, CopySource, SHARED, is_same, with_preserve};
 use crate::files::{self, AtomicFile, FileBatch};
 use crate::modules::ownership::{OwnershipDiff, ResolvedOwnership};
@@ -13,7 +13,7 @@ use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 
-const ARGS: [ArgSpec; 18] = join(
+const ARGS: [ArgSpec; 19] = join(
     [
         super::DEST,
         ArgSpec::new(
@@ -33,6 +33,11 @@ const ARGS: [ArgSpec; 18] = join(
             ArgKind::Raw,
             "Modes of the files, if they differ per file.",
         ),
+        ArgSpec::new(
+            "links",
+            ArgKind::Raw,
+            "Symbolic links below dest: pairs of name and target.",
+        ),
         super::FORCE,
         super::FOLLOW,
         super::DIRECTORY_MODE,
@@ -46,6 +51,8 @@ pub struct ReceivedTree {
     files: Vec<String>,
     #[serde(default)]
     modes: Vec<u32>,
+    #[serde(default)]
+    links: Vec<(String, String)>,
     #[serde(flatten)]
     copy: CopyArgs,
 }
@@ -65,7 +72,10 @@ impl Module for ReceivedTree {
         &ARGS,
     );
 
-    fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
+    fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
+        // Ansible follows links on the host only for a tree without subdirectories. The first of `dirs` is the tree itself.
+        let is_flat = self.dirs.len() <= 1;
+        self.copy.follow &= is_flat;
         let base = cx.expand(&self.copy.dest);
         let mut batch = FileBatch::default();
         let mut changed = self.directories(cx, &base, &mut batch)?;
@@ -95,6 +105,11 @@ impl Module for ReceivedTree {
                     wanted,
                 });
             }
+        }
+        for (name, content) in &self.links {
+            // In a flat tree Ansible gives the owner to what a link leads to. That may be any file of the host, so nothing gets it.
+            let wanted = (!is_flat).then_some(&common);
+            changed |= link(cx, Path::new(content), &base.join(name), wanted)?;
         }
         if cx.check() {
             return Ok(ModuleOutcome::changed(changed));

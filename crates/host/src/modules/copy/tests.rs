@@ -171,7 +171,7 @@ fn files_of_the_host_are_copied_with_their_mode() {
         "copy",
         json!({"remote_src": true, "src": "/no/such", "dest": dest}),
     );
-    assert_eq!(message(&outcome), "source /no/such not found");
+    assert_eq!(message(&outcome), "Source /no/such not found");
 }
 
 #[test]

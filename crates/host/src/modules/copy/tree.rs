@@ -2,13 +2,14 @@
 
 use super::place::{self, make};
 use super::{CopyArgs, CopySource};
+use crate::files::{FileAttributes, LinkTrail};
 use crate::modules::ownership::{OwnershipDiff, ResolvedOwnership, describe};
 use crate::{ModuleContext, ModuleFailure, ModuleOutcome, files};
 use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 pub(super) fn run(copy: &CopyArgs, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
     let text = copy
@@ -18,7 +19,7 @@ pub(super) fn run(copy: &CopyArgs, cx: &ModuleContext) -> Result<ModuleOutcome, 
     let src = cx.expand(text);
     let meta = fs::metadata(&src).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => {
-            ModuleFailure::new(format!("source {} not found", src.display()))
+            ModuleFailure::new(format!("Source {} not found", src.display()))
         }
         _ => ModuleFailure::io("cannot read the source", &src, &error),
     })?;
@@ -31,6 +32,10 @@ pub(super) fn run(copy: &CopyArgs, cx: &ModuleContext) -> Result<ModuleOutcome, 
         return Err(ModuleFailure::new(format!(
             "source {} is neither a file nor a directory",
             src.display()
+        ))
+        .words(format!(
+            "Cannot copy invalid source '{}': not a file",
+            src.display()
         )));
     };
     Ok(outcome.with("src", src.to_string_lossy()))
@@ -42,15 +47,35 @@ fn copy_file(
     src: &Path,
     name: &str,
 ) -> Result<ModuleOutcome, ModuleFailure> {
-    let meta = fs::metadata(src)
-        .map_err(|error| ModuleFailure::io("cannot read the source", src, &error))?;
+    let meta = fs::File::open(src)
+        .and_then(|file| file.metadata())
+        .map_err(|error| {
+            ModuleFailure::io("cannot read the source", src, &error)
+                .words(format!("Source {} not readable", src.display()))
+        })?;
     let wanted = copy.requested_ownership(cx, Some(&meta))?;
-    let named = CopyArgs {
+    let mut named = CopyArgs {
         _original_basename: Some(name.to_owned()),
         ..copy.clone()
     };
     let dest = place::file(&named, cx, &wanted)?;
-    copy.file(cx, &mut CopySource::file(src)?, &dest, &wanted)
+    // The one case in which Ansible keeps nothing of the old file: the copy has the source's mode and belongs to its maker.
+    let dir = fs::metadata(files::parent(&dest)).ok();
+    let group = dir
+        .filter(|dir| dir.mode() & 0o2000 != 0)
+        .map(|dir| dir.gid());
+    let owner = rustix::process::geteuid().as_raw();
+    let group = group.unwrap_or(rustix::process::getegid().as_raw());
+    // Ansible changes the owner afterwards, which takes setuid and setgid away.
+    let asked = wanted.attributes(None);
+    let is_given_away =
+        asked.owner.is_some_and(|id| id != owner) || asked.group.is_some_and(|id| id != group);
+    named.replacing = FileAttributes {
+        mode: Some(meta.mode() & if is_given_away { 0o1777 } else { 0o7777 }),
+        owner: Some(owner),
+        group: Some(group),
+    };
+    named.file(cx, &mut CopySource::file(src)?, &dest, &wanted)
 }
 
 fn tree(
@@ -87,7 +112,7 @@ fn tree(
         changed: false,
         diffs: Vec::new(),
     };
-    walk.dir(src, &dest)?;
+    walk.dir(src, &dest, &LinkTrail::default())?;
     let mut outcome = ModuleOutcome::changed(walk.changed)
         .with("dest", copy.dest.as_str())
         .with("checksum", Value::Null)
@@ -107,7 +132,7 @@ struct TreeWalk<'a> {
 }
 
 impl TreeWalk<'_> {
-    fn dir(&mut self, src: &Path, dest: &Path) -> Result<(), ModuleFailure> {
+    fn dir(&mut self, src: &Path, dest: &Path, trail: &LinkTrail) -> Result<(), ModuleFailure> {
         let failed =
             |error: std::io::Error| ModuleFailure::io("cannot read the directory", src, &error);
         let meta = fs::metadata(src).map_err(failed)?;
@@ -122,7 +147,7 @@ impl TreeWalk<'_> {
         names.sort();
         for name in names {
             self.cx.check_cancelled()?;
-            self.entry(&src.join(&name), &dest.join(&name))?;
+            self.entry(&src.join(&name), &dest.join(&name), trail)?;
         }
         Ok(())
     }
@@ -145,16 +170,23 @@ impl TreeWalk<'_> {
         Ok(())
     }
 
-    fn entry(&mut self, src: &Path, dest: &Path) -> Result<(), ModuleFailure> {
+    fn entry(&mut self, src: &Path, dest: &Path, trail: &LinkTrail) -> Result<(), ModuleFailure> {
         let failed =
             |error: std::io::Error| ModuleFailure::io("cannot read the source", src, &error);
-        let itself = fs::symlink_metadata(src).map_err(failed)?;
-        if itself.is_symlink() && !self.copy.local_follow {
-            return self.link(&fs::read_link(src).map_err(failed)?, dest);
+        let mut behind = None;
+        if let Ok(content) = fs::read_link(src) {
+            // As in Ansible, a link takes the place of no file or directory that is there.
+            let follow = self.copy.local_follow || dest.exists() && !dest.is_symlink();
+            behind = follow.then(|| trail.follow(src)).flatten();
+            if behind.is_none() {
+                let wanted = self.copy.ownership.with_mode(None).resolve(self.cx)?;
+                self.changed |= place::link(self.cx, &content, dest, Some(&wanted))?;
+                return Ok(());
+            }
         }
         let meta = fs::metadata(src).map_err(failed)?;
         if meta.is_dir() {
-            return self.dir(src, dest);
+            return self.dir(src, dest, behind.as_ref().unwrap_or(trail));
         }
         if !meta.is_file() {
             return Err(ModuleFailure::new(format!(
@@ -162,10 +194,11 @@ impl TreeWalk<'_> {
                 src.display()
             )));
         }
-        let wanted: ResolvedOwnership = self
-            .copy
-            .requested_ownership(self.cx, Some(&meta))?
-            .or_mode(meta.mode() & 0o7777);
+        let mut wanted: ResolvedOwnership = self.copy.requested_ownership(self.cx, Some(&meta))?;
+        // A file that is there keeps its mode: it may be a private one.
+        if !fs::symlink_metadata(dest).is_ok_and(|old| old.is_file()) {
+            wanted = wanted.or_mode(meta.mode() & 0o7777);
+        }
         let outcome = self
             .copy
             .file(self.cx, &mut CopySource::file(src)?, dest, &wanted)?;
@@ -174,17 +207,5 @@ impl TreeWalk<'_> {
             self.diffs.extend(diffs.iter().cloned());
         }
         Ok(())
-    }
-
-    fn link(&mut self, content: &PathBuf, dest: &Path) -> Result<(), ModuleFailure> {
-        if fs::read_link(dest).is_ok_and(|now| now == *content) {
-            return Ok(());
-        }
-        self.changed = true;
-        if self.cx.check() {
-            return Ok(());
-        }
-        files::symlink(content, dest)
-            .map_err(|error| ModuleFailure::io("cannot create the link", dest, &error))
     }
 }

@@ -4,6 +4,7 @@ mod table;
 
 use crate::files::{self, FileAttributes, random_hex};
 use crate::modules::replace_file;
+use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     users,
@@ -141,7 +142,7 @@ impl Module for CronArgs {
 
 impl CronArgs {
     fn check(&self) -> Result<(), ModuleFailure> {
-        let refuse = |text: &str| Err(ModuleFailure::new(text));
+        let refuse = |text: &str, words: &str| Err(ModuleFailure::new(text).words(words));
         let present = self.state == "present";
         let fields = [
             &self.minute,
@@ -153,24 +154,38 @@ impl CronArgs {
         if self.special_time.is_some() && fields.iter().any(|field| *field != "*") {
             return refuse(
                 "special_time cannot be combined with minute, hour, day, month or weekday",
+                "You must specify time and date fields or special time.",
             );
         }
         if self.cron_file.is_some() && present && self.user.is_none() {
-            return refuse("cron_file needs user: each line names the user who runs the job");
+            return refuse(
+                "cron_file needs user: each line names the user who runs the job",
+                "To use cron_file=... parameter you must specify user=... as well",
+            );
         }
         if present && self.job.is_none() {
-            return refuse("job is needed to add a job or a variable (state: present)");
+            return refuse(
+                "job is needed to add a job or a variable (state: present)",
+                "You must specify 'job' to install a new cron job or variable",
+            );
         }
         if (self.insertafter.is_some() || self.insertbefore.is_some()) && !(self.env && present) {
             return refuse(
                 "insertafter and insertbefore work only with env: true and state: present",
+                "Insertafter and insertbefore parameters are valid only with env=yes",
             );
         }
         if self.insertafter.is_some() && self.insertbefore.is_some() {
-            return refuse("only one of insertafter and insertbefore can be given");
+            return refuse(
+                "only one of insertafter and insertbefore can be given",
+                "parameters are mutually exclusive: insertafter|insertbefore",
+            );
         }
         if self.env && self.name.contains(' ') {
-            return refuse("a variable name must not contain spaces");
+            return refuse(
+                "a variable name must not contain spaces",
+                "Invalid name for environment variable",
+            );
         }
         Ok(())
     }
@@ -273,7 +288,9 @@ impl CrontabLocation {
         let output = crontab(cx, user)?.arg("-l").system().run()?;
         // 1: there is none yet, or cron doesn't know the user.
         if output.rc > 1 || (output.rc == 1 && !output.stderr_text().contains("no crontab")) {
-            output.check("cannot read the crontab")?;
+            output
+                .check("cannot read the crontab")
+                .map_err(|failure| failure.words("Unable to read crontab"))?;
             return Ok(String::new());
         }
         let text = if output.rc == 0 {
@@ -294,6 +311,7 @@ fn crontab<'c>(
         ModuleFailure::new(
             "crontab is not installed on this host: install cron first, or set cron_file",
         )
+        .words(missing_program_words(cx, "crontab"))
     })?;
     let process = cx.process(program);
     let Some(user) = user else {
@@ -312,15 +330,13 @@ fn install(cx: &ModuleContext, user: Option<&str>, text: &str) -> Result<(), Mod
         .stdin(text.as_bytes().to_vec())
         .system()
         .run()?
-        .check("cannot install the crontab; the old one is unchanged")?;
+        .check("cannot install the crontab; the old one is unchanged")
+        .map_err(|failure| failure.stderr_words(str::to_owned))?;
     Ok(())
 }
 
 fn put(path: &Path, text: &str, mode: u32) -> Result<(), ModuleFailure> {
-    let attributes = FileAttributes {
-        mode: Some(mode),
-        ..FileAttributes::default()
-    };
+    let attributes = FileAttributes::for_new_file(path, mode);
     files::write(path, text.as_bytes(), attributes).map_err(|error| {
         replace_file::write_failure(path, text.len() as u64, path.exists(), &error)
     })

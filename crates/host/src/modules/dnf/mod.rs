@@ -497,7 +497,12 @@ fn dnf_failure(output: ProcessOutput) -> ModuleFailure {
             .with("rc", 1)
             .with("results", json!([]));
     }
-    match output.check("dnf failed") {
+    let what = if said.contains("Problem") {
+        "Depsolve Error occurred"
+    } else {
+        "dnf failed"
+    };
+    match output.check(what) {
         Err(failure) => failure,
         Ok(_) => ModuleFailure::new("dnf failed"),
     }

@@ -44,6 +44,15 @@ impl FileJob<'_> {
         }
         let outcome = named(true).with("diff", changes.into_value());
         if !self.cx.check() {
+            let failed = |error: &std::io::Error| {
+                ModuleFailure::io("cannot remove", path, error).os_words(|cause| {
+                    if meta.is_dir() {
+                        format!("rmtree failed: {}", cause.at_text(path))
+                    } else {
+                        format!("unlinking failed: {} ", cause.at_bytes(path))
+                    }
+                })
+            };
             let removed = if meta.is_dir() {
                 fs::remove_dir_all(path)
             } else {
@@ -53,13 +62,11 @@ impl FileJob<'_> {
                 // Somebody else was faster.
                 Err(error) if error.kind() == ErrorKind::NotFound && !path.exists() => {}
                 Err(error) if error.kind() == ErrorKind::ResourceBusy => {
-                    return Err(
-                        ModuleFailure::io("cannot remove", path, &error).with_context(
-                            "a file system is mounted at or below this path (unmount it first)",
-                        ),
-                    );
+                    return Err(failed(&error).with_context(
+                        "a file system is mounted at or below this path (unmount it first)",
+                    ));
                 }
-                Err(error) => return Err(ModuleFailure::io("cannot remove", path, &error)),
+                Err(error) => return Err(failed(&error)),
                 Ok(()) => files::sync_parent(path).map_err(|error| {
                     ModuleFailure::io("cannot sync the directory after removing", path, &error)
                 })?,

@@ -3,11 +3,18 @@
 use super::{FileJob, failure_with_path, find_metadata, state_at};
 use crate::files::umask;
 use crate::modules::ownership::{OwnershipDiff, octal, state_of};
+use crate::os_error::OsError;
 use crate::{ModuleFailure, ModuleOutcome, files};
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
+
+/// What Ansible says of a directory that can't be made.
+fn creation_words(path: &Path, cause: OsError) -> String {
+    let (dir, said) = (path.display(), cause.at_bytes(path));
+    format!("There was an issue creating {dir} as requested: {said}")
+}
 
 impl FileJob<'_> {
     pub(super) fn directory(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
@@ -42,18 +49,24 @@ impl FileJob<'_> {
                 return Err(failure_with_path(
                     format!("{} is not a directory", above.display()),
                     path,
-                ));
+                )
+                .words(creation_words(path, OsError::NOT_A_DIRECTORY)));
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 self.make(above, &mut OwnershipDiff::default())?;
             }
-            Err(error) => return Err(ModuleFailure::io("cannot access", above, &error)),
+            Err(error) => {
+                return Err(ModuleFailure::io("cannot access", above, &error)
+                    .os_words(|cause| creation_words(path, cause)));
+            }
         }
         if self.cx.check() {
             return Ok(());
         }
-        let failed =
-            |error: &std::io::Error| ModuleFailure::io("there was an issue creating", path, error);
+        let failed = |error: &std::io::Error| {
+            ModuleFailure::io("there was an issue creating", path, error)
+                .os_words(|cause| creation_words(path, cause))
+        };
         match DirBuilder::new().mode(0o700).create(path) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => {}

@@ -7,6 +7,16 @@ use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+fn link_failure(src: &Path, path: &Path, replaces: bool, error: &std::io::Error) -> ModuleFailure {
+    let doing = if replaces { "replacing" } else { "linking" };
+    ModuleFailure::io("error while linking", path, error)
+        .os_words(|cause| {
+            let (said, link) = (cause.at_bytes(src), path.display());
+            format!("Error while {doing}: {said} -> b'{link}'")
+        })
+        .with("path", path.to_string_lossy())
+}
+
 impl FileJob<'_> {
     pub(super) fn link(&self, path: &Path) -> Result<ModuleOutcome, ModuleFailure> {
         let old = find_metadata(path)?;
@@ -26,7 +36,7 @@ impl FileJob<'_> {
             changes.add("src", now.to_string_lossy(), src.to_string_lossy());
         }
         if changed && !self.cx.check() {
-            let failed = |error| ModuleFailure::io("error while linking", path, &error);
+            let failed = |error| link_failure(&src, path, old.is_some(), &error);
             if before == "directory" {
                 fs::remove_dir(path).map_err(failed)?;
             }
@@ -56,10 +66,10 @@ impl FileJob<'_> {
             None if old.is_some_and(Metadata::is_symlink) => {
                 fs::read_link(path).map_err(|error| ModuleFailure::io("cannot read", path, &error))
             }
-            None => Err(failure_with_path(
-                "src is required for creating new symlinks",
-                path,
-            )),
+            None => Err(
+                failure_with_path("src is required for creating new symlinks", path)
+                    .words("src is required for creating new symlinks"),
+            ),
         }
     }
 
@@ -89,7 +99,7 @@ impl FileJob<'_> {
                 full.display()
             ),
             path,
-        )
+        ).words(format!("src file does not exist, use \"force=yes\" if you really want to create the link: {}", full.display()))
         .with("src", src.to_string_lossy()))
     }
 
@@ -106,7 +116,12 @@ impl FileJob<'_> {
                     path.display()
                 ),
                 path,
-            ));
+            )
+            .words(format!(
+                "refusing to convert from {} to {what} for {}",
+                state_of(old),
+                path.display()
+            )));
         }
         let full = |path: &Path| fs::read_dir(path).is_ok_and(|mut all| all.next().is_some());
         if old.is_dir() && full(path) {
@@ -130,10 +145,10 @@ impl FileJob<'_> {
                     let changed = self.finish(path, &mut changes)?;
                     Ok(self.outcome("dest", path, changed, changes))
                 }
-                _ => Err(failure_with_path(
-                    "src is required for creating new hardlinks",
-                    path,
-                )),
+                _ => Err(
+                    failure_with_path("src is required for creating new hardlinks", path)
+                        .words("src is required for creating new hardlinks"),
+                ),
             };
         };
         let src = if self.file.follow {
@@ -144,6 +159,7 @@ impl FileJob<'_> {
         let Some(theirs) = find_metadata(&src)? else {
             return Err(
                 failure_with_path(format!("src {} does not exist", src.display()), path)
+                    .words("src does not exist")
                     .with("src", src.to_string_lossy()),
             );
         };
@@ -161,13 +177,20 @@ impl FileJob<'_> {
                         path.display()
                     ),
                     path,
-                ));
+                )
+                .words("Cannot link: different hard link exists at destination"));
             }
-            self.check_place(path, old, "hard link")?;
+            self.check_place(path, old, "hard link")
+                .map_err(|failure| {
+                    failure.words(match state_of(old) {
+                        "hard" => "Cannot link, different hard link exists at destination",
+                        _ => "Cannot link, file exists at destination",
+                    })
+                })?;
         }
         if changed && !self.cx.check() {
             files::hard_link(&src, path)
-                .map_err(|error| ModuleFailure::io("error while linking", path, &error))?;
+                .map_err(|error| link_failure(&src, path, old.is_some(), &error))?;
         }
         if state_at(path)? == "absent" {
             return Ok(self.outcome("dest", path, changed, changes));

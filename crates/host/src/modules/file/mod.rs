@@ -136,13 +136,14 @@ impl Module for FileArgs {
             return Err(failure_with_path(
                 "recurse needs state: directory (the path is not a directory)",
                 &path,
-            ));
+            )
+            .words("recurse option requires state to be 'directory'"));
         }
         if self.src.is_some() && !matches!(state, "link" | "hard") {
-            return Err(failure_with_path(
-                "src needs state: link or state: hard",
-                &path,
-            ));
+            return Err(
+                failure_with_path("src needs state: link or state: hard", &path)
+                    .words("src option requires state to be 'link' or 'hard'"),
+            );
         }
         let job = FileJob {
             times: PathTimes::new(&self, state)?,
@@ -246,6 +247,10 @@ impl FileJob<'_> {
                     ),
                     path,
                 )
+                .words(format!(
+                    "file ({}) is {state}, cannot continue",
+                    path.display()
+                ))
                 .with("state", state));
             }
         }
@@ -292,7 +297,9 @@ fn failure_with_path(message: impl Into<String>, path: &Path) -> ModuleFailure {
 fn find_metadata(path: &Path) -> Result<Option<Metadata>, ModuleFailure> {
     match fs::symlink_metadata(path) {
         Ok(meta) => Ok(Some(meta)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
         Err(error) => Err(ModuleFailure::io("cannot stat", path, &error)),
     }
 }

@@ -53,7 +53,8 @@ fn directories_are_made_with_those_above() {
             .contains("already exists as a file")
     );
     assert!(
-        refused(&dir.path().join("f/g"), json!({"state": "directory"})).contains("cannot stat")
+        refused(&dir.path().join("f/g"), json!({"state": "directory"}))
+            .contains("is not a directory")
     );
 }
 

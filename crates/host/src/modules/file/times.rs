@@ -59,6 +59,7 @@ impl PathTimes {
                 path,
                 error,
             )
+            .os_words(|cause| format!("Error while updating modification or access time: {cause}"))
         };
         if (self.modification, self.access) == (TimeSpec::Preserve, TimeSpec::Preserve) {
             return Ok(false);
@@ -123,6 +124,9 @@ fn parse(name: &str, text: &str, format: &str) -> Result<TimeSpec, ModuleFailure
         .map_err(|error| {
             ModuleFailure::new(format!(
                 "{name}: {text:?} is not a time in the format {format:?}: {error}"
+            ))
+            .words(format!(
+                "Error while obtaining timestamp for time {text} using format {format}: {error}"
             ))
         })
 }

@@ -4,6 +4,7 @@ use super::{FileJob, failure_with_path, state_at};
 use crate::files::{self, AtomicFile};
 use crate::modules::ownership::OwnershipDiff;
 use crate::modules::replace_file::write_failure;
+use crate::os_error::OsError;
 use crate::{ModuleFailure, ModuleOutcome};
 use std::path::Path;
 
@@ -18,6 +19,8 @@ impl FileJob<'_> {
             return Ok(self.outcome("dest", &real, changed, changes));
         }
         let dir = files::parent(&real);
+        let words =
+            |cause: OsError| format!("Error, could not touch target: {}", cause.at_bytes(&real));
         if !dir.is_dir() && !self.cx.check() {
             return Err(failure_with_path(
                 format!(
@@ -25,10 +28,12 @@ impl FileJob<'_> {
                     real.display()
                 ),
                 &real,
-            ));
+            )
+            .words(words(OsError::NOT_FOUND)));
         }
         if !self.cx.check() {
-            let failed = |error: &std::io::Error| write_failure(&real, 0, false, error);
+            let failed =
+                |error: &std::io::Error| write_failure(&real, 0, false, error).os_words(words);
             AtomicFile::replace(&real, self.wanted.attributes(None))
                 .and_then(AtomicFile::commit)
                 .map_err(|error| failed(&error))?;

@@ -95,7 +95,7 @@ pub(super) fn measure(
             let letters: String = units.iter().map(|(letter, _)| letter).collect();
             ModuleFailure::new(format!(
                 "failed to process {name}: {text:?} is not a number followed by one of the units {letters}"
-            ))
+            )).words(format!("failed to process {name}"))
             .with(name, text)
         })
 }

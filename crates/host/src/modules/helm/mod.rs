@@ -7,6 +7,7 @@ pub(super) mod repository;
 mod tests;
 
 use super::http::RequestDirectory;
+use crate::process::missing_program_words;
 use crate::{ArgKind, ArgSpec, ModuleContext, ModuleFailure, ProcessOutput};
 use serde::Deserialize;
 use serde_json::Value;
@@ -71,6 +72,7 @@ impl<'c> HelmCommand<'c> {
                 ModuleFailure::new(
                     "helm is not installed on this host: install it, or set binary_path",
                 )
+                .words(missing_program_words(cx, "helm"))
             })?,
         };
         let scratch = RequestDirectory::new()?;

@@ -51,7 +51,7 @@ pub(in crate::modules) fn download(
         -1 => String::new(),
         status => format!("HTTP Error {status}: "),
     };
-    Err(ModuleFailure::new(format!(
+    Err(response.failure(format!(
         "Failure downloading {url}, {status}{}",
         response.reason
     )))

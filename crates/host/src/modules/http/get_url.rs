@@ -5,7 +5,7 @@ use super::{
 };
 use crate::files;
 use crate::modules::ownership::{self, OwnershipArgs, OwnershipDiff, describe};
-use crate::modules::replace_file::{ContentStream, RewriteOptions};
+use crate::modules::replace_file::{self, ContentStream, RewriteOptions};
 use crate::spec::join;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
@@ -141,20 +141,19 @@ impl GetUrl {
         if [200, 206, 304].contains(&response.status) {
             return Ok(response);
         }
-        let reason = if response.status < 0 {
-            response.reason.clone()
+        let failure = if response.status < 0 {
+            response.failure(response.reason.clone())
         } else {
-            format!("HTTP Error {}: {}", response.status, response.reason)
+            let reason = format!("HTTP Error {}: {}", response.status, response.reason);
+            ModuleFailure::new(format!("Request failed: {reason}"))
+                .words("Request failed")
+                .with("response", reason)
         };
-        Err(ModuleFailure::new(format!(
-            "Request failed: {}",
-            reason.trim_start_matches("Request failed: ")
-        ))
-        .with("response", reason)
-        .with("status_code", response.status)
-        .with("url", connection.url.as_str())
-        .with("dest", self.dest.as_str())
-        .with("elapsed", response.elapsed))
+        Err(failure
+            .with("status_code", response.status)
+            .with("url", connection.url.as_str())
+            .with("dest", self.dest.as_str())
+            .with("elapsed", response.elapsed))
     }
 
     fn download(
@@ -173,8 +172,10 @@ impl GetUrl {
             None => scratch.file("content"),
         };
         let response = self.send_request(cx, &self.connection, method, &temporary, since);
-        let result =
-            response.and_then(|response| self.place(cx, dest, expected, &response, &temporary));
+        let result = response.and_then(|response| {
+            let placed = self.place(cx, dest, expected, &response, &temporary);
+            placed.map_err(|failure| with_closed_directory(failure, dest))
+        });
         // In the directory of the task it isn't removed with the others.
         fs::remove_file(&temporary).ok();
         result
@@ -277,7 +278,8 @@ impl GetUrl {
             return Err(ModuleFailure::new(format!(
                 "Destination {} does not exist (create it with `file: state=directory`)",
                 dir.display()
-            )));
+            ))
+            .words(format!("Destination {} does not exist", dir.display())));
         }
         let name = disposition(response.header("content_disposition"))
             .or_else(|| file_name(&response.url))
@@ -312,9 +314,10 @@ impl GetUrl {
             value.to_lowercase()
         };
         if hash.is_empty() || !hash.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(ModuleFailure::new(format!(
-                "The checksum format is invalid: {hash:?}"
-            )));
+            return Err(
+                ModuleFailure::new(format!("The checksum format is invalid: {hash:?}"))
+                    .words("The checksum format is invalid"),
+            );
         }
         Ok(Some(ExpectedChecksum { algorithm, hash }))
     }
@@ -417,5 +420,19 @@ fn digest<D: Digest>(file: &Path) -> std::io::Result<String> {
             0 => return Ok(hex::encode(hasher.finalize())),
             count => hasher.update(&buffer[..count]),
         }
+    }
+}
+
+/// Adds Ansible's words where the file could not be written because of its directory.
+fn with_closed_directory(failure: ModuleFailure, dest: &Path) -> ModuleFailure {
+    let dir = if dest.is_dir() {
+        dest
+    } else {
+        files::parent(dest)
+    };
+    if replace_file::is_directory_closed(&dir.join("file")) {
+        failure.os_words(|_| format!("Destination {} is not writable", dir.display()))
+    } else {
+        failure
     }
 }

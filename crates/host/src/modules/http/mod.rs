@@ -4,6 +4,7 @@
 pub(super) mod download;
 pub(super) mod get_url;
 mod multipart;
+mod no_answer;
 #[cfg(test)]
 mod tests;
 pub(super) mod uri;
@@ -122,8 +123,10 @@ struct HttpRequest<'a> {
 struct HttpResponse {
     /// -1 when there was no answer.
     status: i64,
-    /// `OK`, `Not Found`; why there was no answer.
+    /// `OK`, `Not Found`; why there was no answer, as Python says it.
     reason: String,
+    /// Why there was no answer, as curl says it.
+    cause: Option<String>,
     /// Names in small letters with `_`, as Ansible returns them.
     headers: Map<String, Value>,
     cookies: Vec<(String, String)>,
@@ -136,6 +139,14 @@ struct HttpResponse {
 }
 
 impl HttpResponse {
+    /// A failure in Ansible's words, which hold the reason.
+    fn failure(&self, words: String) -> ModuleFailure {
+        match &self.cause {
+            Some(cause) => ModuleFailure::with_advice(words, &format!("curl: {cause}")),
+            None => ModuleFailure::new(words),
+        }
+    }
+
     fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -192,6 +203,7 @@ impl HttpConnection {
         let output = cx
             .process(curl)
             .args(["--disable", "--config", "-"])
+            .env("LC_MESSAGES", "C")
             .stdin(config.into_bytes())
             .run()?;
         let head = fs::read(scratch.file("head")).unwrap_or_default();
@@ -216,12 +228,9 @@ impl HttpConnection {
             response.status = 200;
             "OK".clone_into(&mut response.reason);
         } else if !output.ok() {
-            let said = output.stderr_text();
             response.status = -1;
-            response.reason = format!(
-                "Request failed: {}",
-                said.trim().trim_start_matches("curl: ")
-            );
+            response.reason = no_answer::python_message(&output, &self.url, request.unix_socket);
+            response.cause = Some(no_answer::curl_message(&output));
         }
         Ok(response)
     }
@@ -236,6 +245,7 @@ impl HttpConnection {
         let mut config = CurlOptions::default();
         config.flag("silent");
         config.flag("show-error");
+        config.flag("verbose");
         config.flag("globoff");
         config.set("url", &self.url);
         config.set("output", &request.output.to_string_lossy());
@@ -261,7 +271,10 @@ impl HttpConnection {
         }
         if let Some(file) = request.body {
             // curl would send nothing where it can't read.
-            fs::File::open(file).map_err(|error| ModuleFailure::io("cannot send", file, &error))?;
+            fs::File::open(file).map_err(|error| {
+                ModuleFailure::io("cannot send", file, &error)
+                    .words(format!("Unable to open source file {}", file.display()))
+            })?;
             config.set("data-binary", &format!("@{}", file.display()));
         }
         if self.decompress {
@@ -385,6 +398,7 @@ fn read_head(text: &str) -> HttpResponse {
     HttpResponse {
         status: -1,
         reason: reason.unwrap_or_default().trim().to_owned(),
+        cause: None,
         headers,
         cookies,
         url: String::new(),

@@ -75,7 +75,10 @@ struct MultipartField<'a> {
 
 impl<'a> MultipartField<'a> {
     fn from_field(name: &'a str, value: &'a Value) -> Result<Self, ModuleFailure> {
-        let wrong = |what: &str| ModuleFailure::new(format!("body field {name}: {what}"));
+        let wrong = |what: &str| {
+            ModuleFailure::new(format!("body field {name}: {what}"))
+                .words(format!("failed to parse body as form-multipart: {what}"))
+        };
         let fields = match value {
             Value::String(text) => {
                 return Ok(Self {

@@ -261,13 +261,13 @@ impl UriArgs {
         }
         if !fine {
             let codes: Vec<String> = self.status_code.iter().map(ToString::to_string).collect();
-            let mut failure = ModuleFailure::new(format!(
+            let mut failure = response.failure(format!(
                 "Status code was {} and not [{}]: {status}",
                 response.status,
                 codes.join(", ")
             ));
             outcome.data.remove("msg");
-            failure.data = outcome.data;
+            failure.data.extend(outcome.data);
             return Err(failure);
         }
         match &self.dest {

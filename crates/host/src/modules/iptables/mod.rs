@@ -3,6 +3,7 @@
 
 mod rule;
 
+use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgRule as Need, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome,
     ModuleSpec, ProcessOutput, ReturnSpec,
@@ -57,6 +58,7 @@ impl Module for IptablesArgs {
             ModuleFailure::new(format!(
                 "{name} is not installed on this host: install the package iptables first"
             ))
+            .words(missing_program_words(cx, name))
         })?;
         let words = self.rule.words();
         let tables = KernelTables {
@@ -114,7 +116,9 @@ impl KernelTables<'_> {
             self.this.table,
             words.join(" ")
         );
-        self.call(words)?.check(&what)?;
+        self.call(words)?
+            .check(&what)
+            .map_err(|failure| failure.stderr_words(|said| said.trim_end().to_owned()))?;
         Ok(())
     }
 

@@ -5,6 +5,7 @@ mod line;
 use crate::files::{self, FileAttributes, parent};
 use crate::modules::ownership::describe;
 use crate::modules::replace_file;
+use crate::os_error::OsError;
 use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
     ReturnSpec,
@@ -120,7 +121,8 @@ fn requested_entry(name: &str, key: &str) -> Result<KnownHostsEntry, ModuleFailu
         return Err(ModuleFailure::new(format!(
             "the key is for {}, not for {name}: name and the host in key must be the same",
             line.hosts()
-        )));
+        ))
+        .words("Host parameter does not match hashed host field in supplied key"));
     }
     Ok(line)
 }
@@ -178,14 +180,23 @@ fn remove_key(before: &str, name: &str, key: Option<&KnownHostsEntry>) -> Option
 }
 
 fn write(path: &Path, content: &str) -> Result<(), ModuleFailure> {
+    let words = |cause: OsError| {
+        format!(
+            "Failed to write to file {}: {}",
+            path.display(),
+            cause.at_text(path)
+        )
+    };
     if !parent(path).is_dir() {
         return Err(ModuleFailure::new(format!(
             "{} does not exist: create the directory first",
             parent(path).display()
-        )));
+        ))
+        .words(words(OsError::NOT_FOUND)));
     }
     files::write(path, content.as_bytes(), FileAttributes::default()).map_err(|error| {
         replace_file::write_failure(path, content.len() as u64, path.exists(), &error)
+            .os_words(words)
     })
 }
 

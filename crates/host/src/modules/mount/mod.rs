@@ -192,7 +192,15 @@ impl MountJob<'_> {
         let is_new = !self.point.exists();
         if is_new && !self.cx.check() {
             fs::create_dir_all(&self.point).map_err(|error| {
-                ModuleFailure::io("cannot create the directory", &self.point, &error)
+                ModuleFailure::io("cannot create the directory", &self.point, &error).os_words(
+                    |cause| {
+                        format!(
+                            "Error making dir {}: {}",
+                            self.point.display(),
+                            cause.at_text(&self.point)
+                        )
+                    },
+                )
             })?;
         }
         let before = replace_file::read(&self.fstab)?;
@@ -261,6 +269,13 @@ impl MountJob<'_> {
                     &self.point,
                     &error,
                 )
+                .os_words(|cause| {
+                    format!(
+                        "Error rmdir {}: {}",
+                        self.point.display(),
+                        cause.at_text(&self.point)
+                    )
+                })
             })?;
         }
         Ok(outcome)
@@ -284,7 +299,7 @@ impl MountJob<'_> {
                 "Ephemeral mount point {} is already mounted with a different source than {src}: {}; unmount it first",
                 self.point.display(),
                 there.source
-            )));
+            )).words("Ephemeral mount point is already mounted with a different source than the specified one. Failing in order to prevent an unwanted unmount or override operation. Try replacing this command with a \"state: unmounted\" followed by a \"state: ephemeral\", or use a different destination path."));
         }
         if self.cx.check() {
             return Ok(ModuleOutcome::changed(true));
@@ -295,7 +310,15 @@ impl MountJob<'_> {
         }
         let is_new = !self.point.exists();
         fs::create_dir_all(&self.point).map_err(|error| {
-            ModuleFailure::io("cannot create the directory", &self.point, &error)
+            ModuleFailure::io("cannot create the directory", &self.point, &error).os_words(
+                |cause| {
+                    format!(
+                        "Error making dir {}: {}",
+                        self.point.display(),
+                        cause.at_text(&self.point)
+                    )
+                },
+            )
         })?;
         let mut process = self.cx.process("mount").system();
         if let Some(fstype) = &self.mount.fstype {

@@ -71,6 +71,7 @@ impl FileFlags {
     ) -> Result<bool, ModuleFailure> {
         let failed = |error: &std::io::Error| {
             ModuleFailure::io("cannot access the file attributes of", path, error)
+                .words("chattr failed")
         };
         let file = File::open(path).map_err(|error| failed(&error))?;
         let now = read_file_flags(&file).map_err(|error| failed(&error))?;

@@ -109,6 +109,7 @@ impl OwnershipArgs {
             None => None,
             Some(text) => Some(FileMode::parse(text).ok_or_else(|| {
                 ModuleFailure::new(format!("mode {text:?} is not a valid file mode"))
+                    .words("mode must be in octal or symbolic form")
             })?),
         };
         let flags = self
@@ -147,7 +148,8 @@ fn resolve_owner(
     }
     Err(ModuleFailure::new(format!(
         "{doing} failed: {text} (create it first with the {kind} module, or give its numeric id)"
-    )))
+    ))
+    .words(format!("{doing} failed: failed to look up {kind} {name}")))
 }
 
 /// What changes of one path, as Ansible's `diff` has it: two dictionaries.
@@ -274,7 +276,14 @@ impl ResolvedOwnership {
         if !cx.check() {
             handle
                 .chown(owner.and_then(OwnerName::id), group.and_then(OwnerName::id))
-                .map_err(|error| ModuleFailure::io("chown failed for", path, &error))?;
+                .map_err(|error| {
+                    ModuleFailure::io("chown failed for", path, &error).os_words(
+                        |cause| match owner {
+                            Some(_) => format!("chown failed: {}", cause.at_bytes(path)),
+                            None => "chgrp failed".to_owned(),
+                        },
+                    )
+                })?;
         }
         Ok(true)
     }
@@ -301,9 +310,9 @@ impl ResolvedOwnership {
             changes.add("mode", octal(before), octal(after));
         }
         if (before != after || cleared) && !cx.check() {
-            handle
-                .chmod(after)
-                .map_err(|error| ModuleFailure::io("chmod failed for", path, &error))?;
+            handle.chmod(after).map_err(|error| {
+                ModuleFailure::io("chmod failed for", path, &error).with_os_exception(path)
+            })?;
         }
         Ok(before != after)
     }

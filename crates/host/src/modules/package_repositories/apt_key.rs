@@ -180,8 +180,11 @@ impl AptKey {
         match (&self.data, &self.file, &self.url, &self.keyserver) {
             (Some(data), ..) => Ok(data.clone().into_bytes()),
             (_, Some(file), ..) => fetch_content(cx, file, true),
-            (_, _, Some(url), _) => fetch_content(cx, url, self.validate_certs)
-                .map_err(|failure| failure.with_context("Failed to download key")),
+            (_, _, Some(url), _) => {
+                fetch_content(cx, url, self.validate_certs).map_err(|failure| {
+                    failure.with_context(format!("Failed to download key at {url}"))
+                })
+            }
             (.., Some(server)) => gpg.receive(server, self.id.as_deref().unwrap_or_default()),
             _ => Err(ModuleFailure::new(
                 "the key is not installed and has no source: set data, file, url or keyserver",
@@ -225,10 +228,7 @@ impl AptKey {
 }
 
 fn put(path: &Path, content: &[u8]) -> Result<(), ModuleFailure> {
-    let attributes = FileAttributes {
-        mode: Some(0o644),
-        ..FileAttributes::default()
-    };
+    let attributes = FileAttributes::for_new_file(path, 0o644);
     files::write(path, content, attributes)
         .map_err(|error| ModuleFailure::io("cannot write", path, &error))
 }

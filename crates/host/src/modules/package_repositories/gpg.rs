@@ -1,6 +1,7 @@
 //! Keys of OpenPGP, by the gpg of the host.
 
 use crate::modules::http::RequestDirectory;
+use crate::process::missing_program_words;
 use crate::{ModuleContext, ModuleFailure};
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ impl<'c> GpgCommand<'c> {
         if cx.find_program("gpg").is_none() {
             return Err(ModuleFailure::new(
                 "gpg is needed to read keys but is missing on this host: install the package gpg",
-            ));
+            )
+            .words(missing_program_words(cx, "gpg")));
         }
         Ok(Self {
             cx,

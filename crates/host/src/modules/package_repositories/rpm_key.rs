@@ -3,6 +3,7 @@
 use super::fetch_content;
 use super::gpg::{ArmoredKey, GpgCommand};
 use crate::modules::http::RequestDirectory;
+use crate::process::missing_program_words;
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
 use serde::Deserialize;
 use std::fs;
@@ -47,7 +48,8 @@ impl Module for RpmKey {
         if cx.find_program("rpm").is_none() {
             return Err(ModuleFailure::new(
                 "rpm is not installed on this host: rpm_key works only on Red Hat-based systems",
-            ));
+            )
+            .words(missing_program_words(cx, "rpm")));
         }
         let named = self.key_number();
         let (numbers, content) = match named {
@@ -102,7 +104,8 @@ impl Module for RpmKey {
             .arg(&file)
             .system()
             .run()?
-            .check("cannot import the key")?;
+            .check("cannot import the key")
+            .map_err(|failure| failure.stderr_words(str::to_owned))?;
         Ok(ModuleOutcome::changed(true))
     }
 }

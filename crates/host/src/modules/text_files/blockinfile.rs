@@ -106,7 +106,8 @@ impl Module for BlockInFileArgs {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let place = self.place()?;
-        let file = EditedFile::open_or_create(cx, &self.path, self.create, "Path")?;
+        let file =
+            EditedFile::open_or_create(cx, &self.path, self.create, "Path {} does not exist !")?;
         if self.state == "absent" && file.before.is_none() {
             let text = format!("File {} not present", file.path.display());
             return Ok(ModuleOutcome::ok().msg(text));

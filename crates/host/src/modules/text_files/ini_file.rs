@@ -120,7 +120,12 @@ impl Module for IniFile {
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
         let values = self.values()?;
-        let mut file = EditedFile::open_or_create(cx, &self.path, self.create, "Destination")?;
+        let mut file = EditedFile::open_or_create(
+            cx,
+            &self.path,
+            self.create,
+            "Destination {} does not exist!",
+        )?;
         if !self.follow {
             // As in Ansible the link becomes a file.
             file.real.clone_from(&file.path);
@@ -179,6 +184,9 @@ impl IniFile {
         if missing && !self.allow_no_value {
             return Err(ModuleFailure::new(
                 "ini_file needs value or values (or allow_no_value: true) with state present",
+            )
+            .words(
+                "Parameter 'value(s)' must be defined if state=present and allow_no_value=False.",
             ));
         }
         Ok(values)

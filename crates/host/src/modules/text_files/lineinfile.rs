@@ -172,7 +172,12 @@ impl LineInFileArgs {
             return Err(ModuleFailure::new("line is required with state=present"));
         };
         let (search, place) = (self.search()?, self.place()?);
-        let file = EditedFile::open_or_create(cx, &self.path, self.create, "Destination")?;
+        let file = EditedFile::open_or_create(
+            cx,
+            &self.path,
+            self.create,
+            "Destination {} does not exist !",
+        )?;
         let mut lines = lines(file.content());
         let said = self.put(&mut lines, line, &search, &place)?;
         let after = said.map(|_| lines.concat());

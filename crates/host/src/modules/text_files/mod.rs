@@ -64,6 +64,7 @@ impl EditedFile {
     }
 
     /// The same, where the file must be there unless it may be made; then the directories above it are made as well.
+    /// `missing` is what Ansible says when it isn't there, with `{}` for the path.
     fn open_or_create(
         cx: &ModuleContext,
         path: &str,
@@ -73,16 +74,32 @@ impl EditedFile {
         let edited = Self::open(cx, path)?;
         if edited.before.is_none() {
             if !create {
-                let text = format!(
-                    "{missing} {} does not exist ! (create: true creates it)",
-                    edited.path.display()
-                );
-                return Err(ModuleFailure::new(text).with("rc", 257));
+                let words = missing.replace("{}", &edited.path.to_string_lossy());
+                let failure = ModuleFailure::with_advice(words, "create: true creates it");
+                return Err(failure.with("rc", 257));
             }
             let dir = parent(&edited.path);
             if !cx.check() && !dir.is_dir() {
                 fs::create_dir_all(dir).map_err(|error| {
-                    ModuleFailure::io("cannot create the directory", dir, &error)
+                    ModuleFailure::io("cannot create the directory", dir, &error).os_words(
+                        |cause| {
+                            // `blockinfile` has a sentence of its own.
+                            if missing.starts_with("Path") {
+                                format!(
+                                    "Error creating {} Error code: {} Error description: {}",
+                                    dir.display(),
+                                    cause.0,
+                                    cause.reason()
+                                )
+                            } else {
+                                format!(
+                                    "Error creating {} ({})",
+                                    dir.display(),
+                                    cause.at_bytes(dir)
+                                )
+                            }
+                        },
+                    )
                 })?;
             }
         }

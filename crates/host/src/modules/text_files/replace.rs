@@ -78,7 +78,13 @@ impl Module for ReplaceArgs {
         let replacement = RegexReplacement::parse(&self.replace, &regex).map_err(|error| {
             ModuleFailure::new(format!("Unable to process replace due to error: {error}"))
         })?;
-        let file = EditedFile::open(cx, &self.path)?;
+        let file = EditedFile::open(cx, &self.path).map_err(|failure| {
+            let path = cx.expand(&self.path);
+            failure.without_exception().os_words(|cause| {
+                let said = cause.at_text(&path);
+                format!("Unable to read the contents of {}: {said}", path.display())
+            })
+        })?;
         let Some(content) = &file.before else {
             let text = format!("Path {} does not exist !", file.path.display());
             return Err(ModuleFailure::new(text).with("rc", 257));

@@ -8,6 +8,7 @@ mod zip;
 use crate::files::random_hex;
 use crate::modules::http::download::download;
 use crate::modules::ownership::{self, OwnershipArgs, OwnershipDiff, describe};
+use crate::os_error::OsError;
 use crate::spec::join;
 use crate::{
     ArgKind, ArgRule, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
@@ -111,7 +112,8 @@ impl Module for UnarchiveArgs {
             return Err(ModuleFailure::new(format!(
                 "dest '{}' must be an existing dir (create it with `file: state=directory`)",
                 dest.display()
-            )));
+            ))
+            .words(format!("dest '{}' must be an existing dir", dest.display())));
         }
         let got = self.receive(cx)?;
         let named = self.src.as_deref().map(|src| cx.expand(src));
@@ -191,7 +193,22 @@ impl ArchiveFormat {
         let mut head = Vec::new();
         File::open(path)
             .and_then(|file| file.take(262).read_to_end(&mut head))
-            .map_err(|error| ModuleFailure::io("cannot read the archive", path, &error))?;
+            .map_err(|error| {
+                ModuleFailure::io("cannot read the archive", path, &error).os_words(|cause| {
+                    let what = if cause == OsError::NOT_FOUND {
+                        "does not exist"
+                    } else {
+                        "not readable"
+                    };
+                    format!("Source '{}' {what}", path.display())
+                })
+            })?;
+        if head.is_empty() {
+            return Err(ModuleFailure::new(format!(
+                "Invalid archive '{}', the file is 0 bytes",
+                path.display()
+            )));
+        }
         let known: [(usize, &[u8], Self); 7] = [
             (0, b"\x1f\x8b", Self::Gzip),
             (0, b"BZh", Self::Bzip2),
@@ -207,7 +224,7 @@ impl ArchiveFormat {
             .map(|(.., format)| *format)
             .ok_or_else(|| {
                 ModuleFailure::new(format!(
-                    "Failed to find handler for \"{}\": it is not a tar (gzip, bzip2, xz, zstd) or zip archive",
+                    "Failed to find handler for \"{}\". Make sure the required command to extract the file is installed.\nIt is not a tar (gzip, bzip2, xz, zstd) or zip archive",
                     path.display()
                 ))
             })
@@ -281,7 +298,11 @@ impl ArchiveReader<'_> {
         }
         output
             .clone()
-            .check(&format!("failed to unpack {}", self.src.display()))
+            .check(&format!(
+                "failed to unpack {} to {}",
+                self.src.display(),
+                self.dest.display()
+            ))
             .map(drop)
     }
 

@@ -1,8 +1,11 @@
 //! `user`: users of the host.
 
 mod aging;
+mod home;
+mod password;
 mod ssh_key;
 
+use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     users,
@@ -10,6 +13,7 @@ use crate::{
 use aging::ShadowEntry;
 use serde::Deserialize;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 #[derive(Deserialize)]
 pub struct UserArgs {
@@ -80,7 +84,7 @@ impl Module for UserArgs {
             ArgSpec::new(
                 "create_home",
                 ArgKind::Bool,
-                "Create the home directory of a new user.",
+                "Create the home directory if it is missing.",
             )
             .aliases(&["createhome"])
             .default("yes"),
@@ -151,9 +155,11 @@ impl Module for UserArgs {
     ]);
 
     fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
-        for path in [&mut self.home, &mut self.shell].into_iter().flatten() {
+        let paths = [&mut self.home, &mut self.shell, &mut self.ssh_key_file];
+        for path in paths.into_iter().flatten() {
             *path = cx.expand(path).to_string_lossy().into_owned();
         }
+        self.check_arguments(cx)?;
         let old = users::user_by_name(&self.name);
         let mut changed = match (&old, self.state.as_str()) {
             (None, "absent") => false,
@@ -162,15 +168,52 @@ impl Module for UserArgs {
             (Some(old), _) => self.modify(cx, old)?,
         };
         let now = users::user_by_name(&self.name);
-        if self.generate_ssh_key && self.state == "present" {
-            changed |= self.make_key(cx, now.as_ref())?;
+        if let Some(user) = now.as_ref().filter(|_| self.state == "present") {
+            changed |= self.create_home && self.make_home(cx, user)?;
+            changed |= self.generate_ssh_key && self.make_key(cx, user)?;
         }
         Ok(self.outcome(cx, changed, old.is_some(), now.as_ref()))
     }
 }
 
 impl UserArgs {
+    /// Refuses and warns in the words of Ansible's module.
+    fn check_arguments(&self, cx: &ModuleContext) -> Result<(), ModuleFailure> {
+        for (name, is_given) in [
+            ("umask", self.umask.is_some()),
+            ("uid_min", self.uid_min.is_some()),
+            ("uid_max", self.uid_max.is_some()),
+        ] {
+            if is_given && self.local {
+                let message = format!("'{name}' can not be used with 'local'");
+                return Err(ModuleFailure::new(message));
+            }
+        }
+        if self.append && self.groups.is_none() {
+            cx.warn(
+                "'append' is set, but no 'groups' are specified. Use 'groups' for appending new groups.\
+                 This will change to an error in Ansible 2.14.",
+            );
+        }
+        if self.password.as_deref().is_some_and(password::is_plain) {
+            cx.warn(
+                "The input password appears not to have been hashed. \
+                 The 'password' argument must be encrypted for this module to work properly.",
+            );
+        }
+        Ok(())
+    }
+
     fn add(&self, cx: &ModuleContext) -> Result<bool, ModuleFailure> {
+        // Not every useradd makes the directories above a home. `make_home` does, afterwards.
+        let has_parent = |home: &str| crate::files::parent(Path::new(home)).is_dir();
+        let create_home = self.create_home && self.home.as_deref().is_none_or(has_parent);
+        // In check mode an earlier task may be the one that makes the groups.
+        let groups = if cx.check() {
+            None
+        } else {
+            self.wanted_groups()?
+        };
         let mut arguments = Vec::new();
         let mut option = |name: &str, value: &Option<String>| {
             if let Some(value) = value {
@@ -179,18 +222,15 @@ impl UserArgs {
         };
         option("--uid", &self.uid.map(|uid| uid.to_string()));
         option("--gid", &self.group);
-        option(
-            "--groups",
-            &self.groups.as_ref().map(|groups| groups.join(",")),
-        );
+        option("--groups", &groups.map(join_groups));
         option("--comment", &self.comment);
         option("--home-dir", &self.home);
         option("--shell", &self.shell);
-        if self.create_home {
+        if create_home {
             option("--skel", &self.skeleton);
         }
         arguments.push(
-            if self.create_home {
+            if create_home {
                 "--create-home"
             } else {
                 "--no-create-home"
@@ -198,8 +238,8 @@ impl UserArgs {
             .to_owned(),
         );
         if self.group.is_none() && users::group_by_name(&self.name).is_some() {
-            // useradd refuses to make a group that is there already.
-            arguments.extend(["--gid".to_owned(), self.name.clone()]);
+            // useradd refuses to make a group that is there already. As in Ansible, the user gets the host's default group.
+            arguments.push(if self.local { "-n" } else { "-N" }.to_owned());
         }
         if self.system {
             arguments.push("--system".to_owned());
@@ -223,9 +263,6 @@ impl UserArgs {
         self.call(cx, "useradd", arguments)?;
         if let Some(password) = &self.password {
             self.set_password(cx, password)?;
-        }
-        if self.password_lock == Some(true) {
-            self.call(cx, "usermod", vec!["--lock".to_owned()])?;
         }
         if !cx.check() {
             self.age(cx, &ShadowEntry::for_user(&self.name))?;
@@ -259,15 +296,17 @@ impl UserArgs {
         if arguments.iter().any(|argument| argument == "--uid") && self.non_unique {
             arguments.push("--non-unique".to_owned());
         }
-        arguments.extend(self.group_change(old)?);
+        arguments.extend(self.group_change()?);
         let shadow = ShadowEntry::for_user(&self.name);
         arguments.extend(self.expiry(Some(&shadow))?);
         if let Some(seuser) = self.seuser.as_ref().filter(|_| !arguments.is_empty()) {
             arguments.extend(["--selinux-user".to_owned(), seuser.clone()]);
         }
-        let hash = shadow.hash.clone();
-        let locked = hash.as_ref().map(|hash| hash.starts_with('!'));
-        match (self.password_lock, locked) {
+        let hash = shadow.hash.as_deref();
+        let password = self.new_password(hash);
+        // A new password brings its own lock.
+        let lock = self.password_lock.filter(|_| password.is_none());
+        match (lock, hash.map(|hash| hash.starts_with('!'))) {
             (Some(true), Some(false)) => arguments.push("--lock".to_owned()),
             (Some(false), Some(true)) => arguments.push("--unlock".to_owned()),
             _ => {}
@@ -276,14 +315,7 @@ impl UserArgs {
         if changed {
             self.call(cx, "usermod", arguments)?;
         }
-        let bare = |hash: &str| hash.trim_start_matches('!').to_owned();
-        let wanted = self
-            .password
-            .as_deref()
-            .filter(|_| self.update_password == "always");
-        if let Some(password) =
-            wanted.filter(|password| hash.as_deref().map(bare) != Some(bare(password)))
-        {
+        if let Some(password) = password {
             self.set_password(cx, password)?;
             changed = true;
         }
@@ -291,21 +323,27 @@ impl UserArgs {
         Ok(changed)
     }
 
-    /// Options for usermod when the other groups aren't those that are asked for.
-    fn group_change(&self, old: &users::PasswdEntry) -> Result<Vec<String>, ModuleFailure> {
+    /// The names of the supplementary groups that are asked for. The primary group may be one of them.
+    fn wanted_groups(&self) -> Result<Option<BTreeSet<String>>, ModuleFailure> {
         let Some(groups) = &self.groups else {
+            return Ok(None);
+        };
+        let find = |group: &str| {
+            users::group_by_name(group)
+                .or_else(|| users::group_by_id(group.parse().ok()?))
+                .map(|group| group.name)
+                .ok_or_else(|| ModuleFailure::new(format!("Group {group} does not exist")))
+        };
+        let names = groups.iter().flat_map(|names| names.split(','));
+        let names = names.map(str::trim).filter(|name| !name.is_empty());
+        names.map(find).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// Options for usermod when the other groups aren't those that are asked for.
+    fn group_change(&self) -> Result<Vec<String>, ModuleFailure> {
+        let Some(wanted) = self.wanted_groups()? else {
             return Ok(Vec::new());
         };
-        let mut wanted = BTreeSet::new();
-        for group in groups.iter().filter(|group| !group.is_empty()) {
-            let group = users::group_by_name(group)
-                .or_else(|| users::group_by_id(group.parse().ok()?))
-                .ok_or_else(|| ModuleFailure::new(format!("Group {group} does not exist")))?;
-            // The primary group needs no entry.
-            if group.gid != old.gid {
-                wanted.insert(group.name);
-            }
-        }
         let is: BTreeSet<String> = users::groups_with(&self.name)
             .into_iter()
             .map(|group| group.name)
@@ -318,8 +356,7 @@ impl UserArgs {
         if same {
             return Ok(Vec::new());
         }
-        let list = wanted.into_iter().collect::<Vec<_>>().join(",");
-        let mut options = vec!["--groups".to_owned(), list];
+        let mut options = vec!["--groups".to_owned(), join_groups(wanted)];
         if self.append {
             options.insert(0, "--append".to_owned());
         }
@@ -336,24 +373,6 @@ impl UserArgs {
         }
         self.call(cx, "userdel", arguments)?;
         Ok(true)
-    }
-
-    /// By standard input: arguments are visible to everybody.
-    fn set_password(&self, cx: &ModuleContext, hash: &str) -> Result<(), ModuleFailure> {
-        if hash.contains('\n') || hash.contains(':') {
-            return Err(ModuleFailure::new(
-                "password must be one hash, without colons and line breaks",
-            ));
-        }
-        if !cx.check() {
-            cx.process("chpasswd")
-                .arg("--encrypted")
-                .stdin(format!("{}:{hash}\n", self.name).into_bytes())
-                .system()
-                .run()?
-                .check("cannot set the password")?;
-        }
-        Ok(())
     }
 
     fn call(
@@ -415,6 +434,10 @@ impl UserArgs {
     }
 }
 
+fn join_groups(groups: BTreeSet<String>) -> String {
+    groups.into_iter().collect::<Vec<_>>().join(",")
+}
+
 /// Runs a program that changes a user or a group, but for check mode.
 pub(super) fn change(
     cx: &ModuleContext,
@@ -429,9 +452,19 @@ pub(super) fn change(
             .args(arguments)
             .system()
             .run()?
-            .check(&format!("{program} {name}"))?;
+            .check(&format!("{program} {name}"))
+            .map_err(|failure| failure.stderr_words(refusal_words).with("name", name))?;
     }
     Ok(())
+}
+
+/// Ansible quotes the program, except for a missing group, which it finds out by itself.
+fn refusal_words(said: &str) -> String {
+    let group = said.trim_end().strip_prefix("useradd: group '");
+    match group.and_then(|rest| rest.strip_suffix("' does not exist")) {
+        Some(group) => format!("Group {group} does not exist"),
+        None => said.to_owned(),
+    }
 }
 
 /// `useradd`, or what does the same in the host's files alone: `luseradd` (libuser).
@@ -443,7 +476,8 @@ fn local_program(cx: &ModuleContext, program: &str, local: bool) -> Result<Strin
     if cx.find_program(&name).is_none() {
         return Err(ModuleFailure::new(format!(
             "local: true needs {name} from libuser, which is not installed on this host"
-        )));
+        ))
+        .words(missing_program_words(cx, &name)));
     }
     Ok(name)
 }
@@ -465,7 +499,7 @@ mod tests {
         assert!(!root(json!({})).changed);
         assert!(!root(json!({"uid": 0, "group": "root", "home": "/root", "groups": []})).changed);
         assert!(root(json!({"shell": "/bin/no-such"})).changed);
-        assert!(!root(json!({"groups": "root", "append": true})).changed);
+        assert!(!root(json!({"groups": [], "append": true})).changed);
         assert!(root(json!({"groups": "daemon"})).changed);
         assert!(root(json!({"state": "absent"})).changed);
         assert!(root(json!({"group": "kopsrun-no-such"})).failed);

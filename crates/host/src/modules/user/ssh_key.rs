@@ -4,7 +4,7 @@ use super::UserArgs;
 use crate::files::random_hex;
 use crate::{ModuleContext, ModuleFailure, ModuleOutcome, users};
 use std::fs::{self, DirBuilder};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 impl UserArgs {
@@ -20,21 +20,32 @@ impl UserArgs {
     pub(super) fn make_key(
         &self,
         cx: &ModuleContext,
-        user: Option<&users::PasswdEntry>,
+        user: &users::PasswdEntry,
     ) -> Result<bool, ModuleFailure> {
-        let Some(user) = user else {
-            // In check mode nobody is there yet.
-            return Ok(true);
-        };
-        if !Path::new(&user.home).exists() && !cx.check() {
+        let is_absolute = self
+            .ssh_key_file
+            .as_ref()
+            .is_some_and(|file| file.starts_with('/'));
+        if !is_absolute && !Path::new(&user.home).exists() && !cx.check() {
             return Err(ModuleFailure::new(format!(
                 "User {} home directory does not exist: it is needed for an SSH key",
                 self.name
             )));
         }
         let file = self.key_file(user);
-        if file.exists() && !self.force {
-            return Ok(false);
+        let public = public(&file);
+        for (half, path) in [("private", &file), ("public", &public)] {
+            if path.symlink_metadata().is_err() {
+                continue;
+            }
+            let what = format!("existing ssh key {half} file \"{}\"", path.display());
+            if !self.force {
+                cx.warn(format!(
+                    "Found {what}, no force, so skipping ssh-keygen generation"
+                ));
+                return Ok(false);
+            }
+            cx.warn(format!("Overwriting {what}"));
         }
         if cx.check() {
             return Ok(true);
@@ -44,17 +55,18 @@ impl UserArgs {
             DirBuilder::new()
                 .mode(0o700)
                 .create(dir)
-                .and_then(|()| chown(dir, Some(user.uid), Some(user.gid)))
+                .and_then(|()| lchown(dir, Some(user.uid), Some(user.gid)))
                 .map_err(|error| ModuleFailure::io("cannot create the directory", dir, &error))?;
         }
-        let old = [file.clone(), public(&file)];
-        for file in old.iter().filter(|file| file.exists()) {
+        // ssh-keygen would write to wherever the user's links lead, and keep the mode of a readable file.
+        let exists = |file: &&PathBuf| file.symlink_metadata().is_ok();
+        for file in [&file, &public].into_iter().filter(exists) {
             fs::remove_file(file)
                 .map_err(|error| ModuleFailure::io("cannot remove", file, &error))?;
         }
         self.generate(cx, &file)?;
-        for made in old {
-            chown(&made, Some(user.uid), Some(user.gid))
+        for made in [file, public] {
+            lchown(&made, Some(user.uid), Some(user.gid))
                 .map_err(|error| ModuleFailure::io("cannot change the owner of", &made, &error))?;
         }
         Ok(true)
@@ -75,6 +87,10 @@ impl UserArgs {
             "-C",
             &comment,
         ]);
+        if file.exists() {
+            // It asks before it overwrites. The old key stays if no new one can be made.
+            process = process.stdin(b"y\n".to_vec());
+        }
         if let Some(bits) = self.ssh_key_bits.filter(|bits| *bits > 0) {
             process = process.args(["-b", &bits.to_string()]);
         }
@@ -104,24 +120,18 @@ impl UserArgs {
         user: &users::PasswdEntry,
     ) -> ModuleOutcome {
         let file = self.key_file(user);
-        let public = public(&file);
-        let Ok(text) = fs::read_to_string(&public) else {
-            return outcome;
+        let text = fs::read_to_string(public(&file)).ok();
+        let keygen = cx.process("ssh-keygen").args(["-l", "-f"]).arg(&file);
+        // Ansible returns the complaint in the place of a fingerprint.
+        let fingerprint = match file.exists().then(|| keygen.system().run()) {
+            Some(Ok(output)) if output.ok() => output.stdout_text(),
+            Some(Ok(output)) => output.stderr_text(),
+            _ => String::new(),
         };
-        let print = cx
-            .process("ssh-keygen")
-            .arg("-l")
-            .arg("-f")
-            .arg(&file)
-            .system()
-            .run();
-        let mut outcome = outcome
-            .with("ssh_key_file", file.to_string_lossy())
-            .with("ssh_public_key", text.trim());
-        if let Ok(print) = print.and_then(|print| print.check("fingerprint")) {
-            outcome = outcome.with("ssh_fingerprint", print.stdout_text().trim());
-        }
         outcome
+            .with("ssh_key_file", file.to_string_lossy())
+            .with("ssh_public_key", text.as_deref().map(str::trim))
+            .with("ssh_fingerprint", fingerprint.trim())
     }
 }
 

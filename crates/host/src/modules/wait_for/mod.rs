@@ -181,7 +181,9 @@ impl WaitFor {
                 return match path.metadata() {
                     Ok(_) => Ok(Some(Map::new())),
                     Err(error) if is_gone(&error) || self.state == "absent" => Ok(None),
-                    Err(error) => Err(ModuleFailure::io("Failed to stat", &path, &error)),
+                    Err(error) => Err(ModuleFailure::io("Failed to stat", &path, &error).os_words(
+                        |cause| format!("Failed to stat {}, {}", path.display(), cause.reason()),
+                    )),
                 };
             };
             return match fs::read(&path) {

@@ -615,6 +615,8 @@ impl CertificateRequest {
 
 fn read(cx: &ModuleContext, path: &str, what: &str) -> Result<String, ModuleFailure> {
     let path = cx.expand(path);
-    std::fs::read_to_string(&path)
-        .map_err(|error| ModuleFailure::io(&format!("{what} can't be read:"), &path, &error))
+    std::fs::read_to_string(&path).map_err(|error| {
+        ModuleFailure::io(&format!("{what} can't be read:"), &path, &error)
+            .os_words(|cause| cause.at_text(&path))
+    })
 }

@@ -85,8 +85,8 @@ impl Module for CertInfo {
                 paths.join(", ")
             );
             return Err(ModuleFailure {
-                message,
                 data: outcome.data,
+                ..ModuleFailure::new(message)
             });
         }
         Ok(outcome)

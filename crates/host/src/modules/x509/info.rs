@@ -38,7 +38,9 @@ fn text(
     };
     std::fs::read(&path)
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-        .map_err(|error| ModuleFailure::io("cannot read", &path, &error))
+        .map_err(|error| {
+            ModuleFailure::io("cannot read", &path, &error).os_words(|cause| cause.at_text(&path))
+        })
 }
 
 fn subject(subject: &SubjectParts) -> (Value, Value) {
@@ -112,8 +114,8 @@ impl Module for RequestInfo {
         let outcome = extend_outcome(outcome, of_public(&request.key));
         if !valid {
             return Err(ModuleFailure {
-                message: "CSR signature is invalid!".to_owned(),
                 data: outcome.data,
+                ..ModuleFailure::new("CSR signature is invalid!")
             });
         }
         Ok(outcome)

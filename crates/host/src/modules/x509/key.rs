@@ -31,6 +31,7 @@ impl PrivateKeyText {
                 let path = cx.expand(path);
                 std::fs::read_to_string(&path).map_err(|error| {
                     ModuleFailure::io("the private key can't be read:", &path, &error)
+                        .os_words(|cause| cause.at_text(&path))
                 })?
             }
             (None, Some(content)) => content.to_owned(),
@@ -65,7 +66,9 @@ impl PrivateKeyText {
         let output = self
             .openssl(cx, &["pkey", "-pubout", "-outform", "DER"])?
             .run()?;
-        check_output(output, "the private key can't be read").map(|output| output.stdout)
+        let words = "Wrong passphrase provided for private key, or private key cannot be parsed";
+        let output = check_output(output, "the private key can't be read");
+        Ok(output.map_err(|failure| failure.words(words))?.stdout)
     }
 
     /// The identifier of the algorithm by which it signs.

@@ -84,7 +84,7 @@ impl OutputFile {
         Err(ModuleFailure::new(format!(
             "The directory '{}' does not exist or the file is not a directory (create it with `file: state=directory`)",
             dir.display()
-        ))
+        )).words(format!("The directory {} does not exist or the file is not a directory", dir.display()))
         .with("name", dir.to_string_lossy()))
     }
 

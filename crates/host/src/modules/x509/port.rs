@@ -7,6 +7,7 @@ use super::names::{SubjectParts, short_name};
 use super::oids::{EXTENSIONS, signature};
 use super::output::BACKEND;
 use super::time::moment;
+use crate::os_error::OsError;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
 };
@@ -149,7 +150,16 @@ impl GetCertificate {
         if output.ok() {
             return Ok(output.stdout_text());
         }
-        Err(failed(why.unwrap_or("the server presented no certificate")))
+        let why = why.unwrap_or("the server presented no certificate");
+        // As Python says it.
+        Err(failed(&if said.contains("Connection refused") {
+            OsError::from_errno(rustix::io::Errno::CONNREFUSED).to_string()
+        } else if why.starts_with("verify error:") {
+            let reason = why.rsplit(':').next().unwrap_or(why);
+            format!("[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: {reason}")
+        } else {
+            why.to_owned()
+        }))
     }
 }
 
