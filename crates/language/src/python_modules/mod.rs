@@ -1,16 +1,20 @@
-//! The ansible-core of this machine, where there is one: it finds Python modules that kopsrun has no native twin for, and
-//! packs them with what they import, as it does for itself. It runs as a program of its own, started when the first such
-//! module is met and asked in lines of JSON; nothing of it becomes a part of kopsrun.
+//! The ansible-core of this machine, where there is one: it finds Python modules that kopsrun has no native twin for, packs
+//! them with what they import, and runs plugins ([`crate::python_plugins`]). It runs as a program of its own, started when
+//! it is first needed and asked in lines of JSON; nothing of it becomes a part of kopsrun.
 
+mod process;
+
+pub use process::{OutputStream, PrintText, PythonCall, PythonError, PythonMessage};
+
+use crate::python_plugins::{PluginDirs, PluginKind};
+use process::PythonProcess;
+pub(crate) use process::lock;
 use serde::Deserialize;
-use serde_json::json;
+use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
 use std::collections::HashMap;
-use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-const HELPER: &str = include_str!("helper.py");
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// A module that Ansible has.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -18,7 +22,7 @@ pub struct PythonModule {
     /// With its collection.
     pub name: String,
     pub path: PathBuf,
-    /// A plugin that runs on the controller belongs to it.
+    /// A plugin that runs on the controller belongs to it, or is all that there is.
     pub action: bool,
 }
 
@@ -29,36 +33,36 @@ pub struct PackedModule {
     pub at: usize,
 }
 
+/// How ansible-core is started. It reads ansible.cfg and the environment itself.
+pub struct PythonSettings {
+    pub python: PathBuf,
+    /// Directories that hold `ansible_collections`, searched before those of Ansible's own settings.
+    pub collections: Vec<PathBuf>,
+    /// The directories of plugins that settings name.
+    pub plugin_paths: Vec<(PluginKind, PathBuf)>,
+    /// The files may be anybody's: they are found, but none of their code runs.
+    pub only_reads: bool,
+    pub verbosity: u8,
+    pub print: PrintText,
+}
+
 /// Ansible as it is found through the Python that runs it.
 pub struct InstalledAnsible {
-    python: PathBuf,
-    /// Directories that hold `ansible_collections`, searched before those of Ansible's own settings.
-    collections: Vec<PathBuf>,
-    helper: Mutex<HelperState>,
+    pub(crate) settings: PythonSettings,
+    /// Where its plugins are.
+    pub plugins: PluginDirs,
+    /// The error says why it can't be asked.
+    process: OnceLock<Result<Arc<PythonProcess>, String>>,
     packed: Mutex<HashMap<PathBuf, Arc<PackedModule>>>,
-}
-
-enum HelperState {
-    Unasked,
-    Running(PythonHelper),
-    /// Why it can't be asked.
-    Absent(String),
-}
-
-struct PythonHelper {
-    child: Child,
-    /// Closed, which ends the program, when this is dropped.
-    input: Option<ChildStdin>,
-    output: BufReader<ChildStdout>,
 }
 
 impl InstalledAnsible {
     /// Nothing is started yet.
-    pub fn new(python: PathBuf, collections: Vec<PathBuf>) -> Self {
+    pub fn new(settings: PythonSettings) -> Self {
         Self {
-            python,
-            collections,
-            helper: Mutex::new(HelperState::Unasked),
+            plugins: PluginDirs::new(&settings.plugin_paths),
+            settings,
+            process: OnceLock::new(),
             packed: Mutex::default(),
         }
     }
@@ -71,13 +75,8 @@ impl InstalledAnsible {
         collections: &[String],
         library: &[PathBuf],
     ) -> Result<Option<PythonModule>, String> {
-        #[derive(Deserialize)]
-        struct FindAnswer {
-            found: Option<PythonModule>,
-        }
-        let request = json!({ "find": name, "collections": collections, "library": library });
-        let answer: FindAnswer = self.call_helper(&request)?;
-        Ok(answer.found)
+        let request = json!({ "name": name, "collections": collections, "library": library });
+        self.call("modules.find", request)
     }
 
     /// Packs a module, once. `module_utils` are more directories of what modules import.
@@ -87,17 +86,12 @@ impl InstalledAnsible {
         path: &Path,
         module_utils: &[PathBuf],
     ) -> Result<Arc<PackedModule>, String> {
-        #[derive(Deserialize)]
-        struct PackAnswer {
-            before: String,
-            after: String,
-        }
         let mut packed = lock(&self.packed);
         if let Some(known) = packed.get(path) {
             return Ok(Arc::clone(known));
         }
-        let request = json!({ "pack": name, "path": path, "module_utils": module_utils });
-        let PackAnswer { before, after } = self.call_helper(&request)?;
+        let request = json!({ "name": name, "path": path, "module_utils": module_utils });
+        let [before, after]: [String; 2] = self.call("modules.pack", request)?;
         let made = Arc::new(PackedModule {
             at: before.len(),
             text: [before, after].concat().into_bytes(),
@@ -106,90 +100,50 @@ impl InstalledAnsible {
         Ok(made)
     }
 
-    fn call_helper<T: for<'de> Deserialize<'de>>(
-        &self,
-        request: &serde_json::Value,
-    ) -> Result<T, String> {
-        let mut state = lock(&self.helper);
-        if matches!(*state, HelperState::Unasked) {
-            *state = match PythonHelper::start(&self.python, &self.collections) {
-                Ok(helper) => HelperState::Running(helper),
-                Err(why) => HelperState::Absent(why),
-            };
-        }
-        let helper = match &mut *state {
-            HelperState::Running(helper) => helper,
-            HelperState::Absent(why) => return Err(why.clone()),
-            HelperState::Unasked => unreachable!("it was just started"),
-        };
-        let answer = helper.send_request(request);
-        if answer.is_err() {
-            *state = HelperState::Absent("the Ansible helper process has exited".to_owned());
-        }
-        let answer = answer?;
-        if let Some(error) = answer.get("error").and_then(serde_json::Value::as_str) {
-            return Err(error.to_owned());
-        }
-        serde_json::from_value(answer)
-            .map_err(|error| format!("invalid answer from the Ansible helper process: {error}"))
+    /// Calls a function that asks no questions.
+    pub fn call<T: DeserializeOwned>(&self, function: &str, request: Json) -> Result<T, String> {
+        let call = self.begin(function, request);
+        let answer = call.and_then(|call| call.finish(|_| Json::Null));
+        serde_json::from_value(answer.map_err(|error| error.message)?)
+            .map_err(|error| format!("invalid answer from ansible-core: {error}"))
+    }
+
+    /// Begins a call of `file.function`.
+    pub fn begin(&self, function: &str, mut request: Json) -> Result<PythonCall, PythonError> {
+        let process = self.process.get_or_init(|| self.start());
+        request["call"] = function.into();
+        request["dirs"] = self.plugins.to_json();
+        process.as_ref().map_err(PythonError::new)?.begin(request)
+    }
+
+    fn start(&self) -> Result<Arc<PythonProcess>, String> {
+        let settings = &self.settings;
+        let start = json!({
+            "sources": {
+                "kopsrun_server": include_str!("server.py"),
+                "kopsrun_modules": include_str!("modules.py"),
+                "kopsrun_actions": include_str!("../python_plugins/actions.py"),
+                "kopsrun_callbacks": include_str!("../python_plugins/callbacks.py"),
+                "kopsrun_inventory": include_str!("../python_plugins/inventory.py"),
+                "kopsrun_tasks": include_str!("../python_plugins/tasks.py"),
+                "kopsrun_templates": include_str!("../python_plugins/templates.py"),
+                "kopsrun_values": include_str!("../python_plugins/values.py"),
+            },
+            "settings": {
+                "collections": path_texts(&settings.collections),
+                "only_reads": settings.only_reads,
+                "verbosity": settings.verbosity,
+            },
+        });
+        PythonProcess::start(&settings.python, &start, Arc::clone(&settings.print)).map(Arc::new)
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl PythonHelper {
-    fn start(python: &Path, collections: &[PathBuf]) -> Result<Self, String> {
-        let settings = json!({ "collections": collections }).to_string();
-        let mut child = Command::new(python)
-            .args(["-c", HELPER, &settings])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()
-            .map_err(|error| format!("{} can't be started: {error}", python.display()))?;
-        let (Some(input), Some(output)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err("the Ansible helper process has no stdin or stdout".to_owned());
-        };
-        let mut helper = Self {
-            child,
-            input: Some(input),
-            output: BufReader::new(output),
-        };
-        let first = helper.read()?;
-        match first.get("error").and_then(serde_json::Value::as_str) {
-            Some(error) => Err(format!("{}: {error}", python.display())),
-            None => Ok(helper),
-        }
-    }
-
-    fn send_request(&mut self, request: &serde_json::Value) -> Result<serde_json::Value, String> {
-        let line = format!("{request}\n");
-        let input = self
-            .input
-            .as_mut()
-            .ok_or("stdin of the Ansible helper process is closed")?;
-        input
-            .write_all(line.as_bytes())
-            .and_then(|()| input.flush())
-            .map_err(|error| format!("cannot write to the Ansible helper process: {error}"))?;
-        self.read()
-    }
-
-    fn read(&mut self) -> Result<serde_json::Value, String> {
-        let mut line = String::new();
-        self.output
-            .read_line(&mut line)
-            .map_err(|error| format!("cannot read from the Ansible helper process: {error}"))?;
-        serde_json::from_str(&line)
-            .map_err(|error| format!("invalid answer from the Ansible helper process: {error}"))
-    }
-}
-
-impl Drop for PythonHelper {
-    fn drop(&mut self) {
-        drop(self.input.take());
-        drop(self.child.wait());
-    }
+/// Paths for Ansible, which takes no relative ones.
+pub(crate) fn path_texts<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Vec<String> {
+    let text = |path: &PathBuf| {
+        let whole = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+        whole.to_string_lossy().into_owned()
+    };
+    paths.into_iter().map(text).collect()
 }
