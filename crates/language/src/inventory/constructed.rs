@@ -7,6 +7,7 @@ use crate::source_location::{Diagnostic, SourceLocation};
 use crate::template::{Templar, TemplateSettings, VariableScope};
 use crate::value::{TextOrigin, Value, read as items_of};
 use crate::yaml::YamlNode;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// What a file of the plugin says.
@@ -109,13 +110,13 @@ impl VariableScope for KnownHostVars {
 pub fn apply(
     inventory: &mut Inventory,
     rules: &ConstructedRules,
-    beside: Option<VarFiles>,
+    beside: Option<PathBuf>,
 ) -> Result<(), Diagnostic> {
     inventory.depths = inventory.graph.depths();
     let mut seen = inventory.clone();
-    if let Some(files) = beside.filter(|_| rules.vars_files) {
+    if let Some(dir) = beside.filter(|_| rules.vars_files) {
+        let files = VarFiles::new(dir, &inventory.settings);
         seen.beside_sources.push(files);
-        seen.refresh()?;
     }
     let mut apart = seen.clone();
     if let Some(all) = apart.graph.groups.get_mut("all") {
@@ -124,7 +125,7 @@ pub fn apply(
     let hosts: Vec<_> = inventory.graph.hosts.keys().cloned().collect();
     for host in hosts {
         let below_all = seen.graph.groups_of(&host).contains("all");
-        let mut vars = if below_all { &seen } else { &apart }.vars(&host);
+        let mut vars = if below_all { &seen } else { &apart }.vars(&host)?;
         for (name, expression) in &rules.compose {
             let Some(value) = rules.evaluate_lenient(&inventory.settings, &vars, |templar| {
                 templar.render_text(&as_template(expression))

@@ -1,26 +1,32 @@
 //! `group_vars/` and `host_vars/`: variables in files beside an inventory or a playbook.
+//!
+//! As in Ansible's plugin `host_group_vars`, a file is read when its group or host is first used. So a run on some hosts
+//! needs neither the passwords of the others nor the right to read their files.
 
 use super::reader::{not_utf8, unreadable};
-use super::{InventorySettings, InventoryVar, InventoryVars, put};
+use super::{InventorySettings, InventoryVar, InventoryVars, names, put};
 use crate::source_location::Diagnostic;
-use crate::yaml;
 use std::collections::HashMap;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-
-/// Extensions of files with variables; a name without extension comes first.
-const EXTENSIONS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Deepest directory below `group_vars/NAME/`, against links that lead back.
 const MAX_DEPTH: u32 = 20;
 
-/// The variables that one directory holds for each group and host.
-#[derive(Clone, Default)]
+/// The variables that one directory holds for each group and host. Clones share what was read.
+#[derive(Clone)]
 pub struct VarFiles {
     dir: PathBuf,
-    groups: HashMap<Arc<str>, InventoryVars>,
-    hosts: HashMap<Arc<str>, InventoryVars>,
+    settings: Arc<InventorySettings>,
+    cache: Arc<Mutex<VarFileCache>>,
+}
+
+#[derive(Default)]
+struct VarFileCache {
+    /// By `group_vars/NAME` or `host_vars/NAME`.
+    vars: HashMap<String, Arc<InventoryVars>>,
+    warnings: Vec<Diagnostic>,
 }
 
 impl VarFiles {
@@ -29,47 +35,50 @@ impl VarFiles {
     }
 
     /// Nothing is read yet.
-    pub fn new(dir: PathBuf) -> Self {
+    pub fn new(dir: PathBuf, settings: &Arc<InventorySettings>) -> Self {
         Self {
             dir,
-            ..Self::default()
+            settings: Arc::clone(settings),
+            cache: Arc::default(),
         }
     }
 
-    pub fn group(&self, name: &str) -> Option<&InventoryVars> {
-        self.groups.get(name)
+    pub fn group(&self, name: &str) -> Result<Arc<InventoryVars>, Diagnostic> {
+        self.read_once("group_vars", name)
     }
 
-    pub fn host(&self, name: &str) -> Option<&InventoryVars> {
-        self.hosts.get(name)
+    pub fn host(&self, name: &str) -> Result<Arc<InventoryVars>, Diagnostic> {
+        self.read_once("host_vars", name)
     }
 
-    /// Reads `group_vars/NAME…` once.
-    pub fn read_group(
-        &mut self,
-        name: &Arc<str>,
-        settings: &InventorySettings,
-        warnings: &mut Vec<Diagnostic>,
-    ) -> Result<(), Diagnostic> {
-        if !self.groups.contains_key(name) {
-            let vars = read_all(&self.dir.join("group_vars"), name, settings, warnings)?;
-            self.groups.insert(Arc::clone(name), vars);
+    /// The warnings about files that were read since the last call.
+    pub fn take_warnings(&self) -> Vec<Diagnostic> {
+        std::mem::take(&mut self.lock().warnings)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VarFileCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn read_once(&self, folder: &str, name: &str) -> Result<Arc<InventoryVars>, Diagnostic> {
+        // `delegate_to` takes any text, also that of a host. It must not become a path.
+        if name.is_empty() || names::check("host", name).is_err() {
+            return Ok(Arc::default());
         }
-        Ok(())
-    }
-
-    /// Reads `host_vars/NAME…` once.
-    pub fn read_host(
-        &mut self,
-        name: &Arc<str>,
-        settings: &InventorySettings,
-        warnings: &mut Vec<Diagnostic>,
-    ) -> Result<(), Diagnostic> {
-        if !self.hosts.contains_key(name) {
-            let vars = read_all(&self.dir.join("host_vars"), name, settings, warnings)?;
-            self.hosts.insert(Arc::clone(name), vars);
+        let key = format!("{folder}/{name}");
+        let mut cache = self.lock();
+        if let Some(vars) = cache.vars.get(&key) {
+            return Ok(Arc::clone(vars));
         }
-        Ok(())
+        let folder = self.dir.join(folder);
+        let vars = Arc::new(read_all(
+            &folder,
+            name,
+            &self.settings,
+            &mut cache.warnings,
+        )?);
+        cache.vars.insert(key, Arc::clone(&vars));
+        Ok(vars)
     }
 }
 
@@ -81,14 +90,12 @@ fn read_all(
     warnings: &mut Vec<Diagnostic>,
 ) -> Result<InventoryVars, Diagnostic> {
     let mut vars = InventoryVars::new();
-    if name.starts_with('/') {
-        return Ok(vars);
-    }
-    for extension in EXTENSIONS {
+    let extensions = settings.yaml_extensions.iter().map(String::as_str);
+    for extension in std::iter::once("").chain(extensions) {
         let path = folder.join(format!("{name}{extension}"));
         if path.is_dir() {
             let mut files = Vec::new();
-            list(&path, 0, &mut files)?;
+            list(&path, 0, settings, &mut files)?;
             for file in files {
                 read(&file, &mut vars, settings, warnings)?;
             }
@@ -104,7 +111,12 @@ fn read_all(
 
 /// Files of a directory by name, those of its directories in their place. Hidden ones, backups (`~`) and other
 /// extensions are skipped, and so are directories whose name has an extension.
-fn list(dir: &Path, depth: u32, files: &mut Vec<PathBuf>) -> Result<(), Diagnostic> {
+fn list(
+    dir: &Path,
+    depth: u32,
+    settings: &InventorySettings,
+    files: &mut Vec<PathBuf>,
+) -> Result<(), Diagnostic> {
     if depth > MAX_DEPTH {
         return Err(Diagnostic::new(format!(
             "directories below `{}` are nested more than {MAX_DEPTH} deep",
@@ -130,9 +142,9 @@ fn list(dir: &Path, depth: u32, files: &mut Vec<PathBuf>) -> Result<(), Diagnost
             .unwrap_or_default();
         if path.is_dir() {
             if extension.is_empty() {
-                list(&path, depth + 1, files)?;
+                list(&path, depth + 1, settings, files)?;
             }
-        } else if EXTENSIONS.contains(&extension.as_str()) {
+        } else if extension.is_empty() || settings.has_yaml_extension(&path) {
             files.push(path);
         }
     }
@@ -145,14 +157,20 @@ fn read(
     settings: &InventorySettings,
     warnings: &mut Vec<Diagnostic>,
 ) -> Result<(), Diagnostic> {
+    // These variables are templates, and say how hosts are reached.
+    if kopsrun_safe_types::foreign::is_fetched(path) {
+        let why = format!("{} isn't read: it came from a host", path.display());
+        return Err(Diagnostic::new(why).hint("review its content, then copy it to this place"));
+    }
     let bytes = settings
         .vault
         .read(path)
         .map_err(|error| unreadable(path, &error))??;
     let text = String::from_utf8(bytes).map_err(|error| not_utf8(path, &error))?;
     let file: Arc<Path> = Arc::from(path);
-    let root = yaml::parse_one(&text, &file, warnings)?;
-    if root.is_null() {
+    let root = settings.duplicate_keys.parse_one(&text, &file, warnings)?;
+    // Ansible skips all that is false, such as `[]`.
+    if root.as_map().is_none() && !root.value()?.truthy() {
         return Ok(());
     }
     let Some(entries) = root.as_map() else {

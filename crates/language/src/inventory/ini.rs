@@ -103,10 +103,10 @@ impl IniInventory<'_, '_> {
                 };
                 self.pending.insert(group.to_owned(), pending);
             }
-            self.reader.add_group(group, place);
+            self.reader.add_group(group);
             return Ok(());
         }
-        self.reader.add_group(group, place);
+        self.reader.add_group(group);
         if let Some(pending) = self.pending.shift_remove(group) {
             for parent in pending.parents {
                 self.reader.add_child(&parent, group, &pending.place)?;

@@ -9,19 +9,25 @@ mod ini;
 pub mod names;
 pub mod output;
 mod pattern;
-mod python_literal;
+mod plugin_source;
+mod precedence;
+pub mod python_literal;
 mod reader;
 mod script;
 mod settings;
+mod toml_source;
 mod yaml_source;
 
 use super::source_location::{Diagnostic, SourceLocation};
 use super::value::{Value, merge_deep};
+pub use address::split_port;
 use files::VarFiles;
 use graph::{InventoryGraph, InventoryName, LOCALHOST};
 use indexmap::IndexMap;
+use precedence::GroupVarsPlace;
+pub use precedence::GroupVarsSource;
 use reader::SourceReader;
-pub use settings::{BrokenSourcePolicy, InventorySettings, RunProgram};
+pub use settings::{BrokenSourcePolicy, InventorySettings, RunProgram, SYSTEM_INVENTORY};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
@@ -73,8 +79,8 @@ pub struct Inventory {
 }
 
 impl Inventory {
-    /// Reads sources in order; later ones win. A source is a file (YAML or INI), a directory of files, or a list of
-    /// hosts with at least one comma (`h1,h2,`). `group_vars/` and `host_vars/` beside a source are read too.
+    /// Reads sources in order; later ones win. A source is a file (YAML, INI or TOML), a directory of files, or a list of
+    /// hosts with at least one comma (`h1,h2,`). `group_vars/` and `host_vars/` beside a source are read on first use.
     pub fn load(sources: &[PathBuf]) -> Result<Inventory, Diagnostic> {
         Self::load_with(sources, InventorySettings::default())
     }
@@ -90,10 +96,10 @@ impl Inventory {
     /// The inventory as its sources are now. Hosts that were added to this one are not in it.
     pub fn reload(&self) -> Result<Inventory, Diagnostic> {
         let inventory = Self::read(&self.sources, Arc::clone(&self.settings))?;
-        match &self.beside_playbook {
+        Ok(match &self.beside_playbook {
             Some(files) => inventory.with_playbook_dir(files.dir()),
-            None => Ok(inventory),
-        }
+            None => inventory,
+        })
     }
 
     /// Only hosts and groups. No program is run, and `group_vars/` and `host_vars/`, which may be encrypted, aren't read.
@@ -113,7 +119,8 @@ impl Inventory {
         let mut inventory = Self::read_sources(sources, settings)?;
         for source in sources.iter() {
             if let Some(dir) = reader::base_dir(source) {
-                inventory.beside_sources.push(VarFiles::new(dir));
+                let files = VarFiles::new(dir, &inventory.settings);
+                inventory.beside_sources.push(files);
             }
         }
         inventory.refresh()?;
@@ -140,7 +147,7 @@ impl Inventory {
             read += reader.read;
             // Made from what all sources up to here gave.
             for rules in std::mem::take(&mut reader.constructed) {
-                let beside = reader::base_dir(source).map(VarFiles::new);
+                let beside = reader::base_dir(source);
                 if let Err(fault) = constructed::apply(&mut inventory, &rules, beside) {
                     if inventory.settings.broken == BrokenSourcePolicy::Fails {
                         return Err(fault);
@@ -168,12 +175,40 @@ impl Inventory {
 
     /// The same inventory with `group_vars/` and `host_vars/` beside a playbook added, at Ansible's precedence (each
     /// above its counterpart beside the inventory).
-    pub fn with_playbook_dir(&self, dir: &Path) -> Result<Inventory, Diagnostic> {
+    #[must_use]
+    pub fn with_playbook_dir(&self, dir: &Path) -> Inventory {
         let mut inventory = self.clone();
         let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
-        inventory.beside_playbook = Some(VarFiles::new(dir));
-        inventory.refresh()?;
-        Ok(inventory)
+        inventory.beside_playbook = Some(VarFiles::new(dir, &self.settings));
+        inventory
+    }
+
+    /// The directories with `group_vars/` and `host_vars/`, the weakest first.
+    fn var_files(&self) -> impl Iterator<Item = &VarFiles> {
+        self.beside_sources.iter().chain(&self.beside_playbook)
+    }
+
+    /// Reads `group_vars/` and `host_vars/` of all hosts now: for work that must not fail halfway for one of these files.
+    pub fn read_var_files(&self) -> Result<(), Diagnostic> {
+        for files in self.var_files() {
+            for group in self.graph.groups.keys() {
+                files.group(group)?;
+            }
+            for host in self
+                .graph
+                .hosts
+                .keys()
+                .chain(&LOCALHOST.map(HostName::from))
+            {
+                files.host(host)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The warnings about files of `group_vars/` and `host_vars/` that were read since the last call.
+    pub fn take_file_warnings(&self) -> Vec<Diagnostic> {
+        self.var_files().flat_map(VarFiles::take_warnings).collect()
     }
 
     /// What it was read from, as `ansible_inventory_sources` names it: absolute paths, and lists of hosts.
@@ -200,7 +235,7 @@ impl Inventory {
         }
     }
 
-    /// After a change: depths of groups, and the files of groups and hosts that are new.
+    /// After a change: the names are checked, and the depths of groups are counted.
     fn refresh(&mut self) -> Result<(), Diagnostic> {
         for group in self.graph.groups.keys() {
             names::check("group", group)?;
@@ -209,20 +244,6 @@ impl Inventory {
             names::check("host", name).map_err(|fault| fault.at(&host.place))?;
         }
         self.depths = self.graph.depths();
-        for files in self
-            .beside_sources
-            .iter_mut()
-            .chain(&mut self.beside_playbook)
-        {
-            for group in self.graph.groups.keys() {
-                files.read_group(group, &self.settings, &mut self.warnings)?;
-            }
-            // Also of this machine, which may be used without being named.
-            let local = LOCALHOST.map(HostName::from);
-            for host in self.graph.hosts.keys().chain(&local) {
-                files.read_host(host, &self.settings, &mut self.warnings)?;
-            }
-        }
         Ok(())
     }
 
@@ -314,32 +335,47 @@ impl Inventory {
     ///
     /// Each layer wins over the ones before: `all` and then the other groups (by depth, priority, name) as the sources
     /// give them; the same as `group_vars/` beside sources and playbook give them, `all` first; the host, as the
-    /// sources give it; `host_vars/` beside sources; `host_vars/` beside the playbook.
-    pub fn vars(&self, host: &str) -> InventoryVars {
+    /// sources give it; `host_vars/` beside sources; `host_vars/` beside the playbook. The setting `precedence` orders
+    /// the layers of groups otherwise.
+    ///
+    /// # Errors
+    /// A file of this host or of one of its groups can't be read.
+    pub fn vars(&self, host: &str) -> Result<InventoryVars, Diagnostic> {
         let mut groups: Vec<InventoryName> = self.graph.groups_of(host).into_iter().collect();
         groups.retain(|name| &**name != "all");
         let groups = self.graph.by_precedence(groups, &self.depths);
         let everyone: [InventoryName; 1] = [Arc::from("all")];
-        let playbook = self.beside_playbook.as_slice();
 
         let merge = self.settings.merge;
         let mut vars = InventoryVars::new();
-        for group in everyone.iter().chain(&groups) {
-            let group = self.graph.groups.get(group);
-            add(&mut vars, group.map(|group| &group.vars), merge);
-        }
-        for groups in [&everyone[..], &groups] {
-            for files in self.beside_sources.iter().chain(playbook) {
+        for source in &self.settings.precedence {
+            let groups = if source.is_all {
+                &everyone[..]
+            } else {
+                &groups
+            };
+            let directories = match source.place {
+                GroupVarsPlace::BesideInventory => &self.beside_sources[..],
+                GroupVarsPlace::BesidePlaybook => self.beside_playbook.as_slice(),
+                GroupVarsPlace::Inventory => {
+                    for group in groups {
+                        let group = self.graph.groups.get(group);
+                        add(&mut vars, group.map(|group| &group.vars), merge);
+                    }
+                    continue;
+                }
+            };
+            for files in directories {
                 for group in groups {
-                    add(&mut vars, files.group(group), merge);
+                    add(&mut vars, Some(&*files.group(group)?), merge);
                 }
             }
         }
         self.add_own(host, &mut vars);
-        for files in self.beside_sources.iter().chain(playbook) {
-            add(&mut vars, files.host(host), merge);
+        for files in self.var_files() {
+            add(&mut vars, Some(&*files.host(host)?), merge);
         }
-        vars
+        Ok(vars)
     }
 
     /// What the sources give a host itself, and what is known of it by its name.
@@ -371,13 +407,15 @@ impl Inventory {
     }
 
     /// Adds a host (`add_host`), or changes the variables of one that exists. It is below `all` at once.
+    /// True: the host or one of the variables is new, or a variable has another value.
     pub fn add_host(
         &mut self,
         name: &str,
         vars: IndexMap<String, Value>,
-    ) -> Result<(), Diagnostic> {
+    ) -> Result<bool, Diagnostic> {
         let place = SourceLocation::file(Path::new("add_host"));
-        if !self.has_host(name) {
+        let mut changed = !self.has_host(name);
+        if changed {
             self.graph.add_host(name, "all", &place);
             // It is in no file.
             if let Some(host) = self.graph.hosts.get_mut(name) {
@@ -393,13 +431,16 @@ impl Inventory {
             for (variable, value) in vars {
                 let place = place.clone();
                 let var = InventoryVar { value, place };
+                let before = host.vars.get(&variable).map(|var| var.value.clone());
                 put(&mut host.vars, &variable, var, self.settings.merge);
+                changed |= before.as_ref() != host.vars.get(&variable).map(|var| &var.value);
             }
         }
-        self.reconcile_after_change()
+        self.reconcile_after_change()?;
+        Ok(changed)
     }
 
-    /// Adds a group (`group_by`); nothing happens when it exists. Its `group_vars` are read.
+    /// Adds a group (`group_by`); nothing happens when it exists.
     pub fn add_group(&mut self, name: &str) -> Result<(), Diagnostic> {
         self.graph.add_group(name);
         self.reconcile_after_change()
@@ -453,26 +494,24 @@ impl Inventory {
     }
 
     /// Variables that are a host's own: without those of its groups.
-    pub fn own_vars(&self, host: &str) -> InventoryVars {
+    pub fn own_vars(&self, host: &str) -> Result<InventoryVars, Diagnostic> {
         let mut vars = InventoryVars::new();
         self.add_own(host, &mut vars);
-        let playbook = self.beside_playbook.as_slice();
-        for files in self.beside_sources.iter().chain(playbook) {
-            add(&mut vars, files.host(host), self.settings.merge);
+        for files in self.var_files() {
+            add(&mut vars, Some(&*files.host(host)?), self.settings.merge);
         }
-        vars
+        Ok(vars)
     }
 
     /// Variables that are a group's own: those of the sources, then those of `group_vars/`, and its priority where
     /// it has one.
-    pub fn group_vars(&self, group: &str) -> InventoryVars {
+    pub fn group_vars(&self, group: &str) -> Result<InventoryVars, Diagnostic> {
         let merge = self.settings.merge;
         let mut vars = InventoryVars::new();
         let known = self.graph.groups.get(group);
         add(&mut vars, known.map(|group| &group.vars), merge);
-        let playbook = self.beside_playbook.as_slice();
-        for files in self.beside_sources.iter().chain(playbook) {
-            add(&mut vars, files.group(group), merge);
+        for files in self.var_files() {
+            add(&mut vars, Some(&*files.group(group)?), merge);
         }
         if let Some(priority) = known.map(|group| group.priority).filter(|rank| *rank != 1) {
             let place = SourceLocation::file(Path::new("inventory"));
@@ -482,7 +521,7 @@ impl Inventory {
                 InventoryVar { value, place },
             );
         }
-        vars
+        Ok(vars)
     }
 }
 

@@ -21,6 +21,11 @@ pub fn check(kind: &str, name: &str) -> Result<(), Diagnostic> {
     )
 }
 
+/// Whether templates can write the group as `groups.NAME`: Ansible's `INVALID_VARIABLE_NAMES`.
+pub fn is_valid_group(name: &str) -> bool {
+    name.chars().all(|c| c.is_alphanumeric() || c == '_') && !name.starts_with(char::is_numeric)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 use super::{HostName, Inventory, InventoryVar, InventoryVars};
 use crate::source_location::{Diagnostic, SourceLocation};
 use crate::value::{Key, Value};
+use crate::vault::SealedValue;
 use indexmap::IndexMap;
 use serde_json::{Map, Value as Json};
 use std::collections::HashSet;
@@ -40,15 +41,15 @@ impl InventoryOutput<'_> {
 }
 
 /// As `ansible-inventory --host`: the variables of a host, in order of name.
-pub fn host(inventory: &Inventory, name: &str, shown: &InventoryOutput<'_>) -> Value {
-    variables(host_vars(inventory, name, shown))
-}
-
-fn host_vars(inventory: &Inventory, name: &str, shown: &InventoryOutput<'_>) -> InventoryVars {
+pub fn host(
+    inventory: &Inventory,
+    name: &str,
+    shown: &InventoryOutput<'_>,
+) -> Result<Value, Diagnostic> {
     let mut vars = if shown.export {
-        inventory.own_vars(name)
+        inventory.own_vars(name)?
     } else {
-        inventory.vars(name)
+        inventory.vars(name)?
     };
     if let (Some(extra), false) = (shown.extra, shown.export) {
         for (name, value) in extra {
@@ -57,7 +58,7 @@ fn host_vars(inventory: &Inventory, name: &str, shown: &InventoryOutput<'_>) -> 
             vars.insert(name.clone(), InventoryVar { value, place });
         }
     }
-    vars
+    Ok(variables(vars))
 }
 
 /// Variables that people wrote, in order of name.
@@ -83,14 +84,14 @@ fn is_empty(value: &Value) -> bool {
 
 /// As `ansible-inventory --list`: `{group: {hosts, children, vars}, …, _meta: {hostvars: {host: {…}}}}`, keys sorted,
 /// empty groups left out.
-pub fn list(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Json {
+pub fn list(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Result<Json, Diagnostic> {
     let mut groups = Map::new();
     let hosts = shown.hosts(inventory);
     let known: HashSet<&HostName> = hosts.iter().collect();
-    add_group(inventory, "all", &known, shown, &mut groups);
+    add_group(inventory, "all", &known, shown, &mut groups)?;
     let mut all_vars = Map::new();
     for name in &hosts {
-        let vars = host(inventory, name, shown);
+        let vars = host(inventory, name, shown)?;
         if !is_empty(&vars) {
             all_vars.insert(name.to_string(), json(&vars));
         }
@@ -100,7 +101,7 @@ pub fn list(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Json {
     groups.insert("_meta".to_owned(), Json::Object(meta));
     let mut list = Json::Object(groups);
     list.sort_all_objects();
-    list
+    Ok(list)
 }
 
 fn add_group(
@@ -109,7 +110,7 @@ fn add_group(
     known: &HashSet<&HostName>,
     shown: &InventoryOutput<'_>,
     groups: &mut Map<String, Json>,
-) {
+) -> Result<(), Diagnostic> {
     // The name is taken before its children, so that a group with two parents is written once.
     groups.insert(name.to_owned(), Json::Null);
     let mut group = Map::new();
@@ -124,13 +125,13 @@ fn add_group(
     let children = inventory.children(name);
     for child in &children {
         if !groups.contains_key(&**child) {
-            add_group(inventory, child, known, shown, groups);
+            add_group(inventory, child, known, shown, groups)?;
         }
     }
     if !children.is_empty() {
         group.insert("children".to_owned(), names(children).into());
     }
-    if let Some(vars) = exported_vars(inventory, name, shown) {
+    if let Some(vars) = exported_vars(inventory, name, shown)? {
         group.insert("vars".to_owned(), json(&vars));
     }
     if group.is_empty() {
@@ -138,19 +139,25 @@ fn add_group(
     } else {
         groups.insert(name.to_owned(), Json::Object(group));
     }
+    Ok(())
 }
 
 /// The variables of a group, where they stand with it.
-fn exported_vars(inventory: &Inventory, group: &str, shown: &InventoryOutput<'_>) -> Option<Value> {
-    let vars = shown
-        .export
-        .then(|| variables(inventory.group_vars(group)))?;
-    (!is_empty(&vars)).then_some(vars)
+fn exported_vars(
+    inventory: &Inventory,
+    group: &str,
+    shown: &InventoryOutput<'_>,
+) -> Result<Option<Value>, Diagnostic> {
+    if !shown.export {
+        return Ok(None);
+    }
+    let vars = variables(inventory.group_vars(group)?);
+    Ok((!is_empty(&vars)).then_some(vars))
 }
 
 /// As `ansible-inventory --list --yaml`: groups inside of their parents, as inventories in YAML are written. What occurs
 /// again has its name only.
-pub fn tree(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Value {
+pub fn tree(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Result<Value, Diagnostic> {
     let hosts = shown.hosts(inventory);
     let mut tree = GroupTree {
         inventory,
@@ -159,7 +166,8 @@ pub fn tree(inventory: &Inventory, shown: &InventoryOutput<'_>) -> Value {
         groups: HashSet::new(),
         hosts: HashSet::new(),
     };
-    mapping(tree.group("all").map(|all| ("all".to_owned(), all)))
+    let all = tree.group("all")?;
+    Ok(mapping(all.map(|all| ("all".to_owned(), all))))
 }
 
 struct GroupTree<'a> {
@@ -173,13 +181,13 @@ struct GroupTree<'a> {
 
 impl GroupTree<'_> {
     /// None: there is nothing in it.
-    fn group(&mut self, name: &str) -> Option<Value> {
+    fn group(&mut self, name: &str) -> Result<Option<Value>, Diagnostic> {
         let mut children = Vec::new();
         for child in self.inventory.children(name) {
             let inside = if self.groups.contains(&child) {
                 Some(mapping([]))
             } else {
-                self.group(&child)
+                self.group(&child)?
             };
             self.groups.insert(Arc::clone(&child));
             children.extend(inside.map(|inside| (child.to_string(), inside)));
@@ -191,7 +199,7 @@ impl GroupTree<'_> {
                     continue;
                 }
                 let vars = if self.hosts.insert(Arc::clone(&host)) {
-                    self::host(self.inventory, &host, self.shown)
+                    self::host(self.inventory, &host, self.shown)?
                 } else {
                     mapping([])
                 };
@@ -201,14 +209,14 @@ impl GroupTree<'_> {
         let parts = [
             ("children", Some(mapping(children))),
             ("hosts", Some(mapping(hosts))),
-            ("vars", exported_vars(self.inventory, name, self.shown)),
+            ("vars", exported_vars(self.inventory, name, self.shown)?),
         ];
         let parts = parts.into_iter().filter_map(|(part, value)| {
             let value = value.filter(|value| !is_empty(value))?;
             Some((part.to_owned(), value))
         });
         let group = mapping(parts);
-        (!is_empty(&group)).then_some(group)
+        Ok((!is_empty(&group)).then_some(group))
     }
 }
 
@@ -226,26 +234,33 @@ pub fn graph(inventory: &Inventory, group: &str, vars: bool) -> Result<String, D
         });
     }
     let mut lines = Vec::new();
-    draw(inventory, group, 0, vars, &mut lines);
+    draw(inventory, group, 0, vars, &mut lines)?;
     Ok(lines.join("\n"))
 }
 
-fn draw(inventory: &Inventory, group: &str, depth: usize, vars: bool, lines: &mut Vec<String>) {
+fn draw(
+    inventory: &Inventory,
+    group: &str,
+    depth: usize,
+    vars: bool,
+    lines: &mut Vec<String>,
+) -> Result<(), Diagnostic> {
     lines.push(line(&format!("@{group}:"), depth));
     for child in inventory.children(group) {
-        draw(inventory, &child, depth + 1, vars, lines);
+        draw(inventory, &child, depth + 1, vars, lines)?;
     }
     if group != "all" {
         for host in inventory.direct_hosts(group) {
             lines.push(line(&host, depth + 1));
             if vars {
-                draw_vars(inventory.vars(&host), depth + 2, lines);
+                draw_vars(inventory.vars(&host)?, depth + 2, lines);
             }
         }
     }
     if vars {
-        draw_vars(inventory.group_vars(group), depth + 1, lines);
+        draw_vars(inventory.group_vars(group)?, depth + 1, lines);
     }
+    Ok(())
 }
 
 fn line(name: &str, depth: usize) -> String {
@@ -267,14 +282,17 @@ fn draw_vars(vars: InventoryVars, depth: usize, lines: &mut Vec<String>) {
     }
 }
 
-/// A value as `json.dumps` writes it; tuples are lists there, and keys are text.
+/// A value as `AnsibleJSONEncoder` writes it: tuples are lists, and keys are text. Encrypted values and text that is no
+/// template keep their marks, so that they mean the same when they are read again.
 pub fn json(value: &Value) -> Json {
     match value {
+        Value::Object(_) if SealedValue::from_value(value).is_some() => value.to_json(),
         Value::Undefined(_) | Value::None | Value::Object(_) => Json::Null,
         Value::Bool(value) => Json::from(*value),
         Value::Int(value) => Json::from(*value),
         Value::BigInt(value) => serde_json::from_str(&value.to_string()).unwrap_or(Json::Null),
         Value::Float(value) => Json::from(*value),
+        Value::Str(text) if !text.trusted => serde_json::json!({ "__ansible_unsafe": &*text.text }),
         Value::Str(text) => Json::from(&*text.text),
         Value::List(items) => {
             let items = items

@@ -85,6 +85,7 @@ fn limit_patterns(limit: &str) -> Result<Vec<String>, Diagnostic> {
         let path = Path::new(name);
         let text = std::fs::read_to_string(path).map_err(|error| {
             Diagnostic::new(format!("cannot read the limit file `{name}`: {error}"))
+                .words(format!("Unable to find limit file {name}"))
                 .hint("`@` must be followed by a file with one host or pattern per line")
         })?;
         let lines = text.lines().map(|line| line.trim().to_owned());

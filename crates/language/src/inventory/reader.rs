@@ -2,7 +2,9 @@
 
 use super::constructed::{self, ConstructedRules};
 use super::graph::{InventoryGraph, InventoryName, LOCALHOST};
+use super::plugin_source;
 use super::{BrokenSourcePolicy, InventorySettings, InventoryVar, ini, put, script, yaml_source};
+use super::{SYSTEM_INVENTORY, toml_source};
 use crate::source_location::{Diagnostic, SourceLocation};
 use crate::value::{TextOrigin, Value};
 use crate::yaml::{self, YamlNode};
@@ -46,6 +48,9 @@ impl<'a> SourceReader<'a> {
     /// One `-i`: a list of hosts, a directory or a file.
     pub fn source(&mut self, source: &Path) -> Result<(), Diagnostic> {
         let text = source.to_string_lossy();
+        if text == SYSTEM_INVENTORY && !source.exists() {
+            return Ok(());
+        }
         if is_list(source) {
             self.source = (own_path(source), Value::None);
             let read = self.host_list(&text, source);
@@ -100,8 +105,16 @@ impl<'a> SourceReader<'a> {
         let meta = std::fs::metadata(path).map_err(|error| unreadable(path, &error))?;
         let folder = path.parent().unwrap_or(path);
         self.source = (own_path(path), own_path(folder));
-        let bytes = std::fs::read(path).map_err(|error| unreadable(path, &error))?;
         let executable = meta.permissions().mode() & 0o111 != 0;
+        let settings = self.settings;
+        plugin_source::read_enabled(self, settings, path, |reader| {
+            reader.read_built_in(path, executable)
+        })
+    }
+
+    /// A file in one of the formats that kopsrun reads itself.
+    fn read_built_in(&mut self, path: &Path, executable: bool) -> Result<(), Diagnostic> {
+        let bytes = std::fs::read(path).map_err(|error| unreadable(path, &error))?;
         if bytes.starts_with(b"#!") || executable {
             match self.program(path) {
                 // Ansible tries a file that is executable by accident as what it holds.
@@ -150,29 +163,31 @@ impl<'a> SourceReader<'a> {
         Ok(())
     }
 
-    /// A file is YAML by its extension; one without is YAML when it holds a mapping, else INI; all others are INI.
+    /// A file is YAML or TOML by its extension; one without is YAML when it holds a mapping, else INI; all others are INI.
     fn file(&mut self, path: &Path, content: &str) -> Result<(), Diagnostic> {
         let file: Arc<Path> = Arc::from(path);
         let extension = path
             .extension()
             .map(|end| end.to_string_lossy().to_lowercase());
         match extension.as_deref() {
-            Some("yml" | "yaml" | "json" | "config") => self.yaml(content, &file),
-            Some("toml") => Err(Diagnostic::new("TOML inventories aren't supported")
-                .at(&SourceLocation::file(path))
-                .hint("write it as YAML; `ansible-inventory --list --yaml` converts it")),
+            Some("config") => self.yaml(content, &file),
+            Some(_) if self.settings.has_yaml_extension(path) => self.yaml(content, &file),
+            Some("toml") => toml_source::read(self, content, &file),
             None if looks_like_yaml(content, &file) => self.yaml(content, &file),
             _ => ini::read(self, content, &file),
         }
     }
 
     fn yaml(&mut self, content: &str, file: &Arc<Path>) -> Result<(), Diagnostic> {
-        let root = match yaml::parse_one(content, file, self.warnings) {
-            Ok(root) => root,
-            Err(fault) if content.trim_start().starts_with('[') => {
-                return Err(fault.hint("INI inventories have the extension .ini or none"));
-            }
-            Err(fault) => return Err(fault),
+        let root = match self
+            .settings
+            .duplicate_keys
+            .parse_one(content, file, self.warnings)
+        {
+            Ok(root) if root.is_null() || root.as_map().is_some() => root,
+            // Ansible's plugin `ini` takes files of any name that the plugin `yaml` has refused.
+            _ if ini::read(self, content, file).is_ok() => return Ok(()),
+            other => other?,
         };
         if root.is_null() {
             let warning =
@@ -185,7 +200,11 @@ impl<'a> SourceReader<'a> {
             self.constructed.push(constructed::rules(&root)?);
             return Ok(());
         }
-        yaml_source::read(self, &root)
+        let settings = self.settings;
+        match plugin {
+            Some(name) => plugin_source::read_named(self, settings, name, file),
+            None => yaml_source::read(self, &root),
+        }
     }
 
     pub fn has_group(&self, name: &str) -> bool {
@@ -196,18 +215,11 @@ impl<'a> SourceReader<'a> {
         self.graph.groups.keys().cloned().collect()
     }
 
-    pub fn add_group(&mut self, name: &str, place: &SourceLocation) {
-        let legal = |c: char| c.is_alphanumeric() || c == '_';
-        if !self.has_group(name)
-            && (!name.chars().all(legal) || name.starts_with(|c: char| c.is_numeric()))
-        {
-            let warning = Diagnostic::new(format!(
-                "group `{name}` can't be written as `groups.{name}` in templates"
-            ))
-            .at(place)
-            .hint("group names should contain only letters, digits and underscores");
-            self.warnings.push(warning);
-        }
+    pub fn warn(&mut self, warning: Diagnostic) {
+        self.warnings.push(warning);
+    }
+
+    pub fn add_group(&mut self, name: &str) {
         self.graph.add_group(name);
     }
 
@@ -258,7 +270,7 @@ impl<'a> SourceReader<'a> {
         Ok(())
     }
 
-    fn set(&mut self, host: &str, variable: &str, value: Value, place: &SourceLocation) {
+    pub fn set(&mut self, host: &str, variable: &str, value: Value, place: &SourceLocation) {
         if let Some(host) = self.graph.hosts.get_mut(host) {
             let place = place.clone();
             let var = InventoryVar { value, place };
@@ -286,6 +298,15 @@ impl<'a> SourceReader<'a> {
             value: node.value()?,
             place: node.place.clone(),
         };
+        self.put_group_var(group, name, var)
+    }
+
+    pub fn put_group_var(
+        &mut self,
+        group: &str,
+        name: &str,
+        var: InventoryVar,
+    ) -> Result<(), Diagnostic> {
         self.graph
             .set_group_var(group, name, var, self.settings.merge)
     }

@@ -51,7 +51,7 @@ fn group(
     path: &Path,
 ) -> Result<(), Diagnostic> {
     let place = SourceLocation::file(path);
-    reader.add_group(name, &place);
+    reader.add_group(name);
     if value.as_seq().is_some() {
         return members(reader, name, value, hosts, path);
     }
@@ -92,7 +92,7 @@ fn group(
         .unwrap_or_default()
     {
         let child = name_of(child, path)?;
-        reader.add_group(child, &place);
+        reader.add_group(child);
         reader.add_child(name, child, &place)?;
     }
     Ok(())

@@ -53,7 +53,7 @@ fn vector(case: &Json) -> InventoryVector {
     let mut inventory = Inventory::load(&sources).expect("loads");
     if let Some(playbook) = case["playbook"].as_str() {
         let playbook = dir.path().join(playbook);
-        inventory = inventory.with_playbook_dir(&playbook).expect("loads");
+        inventory = inventory.with_playbook_dir(&playbook);
     }
     let in_dir = |limit: String| match limit.rsplit_once('@') {
         Some((before, file)) => format!("{before}@{}", dir.path().join(file).display()),
@@ -106,7 +106,7 @@ fn reads_and_selects_as_ansible() {
         let vector = vector(case);
         let inventory = &vector.inventory;
         assert_eq!(
-            output::list(inventory, &InventoryOutput::default()),
+            output::list(inventory, &InventoryOutput::default()).expect("listed"),
             vector.expect["list"],
             "{title}"
         );
@@ -147,7 +147,7 @@ fn the_example_is_one_inventory_in_two_forms() {
     let (yaml, ini) = (load("hosts.yml"), load("hosts.ini"));
     assert!(yaml.warnings.is_empty() && ini.warnings.is_empty());
     let variables = |inventory: &Inventory| {
-        output::list(inventory, &InventoryOutput::default())["_meta"].clone()
+        output::list(inventory, &InventoryOutput::default()).expect("listed")["_meta"].clone()
     };
     assert_eq!(variables(&yaml), variables(&ini));
     for group in [
@@ -169,7 +169,11 @@ fn the_example_is_one_inventory_in_two_forms() {
         names(&yaml.group_hosts("etcd").expect("etcd")),
         ["node1", "node2", "node3"]
     );
-    assert!(yaml.vars("node6").contains_key("kube_version"));
+    assert!(
+        yaml.vars("node6")
+            .expect("read")
+            .contains_key("kube_version")
+    );
 }
 
 /// A wrong inventory, where the fault must point to, and words of the message or its hints.
@@ -202,13 +206,6 @@ fn wrong_inventories_are_explained() {
             "quotation marks",
         ),
         ("h.yml", "- a\n- b\n", "1:1", "start it with `all:`"),
-        (
-            "h.yml",
-            "plugin: aws_ec2\n",
-            "1:1",
-            "the inventory plugin `aws_ec2` isn't supported",
-        ),
-        ("h.yml", "[web]\nnode1\n", "2:1", "extension .ini"),
         (
             "h.yml",
             "a:\n  hosts:\n    n[1:x]:\n",
@@ -249,7 +246,8 @@ fn wrong_inventories_are_explained() {
             "",
             "no vault secrets",
         ),
-        ("h.toml", "[all]\n", "", "TOML"),
+        ("h.toml", "[a]\nchildren = 1\n", "2:1", "requires a list"),
+        ("h.toml", "[a]\nx = = 1\n", "2:5", "is invalid"),
     ] {
         let Err(fault) = loaded(name, text) else {
             panic!("not refused: {text:?}");
@@ -311,7 +309,7 @@ fn variables_know_their_places() {
         ("group_vars/a.yml", "y: 1\nz:\n  - 1\n"),
     ]);
     let inventory = Inventory::load(&[dir.path().join("hosts.ini")]).expect("loads");
-    let vars = inventory.vars("h1");
+    let vars = inventory.vars("h1").expect("read");
     let place = |name: &str| {
         let shown = vars[name].place.to_string();
         shown.rsplit('/').next().unwrap_or_default().to_owned()
@@ -324,7 +322,7 @@ fn variables_know_their_places() {
 #[test]
 fn the_implicit_localhost_has_variables_of_all() {
     let inventory = loaded("h", "h1\n[all:vars]\nx=1\n").expect("loads");
-    let vars = inventory.vars("localhost");
+    let vars = inventory.vars("localhost").expect("read");
     assert!(vars.contains_key("x") && vars.contains_key("ansible_connection"));
     assert!(!inventory.has_host("localhost"));
     let found = inventory
@@ -339,7 +337,7 @@ fn groups_made_at_run_time_get_their_files() {
     let mut inventory = Inventory::load(&[dir.path().join("hosts")]).expect("loads");
     assert!(inventory.add_to_group("made", "h1").expect("added"));
     assert!(!inventory.add_to_group("made", "h1").expect("added"));
-    assert!(inventory.vars("h1").contains_key("from"));
+    assert!(inventory.vars("h1").expect("read").contains_key("from"));
     inventory.add_host("h2", IndexMap::new()).expect("added");
     inventory.add_child("parent", "made").expect("added");
     assert_eq!(
@@ -359,9 +357,13 @@ fn a_broken_file_of_variables_is_named() {
         ("$ANSIBLE_VAULT;1.1;AES256\n61\n", "no vault secrets"),
     ] {
         let dir = folder(&[("hosts", "h1\n"), ("host_vars/h1.yml", text)]);
-        let fault = Inventory::load(&[dir.path().join("hosts")])
-            .err()
-            .expect("refused");
+        let inventory = Inventory::load(&[dir.path().join("hosts")]).expect("loads");
+        assert!(inventory.read_var_files().is_err());
+        // Only a name leads to a file.
+        for other in ["h2", "", ".", "../host_vars/h1"] {
+            assert!(inventory.vars(other).is_ok(), "{other}");
+        }
+        let fault = inventory.vars("h1").err().expect("refused");
         assert!(fault.message.contains(words), "{fault:?}");
         let place = fault.place.expect("place").to_string();
         assert!(place.contains("host_vars/h1.yml"), "{place}");

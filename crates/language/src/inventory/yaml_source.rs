@@ -18,16 +18,6 @@ pub fn read(reader: &mut SourceReader, root: &YamlNode) -> Result<(), Diagnostic
         .at(&root.place)
         .hint("start it with `all:`, and below it `hosts:` and `children:`"));
     };
-    if let Some((key, plugin)) = root.entry("plugin") {
-        return Err(Diagnostic::new(format!(
-            "the inventory plugin `{}` isn't supported (only `constructed` is)",
-            plugin.as_str().unwrap_or("plugin")
-        ))
-        .at(&key.place)
-        .hint(
-            "write the hosts into a YAML or INI file; `ansible-inventory --list --yaml` makes one",
-        ));
-    }
     for (key, value) in groups {
         group(reader, key, value)?;
     }
@@ -41,7 +31,7 @@ fn group(
     value: &YamlNode,
 ) -> Result<String, Diagnostic> {
     let name = text_key(key, "name of a group")?;
-    reader.add_group(name, &key.place);
+    reader.add_group(name);
     let entries: &[(YamlNode, YamlNode)] = match &value.kind {
         YamlNodeKind::Null => &[],
         YamlNodeKind::Map(entries) => entries,
@@ -114,7 +104,8 @@ fn entries_of(
     }
 }
 
-fn hosts(
+/// The hosts of one name or range, with their variables.
+pub fn hosts(
     reader: &mut SourceReader,
     group: &str,
     pattern: &YamlNode,
