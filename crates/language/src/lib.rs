@@ -7,6 +7,8 @@ pub mod lint;
 pub mod path;
 pub mod playbook;
 pub mod python_modules;
+pub mod python_plugins;
+pub mod semantics;
 pub mod settings;
 pub mod source_location;
 pub mod template;

@@ -1,7 +1,7 @@
 //! Where a value was written.
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// A position in a file that a person wrote. Lines and columns count from 1; line 0 means the file as a whole.
@@ -52,6 +52,8 @@ impl fmt::Debug for SourceLocation {
 #[error("{message}")]
 pub struct Diagnostic {
     pub message: String,
+    /// What Ansible says of the same fault, where that is something else. People search for it, and playbooks match on it.
+    pub words: Option<Box<str>>,
     pub place: Option<SourceLocation>,
     /// Each a sentence that tells what to do.
     pub hints: Vec<String>,
@@ -60,6 +62,32 @@ pub struct Diagnostic {
     pub unsupported: bool,
     /// It comes from something undefined in a template.
     pub undefined: bool,
+    /// The name that isn't built in, when that is the fault: a Python plugin may have it.
+    pub plugin: Option<Box<(crate::python_plugins::PluginKind, String)>>,
+}
+
+/// What Ansible says of a file that the controller lacks (`AnsibleFileNotFound`). Relative paths are made absolute.
+pub fn not_found_words(name: &Path, searched: &[PathBuf]) -> String {
+    let full = |path: &Path| {
+        let full = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        full.display().to_string()
+    };
+    let paths: Vec<String> = searched.iter().map(|path| full(path)).collect();
+    let what = match paths.as_slice() {
+        [] => format!("'{}'", full(name)),
+        paths => format!(
+            "'{}'\nSearched in:\n\t{}",
+            name.display(),
+            paths.join("\n\t")
+        ),
+    };
+    format!("Could not find or access {what} on the Ansible Controller.")
+}
+
+/// The same for a file that is read before the run (`DataLoader`).
+pub fn unreadable_words(path: &Path) -> String {
+    let missing = not_found_words(path, &[]);
+    format!("Unable to retrieve file contents\n{missing}")
 }
 
 /// What a fault comes from, as far as that changes what follows.
@@ -80,12 +108,26 @@ impl Diagnostic {
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
+            words: None,
             place: None,
             hints: Vec::new(),
             cause: DiagnosticCause::Mistake,
             unsupported: false,
             undefined: false,
+            plugin: None,
         }
+    }
+
+    /// Adds what Ansible says of the same fault.
+    #[must_use]
+    pub fn words(mut self, words: impl Into<String>) -> Self {
+        self.words = Some(words.into().into());
+        self
+    }
+
+    /// Ansible's words where they are known, else the message.
+    pub fn headline(&self) -> &str {
+        self.words.as_deref().unwrap_or(&self.message)
     }
 
     /// The same fault, about a file or role that isn't there.

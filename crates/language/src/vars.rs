@@ -42,6 +42,9 @@ impl Default for HostFacts {
     }
 }
 
+/// The fact by which Ansible's `gather_facts` marks a host. A `setup` task doesn't set it: it may have asked for a few facts only.
+pub const FACTS_GATHERED: &str = "_ansible_facts_gathered";
+
 /// Facts may not say how a host is reached or how commands become another user: that is the inventory's.
 const CONNECTION_FACTS: &[&str] = &[
     "ansible_connection",
@@ -82,10 +85,9 @@ impl LearnedVars {
         *self.facts.write().unwrap_or_else(PoisonError::into_inner) = HostFacts::default();
     }
 
-    /// True once facts were gathered or read from a cache.
+    /// For `gathering = smart`: true once facts were gathered, in this run or for the cache.
     pub fn has_facts(&self) -> bool {
-        read(&self.facts).raw.contains_key("module_setup")
-            || read(&self.facts).raw.contains_key("ansible_distribution")
+        read(&self.facts).raw.contains_key(FACTS_GATHERED)
     }
 
     pub fn fact(&self, name: &str) -> Option<Value> {

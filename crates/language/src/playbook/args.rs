@@ -32,6 +32,7 @@ impl LoadContext<'_> {
                 if self.faults.len() == before {
                     self.faults.push(
                         Diagnostic::new("no module or action is named in this task")
+                            .words("no module/action detected in task.")
                             .at(&node.place)
                             .hint(format!(
                                 "{} needs one module, as in `command: uptime`.",
@@ -49,6 +50,10 @@ impl LoadContext<'_> {
                 self.faults.push(
                     Diagnostic::new(format!(
                         "one task names several modules: {}",
+                        names.join(", ")
+                    ))
+                    .words(format!(
+                        "conflicting action statements: {}",
                         names.join(", ")
                     ))
                     .at(&second.place)
@@ -118,7 +123,9 @@ impl LoadContext<'_> {
         draft: &TaskDraft,
         cx: &TaskContext,
     ) -> Option<(&'static ModuleSpec, Arc<str>, TaskArgs)> {
-        if self.loader.settings.listing && self.is_elsewhere(&name, place) {
+        if self.loader.settings.listing
+            && (self.is_elsewhere(&name, place) || self.may_be_redirect(&name, place, cx))
+        {
             if !self.is_in_library(&name, place) {
                 let collection = name.contains('.') && modules::short_name(&name) == name;
                 if collection && self.ansible_has(&name, place, &cx.frame) == Some(false) {
@@ -140,6 +147,15 @@ impl LoadContext<'_> {
             return None;
         };
         self.foreign_task(name, found, value, draft)
+    }
+
+    /// Ansible redirects thousands of short names to collections (`ufw`). Without ansible-core nobody can say which, so
+    /// only what looks like a misspelt module is refused.
+    fn may_be_redirect(&self, name: &str, place: &SourceLocation, cx: &TaskContext) -> bool {
+        let short = name.strip_prefix("ansible.legacy.").unwrap_or(name);
+        !short.contains('.')
+            && (modules::is_module_name(short) || modules::near_modules(short).is_empty())
+            && self.ansible_has(name, place, &cx.frame).is_none()
     }
 
     fn foreign_task(
@@ -173,9 +189,9 @@ impl LoadContext<'_> {
             rest_node.kind = if rest.trim().is_empty() {
                 YamlNodeKind::Null
             } else {
-                YamlNodeKind::Str(Arc::from(rest.trim()))
+                YamlNodeKind::Str(Arc::from(rest))
             };
-            return Some((name.to_owned(), place, rest_node));
+            return Some((name, place, rest_node));
         }
         let entry = value.get("module").and_then(YamlNode::as_str);
         let (Some(entries), Some(name)) = (value.as_map(), entry) else {
@@ -188,16 +204,49 @@ impl LoadContext<'_> {
             );
             return None;
         };
-        let rest: Vec<(YamlNode, YamlNode)> = entries
-            .iter()
-            .filter(|(key, _)| key.as_str() != Some("module"))
-            .cloned()
-            .collect();
-        let name = inline_args::first_word(name).0.to_owned();
+        let (name, line) = inline_args::first_word(name);
+        let rest = self.ok(action_entries(&name, &line, entries, value))?;
         let mut node = value.clone();
         node.kind = YamlNodeKind::Map(Arc::from(rest));
         Some((name, place, node))
     }
+}
+
+/// Modules whose line is a command, in which `a=b` is no option.
+fn takes_command(module: &str) -> bool {
+    let name = module.rsplit('.').next().unwrap_or(module);
+    matches!(name, "command" | "shell" | "raw" | "script")
+}
+
+/// The arguments of `action: {module: copy src=a, dest: b, args: …}`: those of `args` win, then those of the line.
+fn action_entries(
+    module: &str,
+    line: &str,
+    entries: &[(YamlNode, YamlNode)],
+    node: &YamlNode,
+) -> Result<Vec<(YamlNode, YamlNode)>, Diagnostic> {
+    let word = |text: String| {
+        let mut word = node.clone();
+        word.kind = YamlNodeKind::Str(Arc::from(text));
+        word
+    };
+    let of_line = |line: &str, command: bool| {
+        let found = split_line(module, line, command, node)?;
+        let free = found.free.map(|free| ("_raw_params".to_owned(), free));
+        let pairs = found.options.into_iter().chain(free);
+        let pairs = pairs.map(|(name, value)| (word(name), word(value)));
+        Ok::<Vec<_>, Diagnostic>(pairs.collect())
+    };
+    let mut all = entries.to_vec();
+    all.retain(|(key, _)| !matches!(key.as_str(), Some("module" | "args")));
+    all.extend(of_line(line, takes_command(module))?);
+    if let Some(more) = node.get("args") {
+        match more.as_str() {
+            Some(line) => all.extend(of_line(line, false)?),
+            None => all.extend_from_slice(more.as_map().unwrap_or_default()),
+        }
+    }
+    Ok(all)
 }
 
 /// True where the playbook goes on when the task fails: wrong arguments are then such a failure, as in Ansible.
@@ -288,6 +337,22 @@ fn insert(
     Ok(())
 }
 
+fn split_line(
+    module: &str,
+    line: &str,
+    command: bool,
+    node: &YamlNode,
+) -> Result<inline_args::InlineArgs, Diagnostic> {
+    inline_args::split(line, command).map_err(|what| {
+        Diagnostic::new(format!(
+            "the inline arguments of `{module}` can't be parsed: {what}"
+        ))
+        .words("failed at splitting arguments, either an unbalanced jinja2 block or quotes")
+        .at(&node.place)
+        .hint("Write the arguments as a mapping below the module, or quote the whole line.")
+    })
+}
+
 fn line_arguments(
     spec: &ModuleSpec,
     line: &str,
@@ -295,15 +360,7 @@ fn line_arguments(
     args: &mut TaskArgs,
     places: &mut HashMap<String, SourceLocation>,
 ) -> Result<(), Diagnostic> {
-    let command = matches!(spec.name, "command" | "shell" | "raw" | "script");
-    let found = inline_args::split(line, command).map_err(|what| {
-        Diagnostic::new(format!(
-            "the inline arguments of `{}` can't be parsed: {what}",
-            spec.name
-        ))
-        .at(&node.place)
-        .hint("Write the arguments as a mapping below the module, or quote the whole line.")
-    })?;
+    let found = split_line(spec.name, line, takes_command(spec.name), node)?;
     for (name, value) in found.options {
         places.insert(name.clone(), node.place.clone());
         args.map.insert(
@@ -314,8 +371,13 @@ fn line_arguments(
             },
         );
     }
-    if let Some(free) = found.free {
-        if !spec.free_form && !modules::takes_any_line(spec.name) {
+    if let Some(mut free) = found.free {
+        // White space around a command is part of its result. Around a name it would be a mistake.
+        if !matches!(spec.name, "command" | "shell") {
+            free = free.trim().to_owned();
+        }
+        let is_whole = spec.name == "add_host" && free.contains("{{");
+        if is_whole || !spec.free_form && !modules::takes_any_line(spec.name) {
             // Told when the task runs: a dictionary of arguments, or what can't be understood.
             if free.contains("{{") || free.contains("{%") {
                 args.whole = Some(InventoryVar {
@@ -332,7 +394,7 @@ fn line_arguments(
                 None => format!("`{}` takes no arguments.", spec.name),
             };
             return Err(
-                Diagnostic::new(format!("`{free}` is not an argument of `{}`", spec.name))
+                Diagnostic::new(format!("`{free}` is not an argument of `{}`", spec.name)).words(format!("this task '{}' has extra params, which is only allowed in the following modules: add_host, command, group_by, import_role, import_tasks, include_role, include_tasks, include_vars, meta, raw, script, set_fact, shell", spec.name))
                     .at(&node.place)
                     .hint(hint),
             );

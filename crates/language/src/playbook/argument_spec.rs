@@ -6,8 +6,8 @@ use super::load::{LoadContext, RoleCall};
 use super::model::{InheritanceFrame, Keywords, Task, TaskArgs};
 use crate::inventory::InventoryVar;
 use crate::source_location::Diagnostic;
-use crate::value::Value;
-use crate::yaml::YamlNode;
+use crate::value::{Key, Value};
+use crate::yaml::{YamlNode, YamlNodeKind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,22 +31,26 @@ impl LoadContext<'_> {
         if call.unchecked {
             return None;
         }
-        let own = ["yml", "yaml"]
+        let usual = [".yml", ".yaml", ".json"].map(str::to_owned);
+        let extensions = self.loader.settings.rules.yaml_extensions.as_deref();
+        let own = extensions
+            .unwrap_or(&usual)
             .iter()
-            .map(|extension| path.join(format!("meta/argument_specs.{extension}")))
+            .map(|extension| path.join(format!("meta/argument_specs{extension}")))
             .find(|file| file.is_file());
         let all = match own {
             Some(file) => vec![self.node(&file)?],
             None => meta.to_vec(),
         };
         let specs = all.iter().find_map(|node| node.get("argument_specs"))?;
-        let from = call.tasks_from.as_deref().unwrap_or("main");
-        let point = from
-            .strip_suffix(".yml")
-            .or_else(|| from.strip_suffix(".yaml"))
-            .unwrap_or(from);
+        let point = call.tasks_from.as_deref().unwrap_or("main");
         let spec = specs.get(point)?;
-        let options = spec.get("options")?;
+        spec.as_map().filter(|entries| !entries.is_empty())?;
+        let no_options = YamlNode {
+            kind: YamlNodeKind::Map(Arc::from([])),
+            ..spec.clone()
+        };
+        let options = spec.get("options").unwrap_or(&no_options);
         if options.as_map().is_none() {
             self.faults.push(
                 Diagnostic::new(format!(
@@ -82,9 +86,11 @@ impl LoadContext<'_> {
         args.map.insert("argument_spec".to_owned(), spec.options);
         if let Some(role) = frame.role() {
             let path = std::path::absolute(&role.path).unwrap_or_else(|_| role.path.clone());
+            let collection = role.collection.as_ref().map(|name| format!("{name}."));
+            let short = collection.and_then(|prefix| role.name.strip_prefix(&prefix));
             let context = Value::record([
                 ("type", Value::name("role")),
-                ("name", Value::name(&role.name)),
+                ("name", Value::name(short.unwrap_or(&role.name))),
                 ("argument_spec_name", Value::name(&spec.point)),
                 ("path", text(&path.to_string_lossy(), &place)),
             ]);
@@ -93,6 +99,14 @@ impl LoadContext<'_> {
                 place: place.clone(),
             };
             args.map.insert("validate_args_context".to_owned(), context);
+            // Parameters of the role's entry must be options; other variables may be anything.
+            let params = role.params.iter().take(1).flat_map(|own| own.iter());
+            let params = params.map(|(name, var)| (Key::from(name.as_str()), var.value.clone()));
+            let params = InventoryVar {
+                value: Value::dict(params.collect()),
+                place: place.clone(),
+            };
+            args.map.insert("provided_arguments".to_owned(), params);
         }
         let frame = InheritanceFrame {
             keywords: Keywords {

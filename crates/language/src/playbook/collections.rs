@@ -2,6 +2,9 @@
 
 use super::load::LoadContext;
 use super::model::InheritanceFrame;
+use super::reading_rules::VersionMismatchPolicy;
+use crate::semantics::{AnsibleSemantics, requires_ansible};
+use crate::source_location::Diagnostic;
 use crate::value::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -73,6 +76,32 @@ impl LoadContext<'_> {
             name: format!("{collection}.{name}"),
             collection: Some(Arc::from(collection)),
         })
+    }
+
+    /// Reports a role whose collection requires another release of Ansible, as Ansible does.
+    pub(super) fn check_required_release(&mut self, role: &FoundRole) {
+        let Some(collection) = &role.collection else {
+            return;
+        };
+        let rules = &self.loader.settings.rules;
+        let roles = role.path.ancestors().find(|dir| dir.ends_with("roles"));
+        let requirement = roles.and_then(Path::parent).and_then(requires_ansible);
+        let Some(requirement) = requirement.filter(|text| !rules.semantics.satisfies(text)) else {
+            return;
+        };
+        let advice = match AnsibleSemantics::Core219.satisfies(&requirement) {
+            true => ": set ansible_semantics = 2.19 in ansible.cfg",
+            false => "",
+        };
+        let fault = Diagnostic::new(format!(
+            "Collection {collection} does not support Ansible version {}. It requires {requirement}{advice}",
+            rules.semantics.version()
+        ));
+        match rules.version_mismatch {
+            VersionMismatchPolicy::Warns => self.warnings.push(fault),
+            VersionMismatchPolicy::Fails => self.faults.push(fault.absent()),
+            VersionMismatchPolicy::Ignores => {}
+        }
     }
 
     /// A playbook that is named by its collection.

@@ -5,6 +5,8 @@
 use super::load::LoadContext;
 use super::model::InheritanceFrame;
 use super::modules;
+use crate::python_modules::path_texts;
+use crate::python_plugins::{PluginKind, unavailable_plugin};
 use crate::source_location::{Diagnostic, SourceLocation};
 use host::ModuleSpec;
 use std::fs;
@@ -27,6 +29,29 @@ pub struct ExternalModule {
     pub style: ArgumentStyle,
     /// More directories of what it imports.
     pub module_utils: Vec<PathBuf>,
+    pub search: ModuleSearch,
+}
+
+/// Where an action plugin finds the modules that it calls.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ModuleSearch {
+    pub collections: Vec<String>,
+    pub library: Vec<String>,
+}
+
+impl ExternalModule {
+    /// A module that this action plugin calls. The error says why it can't be run.
+    pub fn with_file(&self, name: String, path: PathBuf) -> Result<Self, String> {
+        let style =
+            style_of(&path).map_err(|why| format!("the module `{name}` can't be run: {why}"))?;
+        Ok(Self {
+            name,
+            path,
+            style,
+            module_utils: self.module_utils.clone(),
+            search: ModuleSearch::default(),
+        })
+    }
 }
 
 /// How such a module gets its arguments, as
@@ -39,6 +64,8 @@ pub enum ArgumentStyle {
     Json,
     /// Any other script: a file of `name=value`.
     Pairs,
+    /// An action plugin gets them, on the controller.
+    ActionPlugin,
 }
 
 /// Names of files that are no modules.
@@ -126,7 +153,22 @@ impl LoadContext<'_> {
         let mut found = beside.iter().find_map(|dir| file_in(dir, short));
         let collections = Self::collections_seen(frame);
         if found.is_none() {
-            found = self.in_collections(short, &collections, frame);
+            found = self.in_collections(short, "modules", &collections, frame);
+        }
+        let is_action = self.is_action_plugin(name)
+            || (self.in_collections(short, "action", &collections, frame)).is_some();
+        if let Some(ansible) = self.loader.settings.ansible.as_ref().filter(|_| is_action) {
+            let known = ansible.find(name, &collections, &library);
+            let known = known
+                .map_err(|why| unavailable_plugin(PluginKind::Action, name, &why).at(place))?;
+            if let Some(known) = known.filter(|known| known.action) {
+                return Ok(Some(action_plugin(
+                    name,
+                    known.path,
+                    &collections,
+                    &library,
+                )));
+            }
         }
         // Ansible takes no relative paths.
         let found = found.map(|path| std::path::absolute(&path).unwrap_or(path));
@@ -137,11 +179,26 @@ impl LoadContext<'_> {
             None => ArgumentStyle::Packed,
         };
         if let (Some(path), ArgumentStyle::Json | ArgumentStyle::Pairs) = (&found, style) {
+            // A file that only documents an action, to which the routing of its collection leads.
+            if path.extension().is_some_and(|extension| extension == "py")
+                && path.iter().any(|part| part == "ansible_collections")
+                && let Some(ansible) = &self.loader.settings.ansible
+                && let Ok(Some(known)) = ansible.find(name, &collections, &library)
+                && known.action
+            {
+                return Ok(Some(action_plugin(
+                    name,
+                    known.path,
+                    &collections,
+                    &library,
+                )));
+            }
             return Ok(Some(ExternalModule {
                 name: short.to_owned(),
                 path: path.clone(),
                 style,
                 module_utils: Vec::new(),
+                search: ModuleSearch::default(),
             }));
         }
         self.pack_python_module(short, found, &collections, &library, place)
@@ -178,28 +235,28 @@ impl LoadContext<'_> {
         let Some(known) = known else {
             return Ok(None);
         };
-        if known.action {
-            let why = "it needs a Python action plugin on the controller";
+        if known.action && modules::resolve(name).is_some() {
+            let why = "it belongs to an action that is built in";
             return Err(unrunnable_module(name, &known.path, why, place));
         }
-        let module_utils = library
-            .iter()
-            .filter_map(|dir| Some(dir.parent()?.join("module_utils")))
-            .filter(|dir| dir.is_dir())
-            .collect();
+        if known.action {
+            return Ok(Some(action_plugin(name, known.path, collections, library)));
+        }
         let style = style_of(&known.path)
             .map_err(|why| unrunnable_module(name, &known.path, &why, place))?;
         Ok(Some(ExternalModule {
             name: known.name,
             path: found.unwrap_or(known.path),
             style,
-            module_utils,
+            module_utils: module_utils(library),
+            search: ModuleSearch::default(),
         }))
     }
 
     fn in_collections(
         &self,
         name: &str,
+        kind: &str,
         seen: &[String],
         frame: &InheritanceFrame,
     ) -> Option<PathBuf> {
@@ -216,7 +273,7 @@ impl LoadContext<'_> {
             let inside = inside.replace('.', "/");
             let (folder, file) = inside.rsplit_once('/').unwrap_or(("", &inside));
             self.collection_dirs(collection, frame)
-                .map(|dir| dir.join("plugins/modules").join(folder))
+                .map(|dir| dir.join("plugins").join(kind).join(folder))
                 .find_map(|dir| file_in(&dir, file))
         })
     }
@@ -240,9 +297,9 @@ impl LoadContext<'_> {
         all
     }
 
-    /// True for one of Ansible's own modules that a `library/` holds too: that one is meant.
+    /// True for one of Ansible's own modules that a `library/` or an `action_plugins/` holds too: that one is meant.
     pub(super) fn is_replaced(&self, name: &str, place: &SourceLocation) -> bool {
-        BUILTIN.contains(&name) && self.is_in_library(name, place)
+        BUILTIN.contains(&name) && self.is_in_library(name, place) || self.is_action_plugin(name)
     }
 
     /// What the ansible-core of this machine says: is there such a module? None: there is no ansible-core, or it can't
@@ -259,11 +316,10 @@ impl LoadContext<'_> {
         found.ok().map(|module| module.is_some())
     }
 
-    /// True for a word that names a file of a `library/`.
+    /// True for a word that names a file of a `library/` or of an `action_plugins/`.
     pub(super) fn is_in_library(&self, name: &str, place: &SourceLocation) -> bool {
-        self.libraries(place)
-            .iter()
-            .any(|dir| file_in(dir, name).is_some())
+        let libraries = self.libraries(place);
+        libraries.iter().any(|dir| file_in(dir, name).is_some()) || self.is_action_plugin(name)
     }
 
     /// True for a module that Ansible would find, as far as it can be told: its own, one of a collection, or a file in
@@ -280,6 +336,32 @@ impl LoadContext<'_> {
         }
         BUILTIN.contains(&name) || self.is_in_library(name, place)
     }
+}
+
+fn action_plugin(
+    name: &str,
+    path: PathBuf,
+    collections: &[String],
+    library: &[PathBuf],
+) -> ExternalModule {
+    ExternalModule {
+        name: name.to_owned(),
+        path,
+        style: ArgumentStyle::ActionPlugin,
+        module_utils: module_utils(library),
+        search: ModuleSearch {
+            collections: collections.to_vec(),
+            library: path_texts(library),
+        },
+    }
+}
+
+/// The `module_utils/` beside each directory of modules.
+fn module_utils(library: &[PathBuf]) -> Vec<PathBuf> {
+    let beside = library
+        .iter()
+        .filter_map(|dir| Some(dir.parent()?.join("module_utils")));
+    beside.filter(|dir| dir.is_dir()).collect()
 }
 
 /// The file of a module in a directory: `NAME.py` before any other extension.

@@ -5,6 +5,7 @@ use super::model::{InheritanceFrame, Task, TaskArgs, TaskListItem};
 use super::task::{TaskContext, TaskDraft};
 use crate::inventory::InventoryVar;
 use crate::source_location::{Diagnostic, SourceLocation};
+use crate::source_location::{not_found_words, unreadable_words};
 use crate::yaml::YamlNode;
 use host::suggestions::nearest;
 use std::path::{Path, PathBuf};
@@ -40,8 +41,9 @@ impl LoadContext<'_> {
         let path = match path {
             Ok(path) => path,
             Err(looked) => {
+                let words = unreadable_words(&self.dir.join(&*name));
                 self.faults
-                    .push(missing_file(&name, &looked, &target.place));
+                    .push(missing_file(&name, &looked, &target.place).words(words));
                 return Vec::new();
             }
         };
@@ -124,13 +126,14 @@ impl LoadContext<'_> {
                 *slot = self.static_text(var, Some(&inside));
             }
         }
+        let is_public = !self.loader.settings.rules.private_role_vars;
         let mut flag = |name: &str, default: bool| {
             let given = args.get(name);
             given.map_or(Some(default), |var| self.static_flag(var, Some(&inside)))
         };
         call.allow_duplicates = flag("allow_duplicates", true);
         call.unchecked = flag("rolespec_validate", true) == Some(false);
-        call.public = flag("public", true).unwrap_or(true);
+        call.public = flag("public", is_public).unwrap_or(true);
         let Some(mut loaded) = self.imported_role(call, name, &inside) else {
             return Vec::new();
         };
@@ -144,7 +147,7 @@ impl LoadContext<'_> {
             return false;
         };
         self.faults.push(
-            Diagnostic::new(format!("`{import}` can't be used with a loop"))
+            Diagnostic::new(format!("`{import}` can't be used with a loop")).words(format!("You cannot use loops on '{import}' statements. You should use '{include}' instead."))
                 .at(&terms.place)
                 .hint(format!("Use `{include}`, which is evaluated at run time.")),
         );
@@ -185,6 +188,10 @@ pub fn find_tasks(
 /// The fault for a file of tasks that isn't there.
 pub fn missing_file(name: &str, looked: &[PathBuf], place: &SourceLocation) -> Diagnostic {
     let fault = Diagnostic::new(format!("the file `{name}` was not found"))
+        .words(not_found_words(
+            looked.last().map_or(Path::new(name), PathBuf::as_path),
+            &[],
+        ))
         .at(place)
         .absent();
     let listed: Vec<String> = looked

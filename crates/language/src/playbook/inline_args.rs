@@ -1,11 +1,5 @@
-//! Arguments on one line: `copy: src=a dest="b c"`, `command: uptime chdir=/tmp`.
-
-/// A word of a line, or the white space between two.
-#[derive(Debug, PartialEq, Eq, Clone, Copy)]
-enum LinePiece<'a> {
-    Word(&'a str),
-    Space(&'a str),
-}
+//! Arguments on one line: `copy: src=a dest="b c"`, `command: uptime chdir=/tmp`, and the terms of lookups.
+//! The rules are those of `ansible.parsing.splitter`.
 
 /// Options that may stand inside the free-form line of a command.
 const COMMAND_OPTIONS: &[&str] = &[
@@ -33,52 +27,24 @@ pub struct InlineArgs {
 pub fn split(line: &str, command: bool) -> Result<InlineArgs, String> {
     let mut found = InlineArgs::default();
     let mut free = String::new();
-    let (mut goes_on, mut after_option) = (false, false);
-    for piece in pieces(line)? {
-        let word = match piece {
-            // The space behind an option goes with it.
-            LinePiece::Space(_) if after_option => {
-                after_option = false;
-                continue;
-            }
-            // The space before the backslash stays, so what follows it is never glued to the word before.
-            LinePiece::Space(space) if goes_on => {
-                goes_on = false;
-                match space.contains('\n') {
-                    true => free.push_str(&space.replacen('\n', "", 1)),
-                    false => free.push_str(&space[1..]),
-                }
-                continue;
-            }
-            LinePiece::Space(space) => {
-                free.push_str(space);
-                continue;
-            }
-            // The line goes on. Where YAML has folded lines into one, a shell would take it for an escaped space.
-            LinePiece::Word("\\") => {
-                (goes_on, after_option) = (true, false);
-                continue;
-            }
-            LinePiece::Word(word) => word,
-        };
-        let decoded = decode_escapes(word);
-        match option(&decoded) {
+    for word in words(line)? {
+        let decoded = decode_escapes(&word);
+        let word = match option(&decoded) {
             Some((key, value)) if !command || COMMAND_OPTIONS.contains(&key) => {
-                found.options.push((key.to_owned(), unquote(value.trim())));
-                after_option = true;
+                let option = (key.trim().to_owned(), unquote(value.trim()).to_owned());
+                found.options.push(option);
+                continue;
             }
-            Some(_) => free.push_str(word),
-            None => free.push_str(&if command {
-                word.to_owned()
-            } else {
-                word.replace("\\=", "=")
-            }),
+            // A word that only looks like an option loses its escapes, also in a command.
+            None if decoded.contains('=') => decoded.replace("\\=", "="),
+            _ => word,
+        };
+        if !free.is_empty() && !free.ends_with('\n') {
+            free.push(' ');
         }
+        free.push_str(&word);
     }
-    let free = free.trim();
-    if !free.is_empty() {
-        found.free = Some(free.to_owned());
-    }
+    found.free = Some(free).filter(|free| !free.trim().is_empty());
     Ok(found)
 }
 
@@ -88,7 +54,7 @@ fn option(word: &str) -> Option<(&str, &str)> {
         .match_indices('=')
         .map(|(at, _)| at)
         .find(|&at| at > 0 && !word[..at].ends_with('\\'))?;
-    Some((word[..at].trim(), &word[at + 1..]))
+    Some((&word[..at], &word[at + 1..]))
 }
 
 /// A word with what escapes in it stand for, those of Python's texts: a backslash and one of `abfnrtv`, itself or a
@@ -130,85 +96,101 @@ fn escape(tail: &str) -> Option<(char, usize)> {
         'U' => 8,
         _ => return None,
     };
-    let code = u32::from_str_radix(tail.get(1..=digits)?, 16).ok()?;
+    let number = tail.get(1..=digits).filter(|text| !text.starts_with('+'))?;
+    let code = u32::from_str_radix(number, 16).ok()?;
     Some((char::from_u32(code)?, 1 + digits))
 }
 
 /// Without the quotes around it, when they match.
-fn unquote(value: &str) -> String {
-    for quote in ['"', '\''] {
-        if let Some(inner) = value
-            .strip_prefix(quote)
-            .and_then(|rest| rest.strip_suffix(quote))
-            && !inner.ends_with('\\')
-        {
-            return inner.to_owned();
-        }
-    }
-    value.to_owned()
+pub fn unquote(value: &str) -> &str {
+    let inner = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    inner('"')
+        .or_else(|| inner('\''))
+        .filter(|inner| !inner.ends_with('\\'))
+        .unwrap_or(value)
 }
 
 /// The first word of a line, quotes and templates kept together, and what follows it. A line that can't be split is one
 /// word.
-pub(super) fn first_word(line: &str) -> (&str, &str) {
-    let line = line.trim();
-    match pieces(line).unwrap_or_default().first() {
-        Some(LinePiece::Word(word)) => (word, line[word.len()..].trim_start()),
-        _ => (line, ""),
+pub(super) fn first_word(line: &str) -> (String, String) {
+    match words(line.trim_start()).unwrap_or_default().split_first() {
+        Some((first, rest)) => (first.trim().to_owned(), rest.join(" ")),
+        None => (line.trim().to_owned(), String::new()),
     }
 }
 
-const SPACES: [char; 2] = [' ', '\n'];
 /// What keeps words together wherever it stands, also inside quotes.
 const BLOCKS: [(&str, &str); 3] = [("{{", "}}"), ("{%", "%}"), ("{#", "#}")];
 
-/// Words and the spaces between them, which are no tabs. As in Ansible quotes and blocks are counted each for themselves: in
-/// `msg="{{ a["b c"] }}"` the quotes of the template close and open those around it, and still nothing is cut.
-fn pieces(line: &str) -> Result<Vec<LinePiece<'_>>, String> {
-    let mut pieces = Vec::new();
-    let (mut start, mut at) = (0, 0);
-    let (mut quote, mut open) = (None, [0_usize; BLOCKS.len()]);
-    while let Some(letter) = line[at..].chars().next() {
-        let rest = &line[at..];
-        if quote.is_none() && open == [0; BLOCKS.len()] && SPACES.contains(&letter) {
-            if start < at {
-                pieces.push(LinePiece::Word(&line[start..at]));
-            }
-            let space = rest.len() - rest.trim_start_matches(SPACES).len();
-            pieces.push(LinePiece::Space(&rest[..space]));
-            at += space;
-            start = at;
-            continue;
-        }
-        if let Some(kind) = BLOCKS.iter().position(|(begin, _)| rest.starts_with(begin)) {
-            open[kind] += 1;
-            at += 2;
-            continue;
-        }
-        if let Some(kind) = BLOCKS.iter().position(|(_, end)| rest.starts_with(end)) {
-            open[kind] = open[kind].saturating_sub(1);
-            at += 2;
-            continue;
-        }
-        if matches!(letter, '"' | '\'') && !line[..at].ends_with('\\') {
-            quote = match quote {
-                None => Some(letter),
-                Some(first) if first == letter => None,
-                other => other,
-            };
-        }
-        at += letter.len_utf8();
+/// The quote and the blocks that are open. Each is counted for itself: in `msg="{{ a["b c"] }}"` the quotes of the template
+/// close and open those around it, and still nothing is cut.
+#[derive(Default)]
+struct OpenMarks {
+    quote: Option<char>,
+    depths: [usize; BLOCKS.len()],
+}
+
+impl OpenMarks {
+    fn is_empty(&self) -> bool {
+        self.quote.is_none() && self.depths == [0; BLOCKS.len()]
     }
-    if quote.is_some() {
+
+    /// Takes what stands between two spaces. Only the sum of its marks counts, not their order.
+    fn count_marks(&mut self, piece: &str) {
+        for (at, letter) in piece.char_indices() {
+            if matches!(letter, '"' | '\'') && !piece[..at].ends_with('\\') {
+                self.quote = match self.quote {
+                    None => Some(letter),
+                    open => open.filter(|quote| *quote != letter),
+                };
+            }
+        }
+        for (depth, (begin, end)) in self.depths.iter_mut().zip(BLOCKS) {
+            let opened = *depth + piece.matches(begin).count();
+            *depth = opened.saturating_sub(piece.matches(end).count());
+        }
+    }
+}
+
+/// The words of a text. Tabs don't separate. A word keeps the line end behind it, and all spaces behind it but one.
+fn words(text: &str) -> Result<Vec<String>, String> {
+    fn extend_last(words: &mut Vec<String>, text: &str) {
+        match words.last_mut() {
+            Some(last) => last.push_str(text),
+            None => words.push(text.to_owned()),
+        }
+    }
+    let mut words = Vec::new();
+    let mut open = OpenMarks::default();
+    let mut lines = text.split('\n').peekable();
+    while let Some(line) = lines.next() {
+        let mut continues = false;
+        for (at, piece) in line.split(' ').enumerate() {
+            // Where YAML has folded lines into one, a shell would take the backslash for an escaped space.
+            if piece == "\\" && open.quote.is_none() {
+                continues = true;
+                continue;
+            }
+            if open.is_empty() && !piece.is_empty() {
+                words.push(piece.to_owned());
+            } else if at > 0 {
+                extend_last(&mut words, &format!(" {piece}"));
+            } else if !piece.is_empty() {
+                extend_last(&mut words, piece);
+            }
+            open.count_marks(piece);
+        }
+        if lines.peek().is_some() && !continues {
+            extend_last(&mut words, "\n");
+        }
+    }
+    if open.quote.is_some() {
         return Err("a quote is opened and never closed".to_owned());
     }
-    if let Some(kind) = open.iter().position(|&count| count > 0) {
-        return Err(format!("`{}` is missing", BLOCKS[kind].1));
+    match open.depths.iter().position(|&depth| depth > 0) {
+        Some(kind) => Err(format!("`{}` is missing", BLOCKS[kind].1)),
+        None => Ok(words),
     }
-    if start < line.len() {
-        pieces.push(LinePiece::Word(&line[start..]));
-    }
-    Ok(pieces)
 }
 
 #[cfg(test)]
@@ -266,7 +248,7 @@ mod tests {
                 "apt-get update && \\ A=b apt-get install",
                 "apt-get update && A=b apt-get install",
             ),
-            ("echo a \\\n  b", "echo a   b"),
+            ("echo a \\\n  b", "echo a  b"),
             ("rm -r /srv/a \\\n/srv/b", "rm -r /srv/a /srv/b"),
             ("a \\\n| b \\\n&& c", "a | b && c"),
             ("a\n\\\nb", "a\nb"),

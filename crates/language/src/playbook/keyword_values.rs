@@ -66,6 +66,7 @@ pub(super) fn vars(node: &YamlNode) -> Result<InventoryVars, Diagnostic> {
                 "variables must be a mapping of names to values, this is {}",
                 node.describe()
             ))
+            .words("Vars must be specified as a dictionary")
             .at(&node.place));
         }
     }

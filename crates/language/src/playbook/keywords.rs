@@ -16,6 +16,18 @@ pub enum KeywordLevel {
 }
 
 impl KeywordLevel {
+    /// What Ansible calls it.
+    fn class(self) -> &'static str {
+        match self {
+            Self::Play => "Play",
+            Self::Role => "RoleInclude",
+            Self::Block => "Block",
+            Self::Task => "Task",
+            Self::Handler => "Handler",
+            Self::ImportPlaybook => "PlaybookInclude",
+        }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Play => "a play",
@@ -218,7 +230,12 @@ pub fn unknown(
     others: &[&str],
     place: &SourceLocation,
 ) -> Diagnostic {
-    let fault = Diagnostic::new(format!("`{name}` is not a keyword of {}", on.name())).at(place);
+    let fault = Diagnostic::new(format!("`{name}` is not a keyword of {}", on.name()))
+        .words(format!(
+            "'{name}' is not a valid attribute for a {}",
+            on.class()
+        ))
+        .at(place);
     if let Some((_, scopes, _)) = KEYWORDS.iter().find(|(known, ..)| *known == name) {
         let homes: Vec<&str> = [
             KeywordLevel::Play,

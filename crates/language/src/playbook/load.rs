@@ -43,6 +43,7 @@ pub struct PlaybookSettings {
     pub ansible: Option<Arc<InstalledAnsible>>,
     /// Playbooks are only looked at: modules that Ansible has and kopsrun hasn't are warnings.
     pub listing: bool,
+    pub rules: super::ReadingRules,
     pub render: Arc<RenderName>,
 }
 
@@ -197,6 +198,7 @@ impl PlaybookLoader {
     ) -> Result<IncludedContent, Vec<Diagnostic>> {
         let mut pass = LoadContext::new(self, dir.to_owned());
         let role = pass.included_role(call, place, inside);
+        pass.name_requirements();
         match (role, pass.faults) {
             (Some(mut role), faults) if faults.is_empty() => Ok(IncludedContent {
                 items: std::mem::take(&mut role.tasks),
@@ -205,6 +207,16 @@ impl PlaybookLoader {
             }),
             (_, faults) => Err(faults),
         }
+    }
+
+    /// A module that kopsrun doesn't bring, by a name that is known only when the task runs.
+    pub fn external_module(
+        &self,
+        name: &str,
+        task: &super::Task,
+        dir: &Path,
+    ) -> Result<Option<super::ExternalModule>, Diagnostic> {
+        LoadContext::new(self, dir.to_owned()).foreign(name, &task.place, &task.frame)
     }
 
     /// The variables of a file (YAML or JSON), parsed once.
@@ -237,7 +249,8 @@ impl PlaybookLoader {
         }
         let text = read(path, &self.settings.vault)?;
         let file: Arc<Path> = Arc::from(path);
-        let node = Arc::new(yaml::parse_one(&text, &file, warnings)?);
+        let duplicate_keys = self.settings.rules.duplicate_keys;
+        let node = Arc::new(duplicate_keys.parse_one(&text, &file, warnings)?);
         lock(&self.files).insert(path.to_owned(), Arc::clone(&node));
         Ok(node)
     }
@@ -282,6 +295,7 @@ impl<'a> LoadContext<'a> {
             self.faults = wrong;
             self.warnings.extend(can_not);
         }
+        self.name_requirements();
         if self.faults.is_empty() {
             Ok((found, self.warnings))
         } else {

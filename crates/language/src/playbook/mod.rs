@@ -16,6 +16,9 @@ mod load;
 mod model;
 mod modules;
 mod play;
+mod plugins;
+mod reading_rules;
+mod requirements;
 mod role;
 mod schema;
 pub mod synchronize;
@@ -26,7 +29,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use external_modules::{ArgumentStyle, ExternalModule};
+pub use external_modules::{ArgumentStyle, ExternalModule, ModuleSearch};
 pub use import::{find_tasks, missing_file};
 pub use keywords::{KeywordType, keyword_type, word_of};
 pub use load::{IncludedContent, Playbook, PlaybookLoader, PlaybookSettings, RoleCall};
@@ -37,5 +40,6 @@ pub use model::{
 pub use modules::{
     documented_specs, is_action, module_of, near_modules, short_name, wrong_arguments,
 };
+pub use reading_rules::{ReadingRules, VersionMismatchPolicy};
 pub use schema::schema;
 pub use templates::MARKERS;

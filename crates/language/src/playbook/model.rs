@@ -21,6 +21,8 @@ pub struct Play {
     /// `hosts:` as it was written: one pattern, or each of a list.
     pub patterns: Vec<InventoryVar>,
     pub gather_facts: Option<InventoryVar>,
+    /// Conditions for gathering facts: as in Ansible, those of the outermost `import_playbook` that has any.
+    pub gather_when: Vec<InventoryVar>,
     pub gather_subset: Option<InventoryVar>,
     pub gather_timeout: Option<InventoryVar>,
     pub fact_path: Option<InventoryVar>,

@@ -563,7 +563,7 @@ pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
             .at(place)
             .hint(hint);
     }
-    let fault = Diagnostic::new(format!("the module `{name}` is not known")).at(place);
+    let fault = Diagnostic::new(format!("the module `{name}` is not known")).words(format!("couldn't resolve module/action '{name}'. This often indicates a misspelling, missing collection, or incorrect module path.")).at(place);
     let short = name.rsplit('.').next().unwrap_or(name);
     let near = nearest(short, names(), 3);
     if near.is_empty() {

@@ -45,6 +45,7 @@ impl LoadContext<'_> {
         let Some(node) = self.node(path) else {
             return Vec::new();
         };
+        self.add_plugins(&super::load::directory(path));
         self.playbooks.push(real);
         let plays = self.plays(&node, &Arc::from(path), outer);
         self.playbooks.pop();
@@ -58,11 +59,17 @@ impl LoadContext<'_> {
         outer: &Keywords,
     ) -> Vec<Arc<Play>> {
         let Some(entries) = node.as_seq() else {
+            let words = if node.is_null() {
+                "Empty playbook, nothing to do"
+            } else {
+                "A playbook must be a list of plays"
+            };
             self.faults.push(
                 Diagnostic::new(format!(
                     "a playbook must be a list of plays, this is {}",
                     node.describe()
                 ))
+                .words(words)
                 .at(&node.place)
                 .hint("Start each play with `- hosts: …`."),
             );
@@ -110,6 +117,7 @@ impl LoadContext<'_> {
                 _ => {}
             }
         }
+        let own_when = own.when.clone();
         // What stands further outside wins, and its conditions come first.
         let mut keywords = own;
         keywords.vars.extend(outer.vars.clone());
@@ -137,6 +145,7 @@ impl LoadContext<'_> {
         if !path.is_file() {
             self.faults.push(
                 Diagnostic::new(format!("the playbook `{name}` was not found"))
+                    .words(crate::source_location::unreadable_words(&path))
                     .absent()
                     .at(&target.place)
                     .hint(format!("Paths tried: {}.", path.display())),
@@ -144,7 +153,12 @@ impl LoadContext<'_> {
             return Vec::new();
         }
         let before = self.faults.len();
-        let plays = self.playbook(&path, &keywords);
+        let mut plays = self.playbook(&path, &keywords);
+        if !own_when.is_empty() {
+            for play in &mut plays {
+                Arc::make_mut(play).gather_when.clone_from(&own_when);
+            }
+        }
         for fault in &mut self.faults[before..] {
             if fault.place.is_none() {
                 fault.place = Some(target.place.clone());
@@ -160,6 +174,9 @@ impl LoadContext<'_> {
                     "a play must be a mapping, this is {}",
                     node.describe()
                 ))
+                .words(
+                    "playbook entries must be either valid plays or 'import_playbook' statements",
+                )
                 .at(&node.place)
                 .hint("A play looks like `- hosts: all` with `tasks:` or `roles:` below."),
             );
@@ -235,7 +252,7 @@ impl LoadContext<'_> {
         frame: &Arc<InheritanceFrame>,
         outer: &Keywords,
     ) -> Play {
-        // Conditions of an import hold for every task, not for gathering facts.
+        // Conditions of an import hold for every task and role, not for the play's own handlers.
         let inner = if outer.when.is_empty() {
             Arc::clone(frame)
         } else {
@@ -257,7 +274,7 @@ impl LoadContext<'_> {
         let post_tasks = self.items_of(draft.post_tasks.as_ref(), &cx);
         let own = self.items_of(
             draft.handlers.as_ref(),
-            &TaskContext::of_file(&inner, file, true),
+            &TaskContext::of_file(frame, file, true),
         );
         let own = self.handlers(own);
         let role_tasks = roles
@@ -279,6 +296,7 @@ impl LoadContext<'_> {
             hosts,
             patterns: draft.patterns,
             gather_facts: draft.gather_facts,
+            gather_when: Vec::new(),
             gather_subset: draft.gather_subset,
             gather_timeout: draft.gather_timeout,
             fact_path: draft.fact_path,
@@ -330,7 +348,9 @@ impl LoadContext<'_> {
     }
 
     fn no_hosts(&self, node: &YamlNode) -> Diagnostic {
-        let fault = Diagnostic::new("a play needs `hosts:`").at(&node.place);
+        let fault = Diagnostic::new("a play needs `hosts:`")
+            .words("the field 'hosts' is required but was not set")
+            .at(&node.place);
         let Some((key, _)) = node.as_map().and_then(|entries| entries.first()) else {
             return fault;
         };
@@ -368,6 +388,10 @@ impl LoadContext<'_> {
             // Ansible looks for the plugin when the play runs.
         } else if !choices.contains(&short) {
             let mut fault = Diagnostic::new(format!("`{name}` is not a {keyword}"))
+                .words(match keyword {
+                    "order" => format!("Invalid 'order' specified for inventory hosts: {name}"),
+                    _ => format!("Invalid play {keyword} specified: {name}"),
+                })
                 .at(&given.place)
                 .hint(format!("Known: {}.", choices.join(", ")));
             fault.cause = match keyword {
@@ -388,6 +412,7 @@ fn hosts_value(names: &[InventoryVar], node: &YamlNode) -> Result<InventoryVar, 
     };
     if names.is_empty() || names.iter().any(blank) {
         return Err(Diagnostic::new("`hosts:` is empty")
+            .words("Hosts list cannot be empty. Please check your playbook")
             .at(&node.place)
             .hint("Say which hosts the play is for, as in `hosts: all`."));
     }

@@ -147,6 +147,7 @@ impl LoadContext<'_> {
         let name = self.static_text(&entry.name, Some(around))?;
         let found = self.find_role(&name, around);
         let found = self.ok(found.map_err(|fault| fault.at(&entry.name.place)))?;
+        self.check_required_release(&found);
         let path = &found.path;
         let step = path
             .join("tasks")
@@ -188,6 +189,7 @@ impl LoadContext<'_> {
     ) -> Option<LoadedRole> {
         let (call, path) = (&entry.call, found.path.as_path());
         self.loader.add_library(path);
+        self.add_plugins(path);
         let defaults = self.role_vars(path, "defaults", call.defaults_from.as_deref(), entry);
         let vars = self.role_vars(path, "vars", call.vars_from.as_deref(), entry);
         let meta = self.role_file(path, "meta", None, &entry.name.place)?;
@@ -250,7 +252,10 @@ impl LoadContext<'_> {
                 .map(|loaded| Arc::clone(&loaded.role))
                 .collect(),
             allow_duplicates: draft.allow_duplicates,
-            public: !entry.by_task || call.public,
+            public: match entry.by_task {
+                true => call.public,
+                false => !self.loader.settings.rules.private_role_vars,
+            },
             by_task: entry.by_task,
             identity: draft.identity.clone(),
         });
@@ -381,6 +386,9 @@ impl LoadContext<'_> {
             let near = names_in(&base);
             let wanted = from.unwrap_or_default();
             let mut fault = Diagnostic::new(format!("the role has no {folder}/{wanted}"))
+                .words(format!(
+                    "Could not find specified file in role: {folder}/{wanted}"
+                ))
                 .at(place)
                 .hint(format!("Searched in: {}.", base.display()));
             let near = nearest(wanted, near.iter().map(String::as_str), 3);
@@ -415,7 +423,11 @@ impl LoadContext<'_> {
     }
 
     /// The directory of a role.
-    fn find_role(&self, name: &str, frame: &InheritanceFrame) -> Result<FoundRole, Diagnostic> {
+    pub(super) fn find_role(
+        &self,
+        name: &str,
+        frame: &InheritanceFrame,
+    ) -> Result<FoundRole, Diagnostic> {
         if let Some(found) = self.collection_role(name, frame) {
             return Ok(found);
         }
@@ -458,7 +470,14 @@ impl LoadContext<'_> {
                 collection: None,
             });
         }
-        let mut fault = Diagnostic::new(format!("the role `{name}` was not found")).absent();
+        let searched = places.iter().map(|place| real(place).display().to_string());
+        let searched: Vec<String> = searched.collect();
+        let mut fault = Diagnostic::new(format!("the role `{name}` was not found"))
+            .words(format!(
+                "the role '{name}' was not found in {}",
+                searched.join(":")
+            ))
+            .absent();
         let known: Vec<String> = places[..places.len() - 1]
             .iter()
             .flat_map(|place| names_in(place))

@@ -8,6 +8,7 @@ use super::model::{
 };
 use super::modules;
 use crate::inventory::InventoryVar;
+use crate::python_plugins::PluginKind;
 use crate::source_location::{Diagnostic, SourceLocation};
 use crate::template::lookup_problem;
 use crate::value::Value;
@@ -139,6 +140,7 @@ impl LoadContext<'_> {
                         "a list of tasks was expected, this is {}",
                         node.describe()
                     ))
+                    .words("A malformed block was encountered while loading tasks")
                     .at(&node.place)
                     .hint("Start each task with `- `."),
                 );
@@ -155,6 +157,7 @@ impl LoadContext<'_> {
                         "a task must be a mapping, this is {}",
                         node.describe()
                     ))
+                    .words("A malformed block was encountered while loading a block")
                     .at(&node.place)
                     .hint("A task looks like `- name: …` with the module below."),
                 );
@@ -206,6 +209,14 @@ impl LoadContext<'_> {
         if sections[0].is_none() {
             self.faults.push(
                 Diagnostic::new("`rescue:` and `always:` need a `block:` beside them")
+                    .words(format!(
+                        "'{}' keyword cannot be used without 'block'",
+                        if sections[1].is_some() {
+                            "rescue"
+                        } else {
+                            "always"
+                        }
+                    ))
                     .at(&node.place),
             );
             return None;
@@ -276,7 +287,8 @@ impl LoadContext<'_> {
                 continue;
             }
             if let Some(lookup) = name.strip_prefix("with_") {
-                let set = draft.set_with(lookup, key, value);
+                self.keep_unless_plugin(unknown_loop_lookup(lookup, key));
+                let set = draft.set_loop(Some(Arc::from(lookup)), key, value);
                 self.ok(set);
             } else if modules::is_module_name(&name)
                 || name.contains('.')
@@ -444,7 +456,7 @@ impl LoadContext<'_> {
             );
             if is_keyword && !INCLUDE_KEYWORDS.contains(&name) {
                 self.faults.push(
-                    Diagnostic::new(format!("`{name}` is not a keyword of `{module}`"))
+                    Diagnostic::new(format!("`{name}` is not a keyword of `{module}`")).words(format!("'{name}' is not a valid attribute for a {}", if module.ends_with("role") { "IncludeRole" } else { "TaskInclude" }))
                         .at(&key.place)
                         .hint(format!(
                             "To apply it to the included tasks, add `apply: {{{name}: …}}` to the arguments of `{module}`."
@@ -492,6 +504,7 @@ impl LoadContext<'_> {
             }
         } else if !modules::META.contains(&&*name.text) {
             let mut fault = Diagnostic::new(format!("`meta: {}` is not known", name.text))
+                .words(format!("invalid meta action requested: {}", name.text))
                 .at(given.map_or(place, |var| &var.place))
                 .absent();
             let near = nearest(&name.text, modules::META.iter().copied(), 2);
@@ -591,20 +604,6 @@ impl TaskDraft {
         Ok(())
     }
 
-    fn set_with(
-        &mut self,
-        lookup: &str,
-        key: &YamlNode,
-        value: &YamlNode,
-    ) -> Result<(), Diagnostic> {
-        if let Some(error) = lookup_problem(lookup) {
-            let fault = Diagnostic::new(format!("`with_{lookup}` is not known: {}", error.message));
-            let hints = error.hints.into_iter();
-            return Err(hints.fold(fault.at(&key.place), Diagnostic::hint));
-        }
-        self.set_loop(Some(Arc::from(lookup)), key, value)
-    }
-
     fn set_loop(
         &mut self,
         lookup: Option<Arc<str>>,
@@ -617,6 +616,7 @@ impl TaskDraft {
             (None, lookup) => lookup,
             _ => {
                 return Err(Diagnostic::new("one task can have only one loop")
+                    .words("duplicate loop in task")
                     .at(&key.place)
                     .hint("Combine the lists, as in `loop: \"{{ a | product(b) }}\"`.")
                     .absent());
@@ -635,4 +635,16 @@ fn is_near_keyword(name: &str, on: KeywordLevel) -> bool {
         .hints
         .iter()
         .any(|hint| hint.starts_with("Did you mean") || hint.starts_with("It belongs"))
+}
+
+/// The fault for a `with_…` whose lookup isn't built in.
+fn unknown_loop_lookup(lookup: &str, key: &YamlNode) -> Option<Diagnostic> {
+    let error = lookup_problem(lookup)?;
+    let mut fault = Diagnostic::new(format!("`with_{lookup}` is not known: {}", error.message))
+        .words(format!(
+            "'with_{lookup}' is not a valid attribute for a Task"
+        ));
+    fault.hints = error.hints;
+    fault.plugin = Some(Box::new((PluginKind::Lookup, lookup.to_owned())));
+    Some(fault.at(&key.place))
 }

@@ -55,7 +55,7 @@ impl LoadContext<'_> {
         if &*task.module == "template" {
             file(task, &self.dir, &mut faults);
         }
-        self.faults.append(&mut faults);
+        self.keep_unless_plugin(faults);
     }
 
     /// Keeps what is wrong with the templates of keywords around tasks.
@@ -63,7 +63,7 @@ impl LoadContext<'_> {
         if !self.loader.settings.listing && !tolerates_failure(frame) {
             let mut faults = Vec::new();
             keywords(&frame.keywords, &mut faults);
-            self.faults.append(&mut faults);
+            self.keep_unless_plugin(faults);
         }
     }
 }

@@ -16,6 +16,7 @@ pub fn loader(listing: bool) -> PlaybookLoader {
         library: Vec::new(),
         ansible: None,
         listing,
+        rules: super::ReadingRules::default(),
         render: Arc::new(|var, _| Ok(var.value.clone())),
     })
 }

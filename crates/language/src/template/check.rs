@@ -5,6 +5,7 @@ use super::syntax::ast::{
     Arguments, Expr, ExprKind, Macro, StatementBody, Stmt, Template, TemplateSpan,
 };
 use super::{TemplateError, filters, tests};
+use crate::python_plugins::PluginKind;
 use crate::value::Value;
 use std::sync::Arc;
 
@@ -26,8 +27,14 @@ struct TemplateChecker {
 }
 
 impl TemplateChecker {
-    fn report(&mut self, problem: Option<TemplateError>, span: TemplateSpan) {
-        if let Some(problem) = problem {
+    fn check_name(&mut self, kind: PluginKind, name: &str, span: TemplateSpan) {
+        let problem = match kind {
+            PluginKind::Filter => filters::problem(name),
+            PluginKind::Test => tests::problem(name),
+            _ => lookups::problem(name),
+        };
+        if let Some(mut problem) = problem {
+            problem.plugin = Some(Box::new((kind, name.to_owned())));
             self.found
                 .push(problem.with_position(span.line, span.column));
         }
@@ -137,13 +144,13 @@ impl TemplateChecker {
                 self.arguments(arguments);
             }
             ExprKind::Filter(base, name, arguments) => {
-                self.report(filters::problem(name), expr.span);
+                self.check_name(PluginKind::Filter, name, expr.span);
                 self.named_in(name, arguments, expr.span);
                 base.iter().for_each(|base| self.expr(base));
                 self.arguments(arguments);
             }
             ExprKind::Test(base, name, arguments) => {
-                self.report(tests::problem(name), expr.span);
+                self.check_name(PluginKind::Test, name, expr.span);
                 self.expr(base);
                 self.arguments(arguments);
             }
@@ -178,20 +185,14 @@ impl TemplateChecker {
             ExprKind::Const(Value::Str(text)) => Some(Arc::clone(&text.text)),
             _ => None,
         };
-        match filters::short_name(filter) {
-            "map" => {
-                let problem = constant(0).and_then(|name| filters::problem(&name));
-                self.report(problem, span);
-            }
-            "select" | "reject" => {
-                let problem = constant(0).and_then(|name| tests::problem(&name));
-                self.report(problem, span);
-            }
-            "selectattr" | "rejectattr" => {
-                let problem = constant(1).and_then(|name| tests::problem(&name));
-                self.report(problem, span);
-            }
-            _ => {}
+        let (kind, name) = match filters::short_name(filter) {
+            "map" => (PluginKind::Filter, constant(0)),
+            "select" | "reject" => (PluginKind::Test, constant(0)),
+            "selectattr" | "rejectattr" => (PluginKind::Test, constant(1)),
+            _ => return,
+        };
+        if let Some(name) = name {
+            self.check_name(kind, &name, span);
         }
     }
 
@@ -205,7 +206,7 @@ impl TemplateChecker {
         if let Some(first) = arguments.positional.first()
             && let ExprKind::Const(Value::Str(plugin)) = &first.kind
         {
-            self.report(lookups::problem(&plugin.text), span);
+            self.check_name(PluginKind::Lookup, &plugin.text, span);
         }
     }
 }

@@ -349,7 +349,7 @@ fn lookups_read_files_of_the_search_path() {
     let found = error(&templar, "{{ lookup('file', 'nope.txt') }}");
     assert_eq!(
         found.message,
-        "lookup 'file': could not locate file in lookup: nope.txt"
+        "The 'file' lookup had an issue accessing the file 'nope.txt'. file not found"
     );
     assert_eq!(text(&templar, "{{ lookup('env', 'HOME') }}"), "/home/op");
     assert!(

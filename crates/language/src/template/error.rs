@@ -1,5 +1,6 @@
 //! What is wrong with a template, and where in its text.
 
+use crate::python_plugins::PluginKind;
 use crate::source_location::{Diagnostic, SourceLocation};
 use crate::value::ValueError;
 
@@ -16,6 +17,8 @@ pub struct TemplateError {
     pub hints: Vec<String>,
     /// The variable whose own template failed, and where that was written.
     pub inside: Option<Box<(String, Option<SourceLocation>)>>,
+    /// As in [`Diagnostic`].
+    pub plugin: Option<Box<(PluginKind, String)>>,
 }
 
 impl TemplateError {
@@ -26,6 +29,7 @@ impl TemplateError {
             span: None,
             hints: Vec::new(),
             inside: None,
+            plugin: None,
         }
     }
 
@@ -85,6 +89,7 @@ impl From<TemplateError> for Diagnostic {
         let mut fault = Diagnostic::new(error.message);
         fault.undefined = undefined;
         fault.hints = error.hints;
+        fault.plugin = error.plugin;
         if let Some(place) = error.inside.as_ref().and_then(|inside| inside.1.as_ref()) {
             fault = fault.at(place);
         }

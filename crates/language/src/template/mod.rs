@@ -8,6 +8,7 @@
 //! A container that is passed on whole keeps the trust of each of its texts.
 
 mod check;
+mod core_219;
 #[cfg(test)]
 mod engine_tests;
 mod error;
@@ -18,6 +19,8 @@ pub mod globals;
 #[cfg(test)]
 mod host_variables;
 mod lookups;
+mod other_host;
+mod plugins;
 mod render_cache;
 mod setting_scope;
 mod settings;
@@ -30,7 +33,7 @@ mod tests;
 
 pub use error::TemplateError;
 pub use lookups::problem as lookup_problem;
-pub use settings::{RunCommand, TemplateSettings, VariableScope};
+pub use settings::{ReplayLookup, RunCommand, TemplateSettings, VariableScope};
 pub use syntax::SyntaxOptions;
 pub use templar::Templar;
 pub use template_vars::template_variables;

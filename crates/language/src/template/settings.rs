@@ -1,5 +1,6 @@
 //! What templates may see: variables by name, directories to search, the environment as it was given.
 
+use crate::semantics::AnsibleSemantics;
 use crate::source_location::SourceLocation;
 use crate::value::Value;
 use crate::vault::VaultKeyring;
@@ -26,6 +27,14 @@ pub trait VariableScope: Send + Sync {
 /// Runs a command line on the controller, in a directory, and returns what it prints, or says what went wrong.
 pub type RunCommand = Arc<dyn Fn(&str, &Path) -> Result<String, String> + Send + Sync>;
 
+/// The recorded values of a lookup, by its name, its terms, its named arguments and the host. None: the lookup has
+/// no effects, and is evaluated.
+pub type ReplayLookup = Arc<
+    dyn Fn(&str, &[Value], &[(Arc<str>, Value)], &str) -> Option<Result<Vec<Value>, String>>
+        + Send
+        + Sync,
+>;
+
 /// What is the same for all templates of a play.
 #[derive(Clone, Default)]
 pub struct TemplateSettings {
@@ -36,23 +45,40 @@ pub struct TemplateSettings {
     pub environment: Arc<BTreeMap<String, String>>,
     /// For `lookup('pipe')`; None: refused.
     pub command: Option<RunCommand>,
+    /// For `kopsrun shadow replay`.
+    pub replay: Option<ReplayLookup>,
     /// `jinja2_native`: templates give what their expressions give, and text that reads as a literal of Python is one.
     pub native: bool,
+    /// `ansible_semantics`. With 2.19, `native` is on too.
+    pub semantics: AnsibleSemantics,
+    /// `allow_broken_conditionals = false`: a condition must give a boolean.
+    pub strict_conditions: bool,
+    /// `error_on_undefined_vars = false`: a template that uses something undefined stays as it was written.
+    pub keeps_undefined: bool,
+    /// `null_representation`: what `{{ name }}` gives for a variable that is null.
+    pub null_representation: Option<Value>,
     /// `hash_behaviour=merge`: a mapping is merged with those of the same name on weaker levels.
     pub merge_hashes: bool,
     /// Facts are only below `ansible_facts` (`inject_facts_as_vars = false`).
     pub facts_apart: bool,
     /// Lookups give data that may be templated (`allow_unsafe_lookups`).
     pub trust_lookups: bool,
-    /// Settings of ansible.cfg that are honoured, by their names in Ansible, for `lookup('config')`.
+    /// Settings of ansible.cfg by their names in Ansible, for `lookup('config')`.
     pub config: Arc<BTreeMap<String, Value>>,
     /// Opens values and files that ansible-vault encrypted.
     pub vault: Arc<VaultKeyring>,
+    /// Runs filters, tests and lookups that are Python plugins.
+    pub ansible: Option<Arc<crate::python_modules::InstalledAnsible>>,
     /// Ends loops of templates when the run is to end.
     pub stop: CancellationToken,
 }
 
 impl TemplateSettings {
+    /// Templates have the meaning of ansible-core 2.19.
+    pub fn is_219(&self) -> bool {
+        self.semantics == AnsibleSemantics::Core219
+    }
+
     /// The setting `ansible_managed`, when somebody set it.
     pub fn ansible_managed(&self) -> Option<String> {
         let managed = self.config.get("DEFAULT_MANAGED_STR")?;

@@ -20,10 +20,12 @@ pub use super::render_cache::RenderedSlot;
 /// Renders templates over the variables of one scope. Cheap to clone; clones share what was rendered already.
 #[derive(Clone)]
 pub struct Templar {
-    scope: Arc<dyn VariableScope>,
+    pub(super) scope: Arc<dyn VariableScope>,
     settings: Arc<TemplateSettings>,
     level: Arc<MemoLevel>,
     used: Option<Arc<Mutex<UsedNames>>>,
+    /// Something undefined is an error, whatever `error_on_undefined_vars` says.
+    strict_undefined: bool,
 }
 
 /// What was used while things were rendered.
@@ -31,6 +33,7 @@ pub struct Templar {
 struct UsedNames {
     names: NameSet,
     changing: bool,
+    volatile: bool,
 }
 
 /// What happens while something is rendered: variables that are being rendered, and what they were made from.
@@ -40,6 +43,16 @@ pub struct RenderTrail {
     names: NameSet,
     /// Something was used that is different each time: random numbers, the clock, a command.
     pub changing: bool,
+    /// It was the clock or random numbers.
+    volatile: bool,
+}
+
+impl RenderTrail {
+    /// Notes whether the clock or random numbers were used.
+    pub fn note_volatile(&mut self, used: bool) {
+        self.changing |= used;
+        self.volatile |= used;
+    }
 }
 
 impl Templar {
@@ -49,6 +62,7 @@ impl Templar {
             settings,
             level: Arc::default(),
             used: None,
+            strict_undefined: false,
         }
     }
 
@@ -71,6 +85,11 @@ impl Templar {
     /// Whether something was used that is different each time: random numbers, the clock, a command.
     pub fn is_changing(&self) -> bool {
         self.used.as_ref().is_none_or(|used| lock(used).changing)
+    }
+
+    /// Whether the clock or random numbers are known to have been used. Plugins and commands don't count.
+    pub fn is_volatile(&self) -> bool {
+        self.used.as_ref().is_some_and(|used| lock(used).volatile)
     }
 
     /// The same variables, below some that win over them: the item of a loop, variables of a task.
@@ -103,6 +122,21 @@ impl Templar {
             level: Arc::default(),
             ..self.clone()
         }
+    }
+
+    /// For loops and `debug: var=`, where Ansible ignores `error_on_undefined_vars = false`. It still holds inside variables.
+    #[must_use]
+    pub fn with_strict_undefined(&self) -> Self {
+        Self {
+            strict_undefined: true,
+            ..self.clone()
+        }
+    }
+
+    /// Whether a template that failed with this error stays as it was written.
+    pub(super) fn keeps_template(&self, error: &TemplateError, trail: &RenderTrail) -> bool {
+        let is_strict = self.strict_undefined && trail.rendering.is_empty();
+        self.settings.keeps_undefined && error.is_undefined() && !is_strict
     }
 
     pub fn settings(&self) -> &Arc<TemplateSettings> {
@@ -148,7 +182,14 @@ impl Templar {
                 let template = syntax::template(body, &options)?;
                 TemplateInterpreter::new(self, trail, &template, false).run()
             };
-            let printed = run().map_err(|mut error| {
+            let printed = run();
+            if printed
+                .as_ref()
+                .is_err_and(|error| self.keeps_template(error, trail))
+            {
+                return Ok(body.to_owned());
+            }
+            let printed = printed.map_err(|mut error| {
                 if let Some((line, _)) = &mut error.span {
                     *line += lines_taken;
                 }
@@ -180,10 +221,32 @@ impl Templar {
                 Ok(true)
             }
             Value::None => Ok(true),
-            Value::Str(text) if text.text.is_empty() => Ok(true),
+            Value::Str(text) if text.text.is_empty() => match self.settings.is_219() {
+                true => self.check_boolean(condition).map(|()| true),
+                false => Ok(true),
+            },
             Value::Str(text) => self.public(|trail| self.condition_text(text, trail)),
-            other => Ok(other.truthy()),
+            other => self.check_boolean(other).map(|()| other.truthy()),
         }
+    }
+
+    /// Ansible's setting `allow_broken_conditionals`.
+    fn check_boolean(&self, result: &Value) -> Result<(), TemplateError> {
+        if !self.settings.strict_conditions || matches!(result, Value::Bool(_)) {
+            return Ok(());
+        }
+        let kind = result.type_name();
+        let message = match self.settings.is_219() {
+            true => format!(
+                "Conditional result ({}) was derived from value of type '{kind}'. Conditionals must have a boolean result.",
+                Value::Bool(result.truthy()).to_text()
+            ),
+            false => format!(
+                "Conditional result was of type '{kind}'. Conditional results must be True or False when \
+                 `ALLOW_BROKEN_CONDITIONALS` is disabled, which is the default in Ansible Core >= 2.19."
+            ),
+        };
+        Err(TemplateError::new(message).hint("Add `| bool`, `| length > 0` or `is truthy`."))
     }
 
     fn condition_text(
@@ -200,6 +263,12 @@ impl Templar {
         if may_be_template(&expression) {
             match self.text(&expression, trail)? {
                 Some(Value::Bool(value)) => return Ok(value),
+                Some(empty)
+                    if self.settings.is_219()
+                        && (matches!(empty, Value::None) || empty.as_str() == Some("")) =>
+                {
+                    return self.check_boolean(&empty).map(|()| true);
+                }
                 Some(Value::Str(text)) if text.text.is_empty() => return Ok(false),
                 Some(value) if value.holds_untrusted() => {
                     return Err(TemplateError::new(
@@ -213,7 +282,8 @@ impl Templar {
         }
         let template = syntax::expression(&expression)?;
         let value = TemplateInterpreter::new(self, trail, &template, true).value()?;
-        super::eval::args::truth(&value).map_err(TemplateError::from)
+        let holds = super::eval::args::truth(&value)?;
+        self.check_boolean(&value).map(|()| holds)
     }
 
     /// A variable, rendered; None when there is none of the name.
@@ -270,13 +340,10 @@ impl Templar {
     /// What is wrong with a text that may hold templates, as far as it can be told without variables: syntax, and
     /// filters, tests and lookups that don't exist.
     pub fn check(text: &str) -> Vec<Diagnostic> {
-        if !may_be_template(text) {
+        let Some(parsed) = syntax::inline_template(text).transpose() else {
             return Vec::new();
-        }
-        with_inner_position(check::template(syntax::template(
-            text,
-            &SyntaxOptions::default(),
-        )))
+        };
+        with_inner_position(check::template(parsed.map(|(template, _)| template)))
     }
 
     /// The same for a bare expression, as in conditions.
@@ -336,6 +403,7 @@ impl Templar {
             let mut used = lock(used);
             used.names.join(trail.names);
             used.changing |= trail.changing;
+            used.volatile |= trail.volatile;
         }
         result.map_err(|error| self.explain(error))
     }
@@ -467,21 +535,37 @@ impl Templar {
 
     /// Renders a text; None when it holds no template.
     fn text(&self, text: &str, trail: &mut RenderTrail) -> Result<Option<Value>, TemplateError> {
-        if !may_be_template(text) {
+        let Some((template, text)) = syntax::inline_template(text)? else {
             return Ok(None);
-        }
-        let template = syntax::template(text, &SyntaxOptions::default())?;
+        };
         if let Some(name) = &template.single
             && let Some(slot) = self.resolve(name, trail)?
             && (slot.keeps_type
                 || (self.settings.native
+                    && !self.settings.is_219()
                     && !slot.value.is_undefined()
                     && slot.value.as_str().is_none()))
         {
-            return Ok(Some(slot.value));
+            return Ok(Some(
+                match (&slot.value, &self.settings.null_representation) {
+                    (Value::None, Some(null)) if slot.keeps_type => null.clone(),
+                    _ => slot.value,
+                },
+            ));
         }
-        let printed = TemplateInterpreter::new(self, trail, &template, true).run()?;
-        Ok(Some(as_long(text, printed)))
+        match TemplateInterpreter::new(self, trail, &template, true).run() {
+            Ok(printed) => Ok(Some(as_long(text, printed))),
+            Err(error) if self.keeps_template(&error, trail) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A variable as it was written.
+    pub(crate) fn raw_variable(&self, name: &str) -> Option<Value> {
+        self.level
+            .local(name)
+            .cloned()
+            .or_else(|| self.scope.get(name))
     }
 
     /// A variable by name, rendered once for all who ask. Undefined when its own template uses something undefined.
@@ -495,12 +579,8 @@ impl Templar {
             trail.names.join(slot.names);
             return Ok(Some(slot));
         }
-        let raw = match self.level.local(name) {
-            Some(value) => value.clone(),
-            None => match self.scope.get(name) {
-                Some(value) => value,
-                None => return Ok(None),
-            },
+        let Some(raw) = self.raw_variable(name) else {
+            return Ok(None);
         };
         if let Some(from) = trail.rendering.iter().position(|known| known == name) {
             let mut chain: Vec<&str> = trail.rendering[from..].iter().map(|n| &**n).collect();
@@ -534,13 +614,16 @@ impl Templar {
         raw: &Value,
         trail: &mut RenderTrail,
     ) -> Result<RenderedSlot, TemplateError> {
-        let rendered = self.render_value(raw, trail);
+        let rendered = match self.settings.is_219() {
+            true => super::core_219::render_entries(self, raw, trail),
+            false => self.render_value(raw, trail),
+        };
         let value = match rendered {
             Ok(rendered) => rendered.unwrap_or_else(|| raw.clone()),
             Err(error) if error.name.is_some() => Value::Undefined(Arc::new(MissingValue {
                 name: error.name.clone().unwrap_or_default(),
                 hint: Some(self.undefined_reason(name, &error)),
-                lenient: false,
+                ..MissingValue::default()
             })),
             Err(mut error) => {
                 let own = || Box::new((name.to_string(), self.scope.place(name)));

@@ -1,6 +1,6 @@
 //! Variables that a template's file has of itself: `template_path`, `ansible_managed` and their like.
 
-use super::globals::time::{NaiveDateTime, strftime};
+use super::globals::time::strftime;
 use crate::value::{TextOrigin, Value};
 use indexmap::IndexMap;
 use jiff::{Timestamp, Zoned};
@@ -36,7 +36,8 @@ pub fn template_variables(
         .replace("{uid}", "{{ template_uid }}")
         .replace("{file}", "{{ template_path }}");
     let managed = strftime(&changed, &managed).unwrap_or(managed);
-    let moment = |time: &Zoned| Value::object(NaiveDateTime(time.datetime()));
+    let moment =
+        |time: &Zoned| Value::from(crate::value::TimeValue::DateTime(time.datetime(), None));
     let all = [
         (
             "template_host",

@@ -1,6 +1,6 @@
 //! Arithmetic of Python: whole numbers without bounds, `/` gives a float, `//` and `%` round towards minus infinity.
 
-use super::{Key, OperatorText, TextOrigin, Value, ValueError, read};
+use super::{Key, OperatorText, TextOrigin, TimeValue, Value, ValueError, read, time};
 use num_bigint::BigInt;
 use num_integer::Integer;
 use num_traits::{Signed, ToPrimitive, Zero};
@@ -46,6 +46,9 @@ fn pair(operator: &str, one: &Value, other: &Value) -> Result<NumberPair, ValueE
 
 /// `one + other`: numbers, or two texts, lists or tuples joined.
 pub fn add(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("+", one, other) {
+        return result;
+    }
     match (one, other) {
         (Value::Str(a), Value::Str(b)) => {
             let mut text = String::with_capacity(a.text.len() + b.text.len());
@@ -82,6 +85,9 @@ pub fn add(one: &Value, other: &Value) -> Result<Value, ValueError> {
 
 /// `one - other`.
 pub fn sub(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("-", one, other) {
+        return result;
+    }
     Ok(match pair("-", one, other)? {
         NumberPair::Small(a, b) => match a.checked_sub(b) {
             Some(difference) => Value::Int(difference),
@@ -94,6 +100,9 @@ pub fn sub(one: &Value, other: &Value) -> Result<Value, ValueError> {
 
 /// `one * other`: numbers, or text, a list or a tuple repeated.
 pub fn mul(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("*", one, other) {
+        return result;
+    }
     for (sequence, count) in [(one, other), (other, one)] {
         if let (Value::Str(_) | Value::List(_) | Value::Tuple(_), Some(count)) =
             (sequence, count.as_int())
@@ -140,6 +149,9 @@ fn repeat(sequence: &Value, count: usize) -> Result<Value, ValueError> {
 /// `one / other`, always a float.
 #[expect(clippy::cast_precision_loss, reason = "as Python divides")]
 pub fn div(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("/", one, other) {
+        return result;
+    }
     let (a, b) = match pair("/", one, other)? {
         NumberPair::Small(a, b) => (a as f64, b as f64),
         NumberPair::Big(a, b) => (
@@ -161,6 +173,9 @@ pub fn div(one: &Value, other: &Value) -> Result<Value, ValueError> {
 
 /// `one // other`.
 pub fn floor_div(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("//", one, other) {
+        return result;
+    }
     let by_zero = || ValueError::new("integer division or modulo by zero");
     Ok(match pair("//", one, other)? {
         NumberPair::Small(_, 0) => return Err(by_zero()),
@@ -193,6 +208,9 @@ fn float_floor_div(a: f64, b: f64) -> f64 {
 
 /// `one % other`: the remainder has the sign of the divisor. Text on the left is a format and not handled here.
 pub fn rem(one: &Value, other: &Value) -> Result<Value, ValueError> {
+    if let Some(result) = time::calculate("%", one, other) {
+        return result;
+    }
     let by_zero = || ValueError::new("integer modulo by zero");
     Ok(match pair("%", one, other)? {
         NumberPair::Small(_, 0) => return Err(by_zero()),
@@ -247,6 +265,9 @@ pub fn pow(one: &Value, other: &Value) -> Result<Value, ValueError> {
 
 /// `-value`.
 pub fn neg(value: &Value) -> Result<Value, ValueError> {
+    if let Some(TimeValue::Span(span)) = value.as_time() {
+        return Ok(TimeValue::Span(-span).into());
+    }
     match value {
         Value::Float(value) => Ok(Value::Float(-value)),
         Value::Undefined(missing) => Err(ValueError::undefined(missing)),

@@ -35,6 +35,9 @@ impl PartialEq for Value {
 
 /// A mapping or a sequence with behaviour equals a plain one with the same content.
 fn objects_equal(one: &Value, other: &Value) -> bool {
+    if let (Some(one), Some(other)) = (one.as_time(), other.as_time()) {
+        return one.position() == other.position();
+    }
     match (one.entries(), other.entries()) {
         (Some(one), Some(other)) => Value::dict(one) == Value::dict(other),
         (None, None) => match (one, other) {
@@ -100,7 +103,7 @@ impl Value {
         }
     }
 
-    /// Python's `<`, `>` and friends: numbers among themselves, text, lists and tuples. None for NaN.
+    /// Python's `<`, `>` and friends: numbers among themselves, text, lists, tuples, dates and spans. None for NaN.
     pub fn compare(&self, other: &Self, operator: &str) -> Result<Option<Ordering>, ValueError> {
         for side in [self, other] {
             if let Self::Undefined(missing) = side {
@@ -109,6 +112,11 @@ impl Value {
         }
         if let Some(order) = numbers(self, other) {
             return Ok(order);
+        }
+        if let (Some(one), Some(other)) = (self.as_time(), other.as_time())
+            && let Some(distance) = one.distance(other, "compare")
+        {
+            return Ok(Some(distance?.cmp(&0)));
         }
         match (self, other) {
             (Self::Str(one), Self::Str(other)) => Ok(Some(one.text.cmp(&other.text))),
@@ -150,7 +158,10 @@ impl Value {
             (Self::Tuple(items), item) => Ok(items.contains(item)),
             (Self::Dict(entries), item) => Ok(read(entries).contains_key(&Key::from_value(item)?)),
             (Self::Object(object), item) if object.keys().is_some() => {
-                Ok(object.get(item).is_some_and(|value| !value.is_undefined()))
+                Ok(object.get(item).is_some_and(|value| match value {
+                    Self::Undefined(missing) => missing.broken,
+                    _ => true,
+                }))
             }
             (Self::Object(object), item) if object.items().is_some() => {
                 Ok(object.items().unwrap_or_default().contains(item))

@@ -58,6 +58,14 @@ impl Value {
         }
     }
 
+    /// See [`DynamicObject::require_all_entries`](super::DynamicObject::require_all_entries).
+    pub fn require_all_entries(&self) -> Result<(), ValueError> {
+        match self {
+            Self::Object(object) => object.require_all_entries(),
+            _ => Ok(()),
+        }
+    }
+
     /// An item by key or position (from the end when negative); None when it isn't there.
     pub fn get_item(&self, key: &Value) -> Option<Value> {
         match self {

@@ -69,7 +69,7 @@ impl Value {
                     Json::Object(entries.collect())
                 }
                 (None, Some(items)) => items.iter().map(Self::to_json).collect(),
-                (None, None) => Json::String(self.to_text()),
+                (None, None) => Json::String(self.to_json_text()),
             },
         }
     }

@@ -73,6 +73,7 @@ impl PartialEq for Key {
                         .zip(other.iter())
                         .all(|(one, other)| Key(one.clone()) == Key(other.clone()))
             }
+            (one, other) if one.as_time().is_some() => other.as_time().is_some() && one == other,
             (Value::Object(one), Value::Object(other)) => std::sync::Arc::ptr_eq(one, other),
             (one, other) => matches!((number(one), number(other)), (Some(a), Some(b)) if a == b),
         }
@@ -90,7 +91,10 @@ impl Hash for Key {
                     Key(item.clone()).hash(state);
                 }
             }
-            other => number(other).hash(state),
+            other => match other.as_time() {
+                Some(time) => time.position().hash(state),
+                None => number(other).hash(state),
+            },
         }
     }
 }

@@ -11,12 +11,14 @@ mod print;
 mod sort;
 #[cfg(test)]
 mod tests;
+mod time;
 
 pub use arith::{add, div, floor_div, mul, neg, pos, pow, rem, sub};
 pub use items::{index_of, slice};
 pub use merge::merge_deep;
 pub use print::{float_repr, text_repr};
 pub use sort::try_sort;
+pub use time::{FixedZone, TimeValue};
 
 use super::source_location::SourceLocation;
 use indexmap::IndexMap;
@@ -84,6 +86,8 @@ pub struct MissingValue {
     pub hint: Option<String>,
     /// The value of `… if …` without `else`: it may be used, and is like nothing.
     pub lenient: bool,
+    /// It exists, but can't be read. Reaching it is an error that `default` and `is defined` don't hide.
+    pub broken: bool,
 }
 
 /// A value that can be a key of a dictionary: hashed and compared as Python does (1 == 1.0 == True).
@@ -125,6 +129,11 @@ pub trait DynamicObject: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Fails where an entry can't be read. Whoever goes through all entries asks first, so that none is left out in silence.
+    fn require_all_entries(&self) -> Result<(), ValueError> {
+        Ok(())
+    }
+
     /// For owners of a type who meet their own values again.
     fn as_any(&self) -> Option<&dyn Any> {
         None
@@ -152,7 +161,7 @@ impl ValueError {
     pub fn undefined(missing: &Arc<MissingValue>) -> Self {
         Self {
             message: missing.message(),
-            missing: Some(Arc::clone(missing)),
+            missing: (!missing.broken).then(|| Arc::clone(missing)),
         }
     }
 }
@@ -235,8 +244,25 @@ impl Value {
         Self::Undefined(Arc::new(MissingValue {
             name: name.into(),
             hint: Some(hint.into()),
-            lenient: false,
+            ..MissingValue::default()
         }))
+    }
+
+    /// Stands for a value that exists but can't be read, where no error can be returned. See [`MissingValue::broken`].
+    pub fn unreadable(why: impl Into<String>) -> Self {
+        Self::Undefined(Arc::new(MissingValue {
+            hint: Some(why.into()),
+            broken: true,
+            ..MissingValue::default()
+        }))
+    }
+
+    /// The value, or the error that [`Value::unreadable`] stands for.
+    pub fn require_readable(self) -> Result<Self, ValueError> {
+        match &self {
+            Self::Undefined(missing) if missing.broken => Err(ValueError::undefined(missing)),
+            _ => Ok(self),
+        }
     }
 
     /// The smallest form of an integer.
@@ -296,7 +322,7 @@ impl Value {
             Self::Object(object) => match (object.keys(), object.items()) {
                 (Some(keys), _) => !keys.is_empty(),
                 (None, Some(items)) => !items.is_empty(),
-                (None, None) => true,
+                (None, None) => !matches!(self.as_time(), Some(TimeValue::Span(0))),
             },
         }
     }

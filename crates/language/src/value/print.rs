@@ -13,7 +13,10 @@ impl Value {
         match self {
             Self::Undefined(_) => String::new(),
             Self::Str(text) => text.text.to_string(),
-            other => other.repr(),
+            other => match other.as_time() {
+                Some(time) => time.iso(' '),
+                None => other.repr(),
+            },
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// secret. Listed as JSON it is `{"__ansible_vault": ciphertext}`, as ansible-inventory writes it.
 #[derive(Debug, Clone)]
 pub struct SealedValue {
-    text: Arc<str>,
+    pub(crate) text: Arc<str>,
     pub place: SourceLocation,
 }
 
@@ -31,6 +31,10 @@ impl SealedValue {
             Value::Object(object) => object.as_any()?.downcast_ref(),
             _ => None,
         }
+    }
+
+    pub fn ciphertext(&self) -> &str {
+        &self.text
     }
 
     /// What it holds, as text that is never templated: so Ansible has it.

@@ -1,10 +1,12 @@
 //! Writing YAML, byte for byte as Ansible's `to_yaml` and `to_nice_yaml`: PyYAML's representer and serializer in front
 //! of libyaml's emitter, which PyYAML uses itself where it is built with it.
 
+use super::YamlNode;
 use super::non_bmp_chars::EscapedChars;
 use super::resolve::{self, PlainScalar};
 use crate::source_location::Diagnostic;
 use crate::value::{Key, Value, try_sort};
+use crate::vault::SealedValue;
 use indexmap::IndexMap;
 use libyaml_safer::{Break, Emitter, Encoding, Event, MappingStyle, ScalarStyle, SequenceStyle};
 use std::cmp::Ordering;
@@ -185,7 +187,10 @@ impl ValueRepresenter<'_> {
             Value::Undefined(missing) => {
                 return Err(Diagnostic::new(format!("'{}' is undefined", missing.name)));
             }
-            Value::Object(object) => self.object(&**object, depth)?,
+            Value::Object(object) => match SealedValue::from_value(value) {
+                Some(sealed) => self.scalar(YamlNode::VAULT, sealed.ciphertext().to_owned()),
+                None => self.object(&**object, depth)?,
+            },
         })
     }
 
@@ -465,7 +470,8 @@ impl YamlSerializer<'_> {
         match &self.nodes[node] {
             NodeRepresentation::Scalar { tag, text } => {
                 let text = self.disguise.hide(text);
-                let block = self.blocks && *tag == STR && is_block(&text);
+                let block =
+                    *tag == YamlNode::VAULT || self.blocks && *tag == STR && is_block(&text);
                 let scalars = if block { Some('|') } else { scalars };
                 let event = scalar_event(anchor, tag, &text, scalars);
                 self.emitter.emit(event)

@@ -1,4 +1,4 @@
-//! Nodes of JSON that the YAML parser can't read (tabs, escaped surrogates): values without places of their own.
+//! Where JSON is not just YAML: what the YAML parser can't read (tabs, escaped surrogates), and Ansible's marks.
 
 use super::node::{YamlNode, YamlNodeKind};
 use crate::source_location::SourceLocation;
@@ -39,5 +39,33 @@ pub fn node(value: &Value, place: &SourceLocation) -> YamlNode {
         place: place.clone(),
         tag: None,
         kind,
+    }
+}
+
+/// Turns `{"__ansible_vault": text}` and `{"__ansible_unsafe": value}` into tags, as `AnsibleJSONDecoder` reads them.
+pub fn with_tags(node: &YamlNode) -> YamlNode {
+    let marks = [
+        ("__ansible_vault", YamlNode::VAULT),
+        ("__ansible_unsafe", YamlNode::UNSAFE),
+    ];
+    for (key, tag) in marks {
+        if let Some(inner) = node.get(key) {
+            return YamlNode {
+                tag: Some(tag.into()),
+                ..inner.clone()
+            };
+        }
+    }
+    let kind = match &node.kind {
+        YamlNodeKind::Seq(items) => YamlNodeKind::Seq(items.iter().map(with_tags).collect()),
+        YamlNodeKind::Map(entries) => {
+            let entry = |(key, value): &(YamlNode, YamlNode)| (key.clone(), with_tags(value));
+            YamlNodeKind::Map(entries.iter().map(entry).collect())
+        }
+        scalar => scalar.clone(),
+    };
+    YamlNode {
+        kind,
+        ..node.clone()
     }
 }

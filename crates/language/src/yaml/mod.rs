@@ -3,6 +3,7 @@
 
 mod catch_panics;
 mod compose;
+mod duplicate_keys;
 mod emit;
 mod json;
 mod node;
@@ -11,6 +12,7 @@ pub(super) mod resolve;
 mod syntax;
 mod timestamp;
 
+pub use duplicate_keys::DuplicateKeyPolicy;
 pub use emit::{DumpStyle, dump, to_nice_yaml, to_yaml};
 pub use node::{YamlNode, YamlNodeKind};
 
@@ -54,7 +56,11 @@ pub fn parse_one(
             .documents()
             .ok()
             .and_then(|mut all| all.pop());
-        return Ok(node.unwrap_or_else(|| json::node(&value, &SourceLocation::file(file))));
+        let node = node.unwrap_or_else(|| json::node(&value, &SourceLocation::file(file)));
+        return Ok(match text.contains("__ansible_") {
+            true => json::with_tags(&node),
+            false => node,
+        });
     }
     let documents = parse_all(text, file, warnings)?;
     if let Some(second) = documents.get(1) {

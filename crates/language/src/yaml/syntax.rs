@@ -34,7 +34,10 @@ pub fn fault(error: &Error, text: &str, file: &Arc<Path>) -> Diagnostic {
         }
     }
     let shown = context.filter(|_| unfinished).unwrap_or(mark);
-    let mut fault = Diagnostic::new(message).at(&place(shown, file));
+    let words = format!("Syntax Error while loading YAML. {}", error.problem());
+    let mut fault = Diagnostic::new(message)
+        .words(words)
+        .at(&place(shown, file));
     if let Some(hint) = hint(error.problem(), mark, context, text) {
         fault = fault.hint(hint);
     }

@@ -4,7 +4,6 @@ use super::args::{CallArgs, text_of, truth};
 use super::objects::BoundMethod;
 use super::output::error_at;
 use super::{EvalResult, TemplateInterpreter, methods, recursion_limit};
-use crate::template::globals::time;
 use crate::template::syntax::ast::{
     Arguments, Arithmetic, Comparison, Expr, ExprKind, TemplateName, TemplateSpan,
 };
@@ -111,6 +110,7 @@ impl TemplateInterpreter<'_> {
                 let mut text = String::new();
                 let mut trusted = true;
                 for item in self.all(items)? {
+                    crate::template::core_219::check_entries(self.templar, &item)?;
                     trusted &= !item.holds_untrusted();
                     text.push_str(&text_of(&item)?);
                 }
@@ -223,7 +223,7 @@ impl TemplateInterpreter<'_> {
         match base.get_item(&key) {
             Some(value) => {
                 self.note_untrusted(base, &value);
-                Ok(value)
+                Ok(value.require_readable()?)
             }
             None => Ok(no_attribute(base, name, path())),
         }
@@ -261,7 +261,7 @@ impl TemplateInterpreter<'_> {
         }
         if let Some(value) = base.get_item(key) {
             self.note_untrusted(base, &value);
-            return Ok(value);
+            return value.require_readable();
         }
         Ok(match key {
             Value::Str(name) if methods::has_method(base, &name.text) => {
@@ -355,6 +355,7 @@ pub(super) fn no_else() -> Value {
                 .to_owned(),
         ),
         lenient: true,
+        broken: false,
     }))
 }
 
@@ -365,10 +366,7 @@ pub fn with_span(error: TemplateError, span: TemplateSpan) -> TemplateError {
 fn arithmetic(operator: Arithmetic, left: &Value, right: &Value) -> EvalResult {
     Ok(match operator {
         Arithmetic::Add => value::add(left, right)?,
-        Arithmetic::Sub => match time::span_between(left, right) {
-            Some(span) => span?,
-            None => value::sub(left, right)?,
-        },
+        Arithmetic::Sub => value::sub(left, right)?,
         Arithmetic::Mul => value::mul(left, right)?,
         Arithmetic::Div => value::div(left, right)?,
         Arithmetic::FloorDiv => value::floor_div(left, right)?,

@@ -3,6 +3,7 @@
 use super::EvalResult;
 use super::args::{CallArgs, text_of};
 use crate::template::TemplateError;
+use crate::template::globals::time;
 use crate::value::{OperatorText, Value, ValueError, float_repr};
 use num_bigint::BigInt;
 use num_traits::{FromPrimitive, Signed};
@@ -474,6 +475,10 @@ fn field_value(path: &str, args: &CallArgs, next: &mut usize) -> EvalResult {
 pub fn format_spec(value: &Value, spec: &str) -> EvalResult<String> {
     if spec.is_empty() {
         return Ok(text_of(value)?);
+    }
+    if time::has_method(value, "strftime") {
+        let format = CallArgs::from_positional(vec![spec.into()]);
+        return Ok(time::method(value, "strftime", format)?.to_text());
     }
     let layout = parse_spec(spec)?;
     let unknown = || {

@@ -74,7 +74,7 @@ impl JsonWriter<'_> {
             Value::Object(object) if object.keys().is_some() => self.entries(value, depth)?,
             Value::Object(object) => match object.items() {
                 Some(items) => self.items(&items, depth)?,
-                None => self.text(&value.to_text()),
+                None => self.text(&value.to_json_text()),
             },
         }
         Ok(())

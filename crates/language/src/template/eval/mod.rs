@@ -6,7 +6,7 @@ mod expr;
 mod format;
 mod include;
 pub mod json;
-mod literal;
+pub mod literal;
 mod methods;
 pub mod objects;
 pub mod output;
@@ -97,7 +97,9 @@ impl<'a> TemplateInterpreter<'a> {
         let result = self.root();
         let printed = result.map(|()| {
             let out = std::mem::take(&mut self.out);
-            if self.convert && self.templar.settings().native {
+            if self.convert && self.templar.settings().is_219() {
+                out.into_exact(self.tainted)
+            } else if self.convert && self.templar.settings().native {
                 out.into_native(self.tainted)
             } else if self.convert {
                 out.into_value(self.tainted)
@@ -183,8 +185,11 @@ impl<'a> TemplateInterpreter<'a> {
         };
         let printed = recursion_limit::with_stack_guard(|| {
             TemplateInterpreter::new(templar, self.trail, template, convert).run()
-        })?;
-        Ok(super::templar::as_long(text, printed))
+        });
+        match printed {
+            Err(error) if templar.keeps_template(&error, self.trail) => Ok(Value::from(text)),
+            printed => Ok(super::templar::as_long(text, printed?)),
+        }
     }
 
     /// Values whose text is rendered when it holds templates; tuples in them become lists.
@@ -265,7 +270,11 @@ impl<'a> TemplateInterpreter<'a> {
     }
 
     fn print(&mut self, expr: &Expr) -> EvalResult<()> {
-        let value = self.eval(expr)?;
+        let value = match self.eval(expr)? {
+            Value::None if self.templar.settings().is_219() => return Ok(()),
+            value if self.templar.settings().is_219() => super::core_219::finalize(&value),
+            value => value,
+        };
         let native = self.is_native();
         self.out
             .value(value, native)
@@ -305,7 +314,9 @@ impl<'a> TemplateInterpreter<'a> {
         let result = run(self);
         let out = std::mem::replace(&mut self.out, outer);
         result?;
-        Ok(if self.convert && self.templar.settings().native {
+        Ok(if self.templar.settings().is_219() {
+            out.into_exact(false)
+        } else if self.convert && self.templar.settings().native {
             out.into_native(false)
         } else if self.convert {
             out.into_value(false)

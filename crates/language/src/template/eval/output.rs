@@ -77,6 +77,16 @@ impl TemplateOutput {
         )
     }
 
+    /// The value that ansible-core 2.19 makes of it: what was printed alone is itself, and nothing is None.
+    pub fn into_exact(self, untrusted: bool) -> Value {
+        let value = match self.only {
+            Some(value) => value,
+            None if self.joined => Value::from(self.text),
+            None => Value::None,
+        };
+        inherit_trust(value, untrusted || self.untrusted)
+    }
+
     /// The value that Ansible's classic mode makes of it: text that reads as a list, a dictionary or a boolean becomes
     /// one; everything else is text.
     pub fn into_value(self, untrusted: bool) -> Value {

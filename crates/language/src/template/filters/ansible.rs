@@ -27,9 +27,10 @@ fn default(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
     Ok(if missing { other } else { value.clone() })
 }
 
-fn bool(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
+fn bool(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("bool")?;
     Ok(match value {
+        Value::None if interp.templar.settings().is_219() => Value::Bool(false),
         Value::None | Value::Bool(_) => value.clone(),
         Value::Str(text) => {
             let word = text.text.to_lowercase();

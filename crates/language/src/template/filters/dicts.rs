@@ -214,6 +214,7 @@ fn merge_lists(old: Vec<Value>, new: Vec<Value>, lists: ListMergePolicy) -> Vec<
 }
 
 fn mapping(what: &str, value: &Value) -> EvalResult<IndexMap<Key, Value>> {
+    value.require_all_entries()?;
     value.entries().ok_or_else(|| {
         TemplateError::new(format!(
             "{what} requires a dictionary, got {} instead.",
@@ -299,6 +300,7 @@ fn dictsort(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
 
 fn items(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("items")?;
+    value.require_all_entries()?;
     let Some(entries) = value.entries() else {
         return Err(TemplateError::new(
             "Can only get item pairs from a mapping.",

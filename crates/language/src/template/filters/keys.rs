@@ -1,7 +1,7 @@
 //! Filters that keep, remove or rename keys. `ansible.utils` has them for data of any depth, `community.general` for
 //! lists of dictionaries: only their full names tell them apart.
 
-use super::regex::{CompiledPattern, PatternFlags};
+use super::regex::{CompiledPattern, RegexFlags};
 use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
@@ -149,7 +149,7 @@ impl KeySelector {
                 "equal" | "equality" => KeyMatch::Equal,
                 "starts_with" => KeyMatch::StartsWith,
                 "ends_with" => KeyMatch::EndsWith,
-                "regex" => KeyMatch::Regex(CompiledPattern::new(&text, PatternFlags::default())?),
+                "regex" => KeyMatch::Regex(CompiledPattern::new(&text, RegexFlags::default())?),
                 other => {
                     return Err(TemplateError::new(format!(
                         "{what}: matching_parameter can't be '{other}'"

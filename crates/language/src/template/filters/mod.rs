@@ -8,6 +8,7 @@ mod certificates;
 mod dicts;
 mod encoding;
 mod general;
+mod ip_address;
 mod jmespath;
 mod keys;
 mod lists;
@@ -31,13 +32,17 @@ mod wrap;
 mod yaml;
 
 pub use dicts::subelement_pairs;
-pub use network::{NetworkAddress, is_address};
+pub use ip_address::NetworkAddress;
+pub use numbers::parse_size;
+pub use passwords::{HashOptions, hash_password, random_salt};
 pub use paths::files;
-pub use regex::{CompiledPattern, PatternFlags};
+pub use random::RandomSource;
+pub use regex::{CompiledPattern, RegexFlags};
 
-use super::TemplateError;
 use super::eval::args::CallArgs;
 use super::eval::{EvalResult, TemplateInterpreter};
+use super::{TemplateError, plugins};
+use crate::python_plugins::PluginKind;
 use crate::value::{OperatorText, Value, ValueError};
 use host::suggestions::nearest;
 use std::collections::HashMap;
@@ -276,7 +281,11 @@ pub fn apply(
     value: Value,
     args: CallArgs,
 ) -> EvalResult {
-    let Some(filter) = find(name) else {
+    let built_in = find(name);
+    if plugins::is_plugin(interp, PluginKind::Filter, name, built_in.is_some())? {
+        return plugins::apply(interp, PluginKind::Filter, name, value, args);
+    }
+    let Some(filter) = built_in else {
         return Err(problem(name)
             .unwrap_or_else(|| TemplateError::new(format!("there is no filter named '{name}'"))));
     };
@@ -292,6 +301,11 @@ pub fn apply(
     interp.note_input_trust(Some(&value), &args);
     let result = (filter.run)(interp, &value, args)?;
     let result = interp.with_input_trust(result);
+    if result.as_str().is_some()
+        && !matches!(filter.name, "first" | "last" | "random" | "type_debug")
+    {
+        super::core_219::check_entries(interp.templar, &value)?;
+    }
     if result.as_str().is_some_and(|text| text.len() > LONGEST) {
         let message = format!("the result of the filter '{name}' is too long");
         return Err(TemplateError::new(message));

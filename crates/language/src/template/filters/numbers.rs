@@ -4,7 +4,7 @@ use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, optional_int, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
-use crate::value::{Value, ValueError, add, float_repr, neg};
+use crate::value::{TimeValue, Value, ValueError, add, float_repr, neg};
 use num_bigint::BigInt;
 use num_traits::FromPrimitive;
 
@@ -36,6 +36,9 @@ pub(super) const FILTERS: &[FilterEntry] = &[
 
 fn abs(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("abs")?;
+    if let Some(TimeValue::Span(span)) = value.as_time() {
+        return Ok(TimeValue::Span(span.abs()).into());
+    }
     match value.to_float() {
         Some(float) if matches!(value, Value::Float(_)) => Ok(Value::Float(float.abs())),
         Some(float) if float < 0.0 => Ok(neg(value)?),
@@ -323,43 +326,37 @@ fn human_to_bytes(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) ->
     let [default_unit, bits] = args.bind("human_to_bytes", ["default_unit", "isbits"])?;
     let bits = bits.is_some_and(|bits| bits.truthy());
     let text = text_of(value)?;
-    let wrong = || {
+    let default_unit = default_unit.filter(Value::truthy);
+    let default_unit = default_unit.map(|unit| unit.to_text()).unwrap_or_default();
+    let size = parse_size(&text, &default_unit, bits).ok_or_else(|| {
         TemplateError::new(format!(
             "human_to_bytes() can't interpret following string: {text}"
         ))
+    })?;
+    Ok(integer_if_whole(size))
+}
+
+/// A size such as `1.5 GB`, `10k` or `2 megabit`, as Ansible's `human_to_bytes` reads it.
+pub fn parse_size(text: &str, default_unit: &str, bits: bool) -> Option<f64> {
+    const PREFIXES: [&str; 9] = [
+        "yotta", "zetta", "exa", "peta", "tera", "giga", "mega", "kilo", "",
+    ];
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let digits = &text[..text.len() - unit.len()];
+    let number: f64 = digits.parse().ok().filter(|_| !digits.ends_with('.'))?;
+    let unit = match unit.trim() {
+        "" if default_unit.is_empty() => return Some(number),
+        "" => default_unit,
+        unit => unit,
     };
-    let trimmed = text.trim_start();
-    let len = trimmed
-        .find(|c: char| !c.is_ascii_digit() && c != '.' && c != '-')
-        .unwrap_or(trimmed.len());
-    let (digits, unit) = trimmed.split_at(len);
-    let number: f64 = digits.parse().map_err(|_| wrong())?;
-    let mut unit = unit.trim().to_owned();
-    if unit.is_empty() {
-        match default_unit {
-            Some(default) if default.truthy() => unit = text_of(&default)?,
-            _ => return Ok(integer_if_whole(number)),
-        }
-    }
-    let letter = unit[..unit.chars().next().map_or(0, char::len_utf8)].to_uppercase();
-    let (_, factor) = UNITS
-        .iter()
-        .find(|(name, _)| *name == letter)
-        .ok_or_else(wrong)?;
-    if unit.len() > 1 {
-        let class = unit.chars().nth(1).unwrap_or(' ');
-        let expected = if bits { 'b' } else { 'B' };
-        let word = unit.to_lowercase();
-        let full = if bits {
-            word.contains("bit")
-        } else {
-            word.contains("byte")
-        };
-        if class != expected && !full && unit.len() != 2 || (unit.len() == 2 && class != expected) {
-            return Err(wrong());
-        }
-    }
-    Ok(integer_if_whole(number * factor))
+    let (symbol, word) = if bits { ("b", "bit") } else { ("B", "byte") };
+    let mut units = UNITS.iter().zip(PREFIXES);
+    let ((_, factor), _) = units.find(|((letter, _), prefix)| {
+        unit.eq_ignore_ascii_case(letter)
+            || !prefix.is_empty() && unit == format!("{letter}{symbol}")
+            || unit.eq_ignore_ascii_case(&format!("{prefix}{word}"))
+    })?;
+    Some(number * factor)
 }
 
 fn integer_if_whole(number: f64) -> Value {

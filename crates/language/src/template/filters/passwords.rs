@@ -1,4 +1,4 @@
-//! `password_hash`: the hashes of crypt(3) with SHA-512, SHA-256, MD5 and bcrypt, as passlib makes them.
+//! `password_hash`: the hashes of crypt(3) with SHA-512, SHA-256, MD5 and bcrypt, and those of Apache, LDAP and PBKDF2, as passlib makes them.
 //! Algorithms: <https://www.akkadia.org/drepper/SHA-crypt.txt>, and FreeBSD's MD5-crypt.
 
 use super::text::with_trust_of;
@@ -7,8 +7,11 @@ use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, optional_int, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use md5::Md5;
 use rand::Rng;
+use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 
 pub(super) const FILTERS: &[FilterEntry] = &[filter(
@@ -26,68 +29,126 @@ fn password_hash(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs
     let names = ["hashtype", "salt", "salt_size", "rounds", "ident"];
     let [kind, salt, size, rounds, ident] = args.bind("password_hash", names)?;
     let kind = kind.map_or_else(|| Ok("sha512".to_owned()), |kind| text_of(&kind))?;
-    let secret = text_of(value)?;
-    if matches!(kind.as_str(), "bcrypt" | "blowfish") {
-        let given = |value: Option<Value>| value.filter(|value| !matches!(value, Value::None));
-        let wanted = bcrypt::BcryptOptions {
-            salt: given(salt).map(|salt| text_of(&salt)).transpose()?,
-            rounds: optional_int("rounds", rounds)?,
-            ident: given(ident).map(|ident| text_of(&ident)).transpose()?,
-        };
-        interp.trail.changing |= wanted.salt.is_none();
-        return Ok(with_trust_of(
-            value,
-            bcrypt::hash(secret.as_bytes(), &wanted)?,
-        ));
-    }
-    let (longest, default_rounds) = match kind.trim_end_matches("_crypt") {
-        "sha512" => (16, 656_000),
-        "sha256" => (16, 535_000),
-        "md5" => (8, 0),
-        other => {
-            return Err(TemplateError::new(format!(
-                "password_hash() doesn't support the hash '{other}'"
-            ))
-            .hint("Known: sha512, sha256, md5, bcrypt."));
-        }
+    let kind = match kind.as_str() {
+        "md5" | "sha256" | "sha512" => format!("{kind}_crypt"),
+        "blowfish" => "bcrypt".to_owned(),
+        _ => kind,
     };
-    let salt = match salt {
-        Some(salt) if !matches!(salt, Value::None) => text_of(&salt)?,
-        _ => {
-            interp.trail.changing = true;
-            let size = optional_int("salt_size", size)?.unwrap_or(longest);
-            random_salt(usize::try_from(size).unwrap_or(0))
-        }
+    let given = |value: Option<Value>| {
+        let value = value.filter(|value| value.truthy() || value.is_undefined());
+        value.as_ref().map(text_of).transpose()
     };
-    let valid = salt.bytes().all(|byte| DIGITS.contains(&byte));
-    if !valid || salt.len() > usize::try_from(longest).unwrap_or(0) {
-        return Err(TemplateError::new(format!(
-            "the salt of {kind} must be at most {longest} characters from letters, digits, `.` and `/`"
-        )));
-    }
-    let rounds = optional_int("rounds", rounds)?.unwrap_or(default_rounds);
-    let (secret, salt) = (secret.as_bytes(), salt.as_str());
-    if kind.starts_with("md5") {
-        return Ok(with_trust_of(value, md5_crypt(secret, salt)));
-    }
-    let Some(rounds) = u32::try_from(rounds)
-        .ok()
-        .filter(|rounds| (1000..=999_999_999).contains(rounds))
-    else {
-        return Err(TemplateError::new(format!(
-            "{kind} takes 1000 to 999999999 rounds, not {rounds}"
-        )));
+    let options = HashOptions {
+        salt: given(salt)?,
+        salt_size: optional_int("salt_size", size)?.and_then(|size| usize::try_from(size).ok()),
+        rounds: optional_int("rounds", rounds)?,
+        ident: given(ident)?,
     };
-    Ok(with_trust_of(
-        value,
-        match kind.starts_with("sha512") {
-            true => sha_crypt::<Sha512>("6", secret, salt, rounds, &ORDER_512),
-            false => sha_crypt::<Sha256>("5", secret, salt, rounds, &ORDER_256),
-        },
-    ))
+    interp.trail.note_volatile(options.salt.is_none());
+    let hash = hash_password(&kind, text_of(value)?.as_bytes(), options)?;
+    Ok(with_trust_of(value, hash))
 }
 
-fn random_salt(size: usize) -> String {
+/// The settings of a hash. Those that aren't given are Ansible's.
+#[derive(Default)]
+pub struct HashOptions {
+    pub salt: Option<String>,
+    pub salt_size: Option<usize>,
+    pub rounds: Option<i64>,
+    pub ident: Option<String>,
+}
+
+impl HashOptions {
+    fn salt(&self, size: usize) -> String {
+        let random = || random_salt(self.salt_size.unwrap_or(size).min(1024));
+        self.salt.clone().unwrap_or_else(random)
+    }
+
+    fn crypt_salt(&self, kind: &str, longest: usize) -> EvalResult<String> {
+        let salt = self.salt(longest);
+        if salt.len() > longest || !salt.bytes().all(|byte| DIGITS.contains(&byte)) {
+            return Err(TemplateError::new(format!(
+                "the salt of {kind} must be at most {longest} characters from letters, digits, `.` and `/`"
+            )));
+        }
+        Ok(salt)
+    }
+
+    fn rounds(&self, kind: &str, least: u32, default: i64) -> EvalResult<u32> {
+        let rounds = self.rounds.filter(|rounds| *rounds != 0).unwrap_or(default);
+        let valid = u32::try_from(rounds).ok();
+        let valid = valid.filter(|rounds| (least..=999_999_999).contains(rounds));
+        valid.ok_or_else(|| {
+            TemplateError::new(format!(
+                "{kind} takes {least} to 999999999 rounds, not {rounds}"
+            ))
+        })
+    }
+}
+
+/// The hash of a secret. `kind` is passlib's name of the scheme.
+pub fn hash_password(kind: &str, secret: &[u8], options: HashOptions) -> EvalResult<String> {
+    type KeyDerivation = fn(&[u8], &[u8], u32, &mut [u8]);
+    let derive =
+        |id: &str, size: usize, rounds: i64, derive: KeyDerivation| -> EvalResult<String> {
+            let (salt, rounds) = (options.salt(16), options.rounds(kind, 1, rounds)?);
+            let mut key = vec![0; size];
+            derive(secret, salt.as_bytes(), rounds, &mut key);
+            let encode = |bytes: &[u8]| STANDARD_NO_PAD.encode(bytes).replace('+', ".");
+            let (salt, key) = (encode(salt.as_bytes()), encode(&key));
+            Ok(format!("${id}${rounds}${salt}${key}"))
+        };
+    Ok(match kind {
+        "sha512_crypt" => {
+            let salt = options.crypt_salt(kind, 16)?;
+            let rounds = options.rounds(kind, 1000, 656_000)?;
+            sha_crypt::<Sha512>("6", secret, &salt, rounds, &ORDER_512)
+        }
+        "sha256_crypt" => {
+            let salt = options.crypt_salt(kind, 16)?;
+            let rounds = options.rounds(kind, 1000, 535_000)?;
+            sha_crypt::<Sha256>("5", secret, &salt, rounds, &ORDER_256)
+        }
+        "md5_crypt" => md5_crypt("$1$", secret, &options.crypt_salt(kind, 8)?),
+        "apr_md5_crypt" => md5_crypt("$apr1$", secret, &options.crypt_salt(kind, 8)?),
+        "bcrypt" => bcrypt::hash(
+            secret,
+            &bcrypt::BcryptOptions {
+                salt: options.salt,
+                rounds: options.rounds,
+                ident: options.ident,
+            },
+        )?,
+        "pbkdf2_sha1" => derive("pbkdf2", 20, 131_000, pbkdf2::pbkdf2_hmac::<Sha1>)?,
+        "pbkdf2_sha256" => derive("pbkdf2-sha256", 32, 29_000, pbkdf2::pbkdf2_hmac::<Sha256>)?,
+        "pbkdf2_sha512" => derive("pbkdf2-sha512", 64, 25_000, pbkdf2::pbkdf2_hmac::<Sha512>)?,
+        "ldap_salted_md5" => ldap_hash::<Md5>("SMD5", secret, &options.salt(4)),
+        "ldap_salted_sha1" => ldap_hash::<Sha1>("SSHA", secret, &options.salt(4)),
+        "ldap_salted_sha256" => ldap_hash::<Sha256>("SSHA256", secret, &options.salt(8)),
+        "ldap_salted_sha512" => ldap_hash::<Sha512>("SSHA512", secret, &options.salt(8)),
+        "ldap_md5_crypt" | "ldap_sha256_crypt" | "ldap_sha512_crypt" | "ldap_bcrypt" => {
+            let hash = hash_password(kind.trim_start_matches("ldap_"), secret, options)?;
+            format!("{{CRYPT}}{hash}")
+        }
+        _ => {
+            return Err(
+                TemplateError::new(format!("the hash '{kind}' isn't supported")).hint(
+                    "Known: sha512_crypt, sha256_crypt, md5_crypt, bcrypt, apr_md5_crypt, pbkdf2_sha512, ldap_salted_sha1 and their kin.",
+                ),
+            );
+        }
+    })
+}
+
+/// RFC 2307: the digest of secret and salt, then the salt.
+fn ldap_hash<D: Digest>(id: &str, secret: &[u8], salt: &str) -> String {
+    let digest = D::new().chain_update(secret).chain_update(salt).finalize();
+    let bytes = [&digest[..], salt.as_bytes()].concat();
+    format!("{{{id}}}{}", STANDARD.encode(bytes))
+}
+
+/// A salt that every scheme takes.
+pub fn random_salt(size: usize) -> String {
     let mut random = rand::rng();
     (0..size)
         .map(|_| char::from(DIGITS[random.random_range(0..DIGITS.len())]))
@@ -179,7 +240,7 @@ fn sha_crypt<D: Digest>(
     out
 }
 
-fn md5_crypt(secret: &[u8], salt: &str) -> String {
+fn md5_crypt(prefix: &str, secret: &[u8], salt: &str) -> String {
     let salt = salt.as_bytes();
     let other = Md5::new()
         .chain_update(secret)
@@ -188,7 +249,7 @@ fn md5_crypt(secret: &[u8], salt: &str) -> String {
         .finalize();
     let mut first = Md5::new()
         .chain_update(secret)
-        .chain_update(b"$1$")
+        .chain_update(prefix)
         .chain_update(salt);
     first.update(
         other
@@ -217,7 +278,7 @@ fn md5_crypt(secret: &[u8], salt: &str) -> String {
         next.update(if odd { &digest[..] } else { secret });
         digest = next.finalize();
     }
-    let mut out = format!("$1${}$", String::from_utf8_lossy(salt));
+    let mut out = format!("{prefix}{}$", String::from_utf8_lossy(salt));
     for at in 0..5 {
         let last = if at == 4 { 5 } else { at + 12 };
         digits(&mut out, [digest[at], digest[at + 6], digest[last]], 4);
@@ -241,7 +302,7 @@ mod tests {
             "$5$saltstring$5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5"
         );
         assert_eq!(
-            md5_crypt(b"secret", "saltsalt"),
+            md5_crypt("$1$", b"secret", "saltsalt"),
             "$1$saltsalt$9xy1btjgzLYfb7hivXtC//"
         );
     }

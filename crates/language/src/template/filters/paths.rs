@@ -202,7 +202,7 @@ fn commonpath(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 /// Files on the controller that fit a pattern.
 fn fileglob(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("fileglob")?;
-    let found = files(&text_of(value)?)?;
+    let found = files(&text_of(value)?);
     Ok(Value::list(
         found
             .into_iter()
@@ -211,12 +211,11 @@ fn fileglob(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
     ))
 }
 
-/// Regular files that fit a pattern, sorted.
-pub fn files(pattern: &str) -> EvalResult<Vec<String>> {
-    let paths = glob::glob(pattern)
-        .map_err(|error| TemplateError::new(format!("'{pattern}' isn't a pattern: {error}")))?;
-    let files = paths.filter_map(Result::ok).filter(|path| path.is_file());
-    Ok(files
+/// Regular files that fit a pattern of Python's `glob`, sorted.
+pub fn files(pattern: &str) -> Vec<String> {
+    host::globs::glob(pattern)
+        .into_iter()
+        .filter(|path| path.is_file())
         .map(|path| path.to_string_lossy().into_owned())
-        .collect())
+        .collect()
 }

@@ -25,12 +25,12 @@ pub(super) const FILTERS: &[FilterEntry] = &[
 ];
 
 /// Python's `random.Random`: the Mersenne Twister MT19937, or the system's own randomness.
-enum RandomSource {
+pub enum RandomSource {
     Seeded(Box<MersenneTwister>),
     System,
 }
 
-struct MersenneTwister {
+pub struct MersenneTwister {
     state: [u32; 624],
     at: usize,
 }
@@ -96,7 +96,7 @@ impl MersenneTwister {
 
 impl RandomSource {
     /// From the argument `seed`; without one, or with None, from the system.
-    fn new(seed: Option<Value>) -> EvalResult<Self> {
+    pub fn new(seed: Option<Value>) -> EvalResult<Self> {
         let number = match seed {
             None | Some(Value::None) => return Ok(Self::System),
             Some(Value::Undefined(missing)) => return Err(ValueError::undefined(&missing).into()),
@@ -145,14 +145,15 @@ impl RandomSource {
         }
     }
 
-    fn index(&mut self, len: usize) -> usize {
+    /// The place that Python's `choice` takes among so many items.
+    pub fn index(&mut self, len: usize) -> usize {
         usize::try_from(self.rand_below(u64::try_from(len).unwrap_or(0))).unwrap_or(0)
     }
 }
 
 fn random(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [start, step, seed] = args.bind("random", ["start", "step", "seed"])?;
-    interp.trail.changing |= seed.is_none();
+    interp.trail.note_volatile(seed.is_none());
     let mut source = RandomSource::new(seed)?;
     let given = |value: &Option<Value>| value.as_ref().is_some_and(Value::truthy);
     let Some(end) = value.as_int() else {
@@ -227,7 +228,7 @@ fn random_mac(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
     if !strange.is_empty() {
         return Err(wrong(strange.join(", ")));
     }
-    interp.trail.changing |= seed.is_none();
+    interp.trail.note_volatile(seed.is_none());
     let (low, high) = (0x10_0000_0000_u64, 0x100_0000_0000_u64);
     let number = low + RandomSource::new(seed)?.rand_below(high - low + 1);
     let digits = format!("{number:x}");
@@ -242,7 +243,7 @@ fn random_mac(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -
 fn shuffle(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [seed] = args.bind("shuffle", ["seed"])?;
     let seed = seed.filter(Value::truthy);
-    interp.trail.changing |= seed.is_none();
+    interp.trail.note_volatile(seed.is_none());
     let mut source = RandomSource::new(seed)?;
     let mut items = value.iterate()?;
     for at in (1..items.len()).rev() {

@@ -1,13 +1,13 @@
 //! Filters of `ansible.utils` that count and compare addresses in networks, and those of hardware addresses.
 
-use super::network::{NO, NetworkAddress};
+use super::network::{NO, invalid_address, number_text, query_text, whole_argument};
 use super::text::with_trust_of;
-use super::{FilterEntry, filter};
+use super::{FilterEntry, NetworkAddress, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, int_of, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::value::Value;
-use num_bigint::BigInt;
+use num_bigint::{BigInt, Sign};
 
 pub(super) const FILTERS: &[FilterEntry] = &[
     filter(
@@ -120,94 +120,81 @@ const MAX_LISTED: u128 = 1 << 20;
 
 fn nthhost(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [number] = args.bind("nthhost", ["query"])?;
-    let number = number.map_or_else(|| Ok(String::new()), |number| text_of(&number))?;
-    let (Some(net), Ok(number)) = (
-        NetworkAddress::of_value(value),
-        number.trim().parse::<i64>(),
-    ) else {
+    let number = query_text(number)?.trim().parse::<BigInt>();
+    let (Some(net), Ok(number)) = (NetworkAddress::of_value(value), number) else {
         return Ok(NO);
     };
-    let offset = u128::from(number.unsigned_abs());
-    let found = if number < 0 {
-        net.last()
-            .checked_sub(offset - 1)
-            .filter(|at| *at >= net.network())
-    } else {
-        net.network()
-            .checked_add(offset)
-            .filter(|at| *at <= net.last())
-    };
-    Ok(found.map_or(NO, |at| with_trust_of(value, net.show(at))))
+    match net.nth(&number) {
+        Some(at) => Ok(with_trust_of(value, net.show(at))),
+        None if number > BigInt::ZERO => Ok(NO),
+        None => Err(TemplateError::new(
+            "index out range for address range size!",
+        )),
+    }
 }
 
-/// All of a network, or what machines can have of it.
-fn span(net: NetworkAddress, usable: bool) -> (u128, u128) {
-    let whole = (net.network(), net.last());
-    if usable {
-        net.usable().unwrap_or(whole)
-    } else {
-        whole
+/// The first and the last number of a network, or of what machines can have of it. As in the collection, a network without a
+/// broadcast address ends where it begins, and what is no address is 0.
+fn span(value: &Value, usable: bool) -> (u128, u128) {
+    let Some(net) = NetworkAddress::of_value(value) else {
+        return (0, 0);
+    };
+    match net.usable() {
+        Some(span) if usable => span,
+        _ if net.host_bits() > 1 => (net.network(), net.last()),
+        _ => (net.network(), net.network()),
     }
+}
+
+fn contains_network(outer: &Value, inner: &Value, usable: bool) -> bool {
+    let (outer, inner) = (span(outer, usable), span(inner, false));
+    outer.0 <= inner.0 && inner.1 <= outer.1
 }
 
 fn test_containment(what: &str, value: &Value, args: CallArgs, usable: bool) -> EvalResult {
     let [inner] = args.bind(what, ["test"])?;
-    let inner = require_argument(what, "test", inner)?;
-    let (Some(outer), Some(inner)) = (
-        NetworkAddress::of_value(value),
-        NetworkAddress::of_value(&inner),
-    ) else {
-        return Ok(NO);
-    };
-    Ok(Value::Bool(contains_network(outer, inner, usable)))
-}
-
-/// True when every address of one network, or the one address, is in the other.
-fn contains_network(outer: NetworkAddress, inner: NetworkAddress, usable: bool) -> bool {
-    let inner_span = if inner.is_network() {
-        span(inner, false)
-    } else {
-        (inner.value, inner.value)
-    };
-    let (first, last) = span(outer, usable);
-    outer.v6 == inner.v6 && first <= inner_span.0 && inner_span.1 <= last
+    let inner = Value::from(text_of(&require_argument(what, "test", inner)?)?);
+    Ok(Value::Bool(contains_network(value, &inner, usable)))
 }
 
 fn neighbour_subnet(what: &str, value: &Value, args: CallArgs, sign: i64) -> EvalResult {
     let [offset] = args.bind(what, ["offset"])?;
-    let offset = int_of("offset", &require_argument(what, "offset", offset)?)?;
+    let offset = whole_argument(what, "offset", offset)?;
     let Some(net) = NetworkAddress::of_value(value) else {
         return Ok(NO);
     };
     let Some((first, last)) = net.usable() else {
         return Ok(Value::None);
     };
-    let moved = i128::try_from(net.value)
-        .ok()
-        .and_then(|at| at.checked_add(i128::from(offset * sign)));
-    let found = match moved {
-        Some(moved) => u128::try_from(moved).ok(),
-        // Beyond the half of all addresses of version 6.
-        None if offset * sign >= 0 => net.value.checked_add(u128::from(offset.unsigned_abs())),
-        None => net.value.checked_sub(u128::from(offset.unsigned_abs())),
-    };
+    let found = u128::try_from(offset * sign + net.value).ok();
     let found = found.filter(|at| (first..=last).contains(at));
-    Ok(found.map_or(Value::None, |at| with_trust_of(value, net.show(at))))
+    Ok(found.map_or(Value::None, |at| with_trust_of(value, number_text(at))))
+}
+
+/// A list of the collection's arguments: text is split at commas.
+fn list_argument(value: &Value) -> EvalResult<Vec<Value>> {
+    let texts: Vec<String> = match value.as_str() {
+        Some(text) => text.split(',').map(str::to_owned).collect(),
+        None => value
+            .iterate()?
+            .iter()
+            .map(text_of)
+            .collect::<Result<_, _>>()?,
+    };
+    Ok(texts
+        .into_iter()
+        .map(|text| with_trust_of(value, text))
+        .collect())
 }
 
 fn usable_range(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("usable_range")?;
     let text = text_of(value)?;
-    let Some(net) = NetworkAddress::of_value(value) else {
+    let Some(net) = NetworkAddress::parse_strict(&text) else {
         return Err(TemplateError::new(format!(
-            "usable_range: '{text}' isn't a network"
+            "usable_range: '{text}' isn't a network, or has host bits set"
         )));
     };
-    if net.value != net.network() {
-        return Err(TemplateError::new(format!(
-            "usable_range: {text} has host bits set"
-        )));
-    }
     if net.hosts() >= MAX_LISTED {
         return Err(TemplateError::new(format!(
             "usable_range: {text} has too many addresses to list them"
@@ -224,13 +211,9 @@ fn usable_range(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> E
 fn reduce_on_network(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [network] = args.bind("reduce_on_network", ["network"])?;
     let network = require_argument("reduce_on_network", "network", network)?;
-    let Some(outer) = NetworkAddress::of_value(&network) else {
-        return Ok(Value::list(Vec::new()));
-    };
-    let mut kept = value.iterate()?;
-    kept.retain(|item| {
-        NetworkAddress::of_value(item).is_some_and(|inner| contains_network(outer, inner, false))
-    });
+    let network = Value::from(text_of(&network)?);
+    let mut kept = list_argument(value)?;
+    kept.retain(|item| contains_network(&network, item, false));
     Ok(Value::list(kept))
 }
 
@@ -238,16 +221,14 @@ fn cidr_merge(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
     let [action] = args.bind("cidr_merge", ["action"])?;
     let action = action.map_or_else(|| Ok("merge".to_owned()), |action| text_of(&action))?;
     let mut nets = Vec::new();
-    for item in value.iterate()? {
-        let net = NetworkAddress::of_value(&item);
+    for item in list_argument(value)? {
+        let net = NetworkAddress::parse(&item.to_text());
         let shown = item.repr();
         nets.push(
             net.ok_or_else(|| TemplateError::new(format!("cidr_merge: {shown} isn't an address")))?,
         );
     }
-    let sized = |net: &NetworkAddress| {
-        with_trust_of(value, format!("{}/{}", net.show(net.network()), net.prefix))
-    };
+    let sized = |net: &NetworkAddress| with_trust_of(value, net.cidr());
     match action.as_str() {
         "merge" => Ok(Value::list(
             merge_networks(nets).iter().map(sized).collect(),
@@ -267,14 +248,11 @@ fn cidr_merge(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
 fn merge_networks(mut nets: Vec<NetworkAddress>) -> Vec<NetworkAddress> {
     nets.sort_by_key(|net| (net.v6, net.network(), net.prefix));
     let mut kept: Vec<NetworkAddress> = Vec::new();
-    for net in nets {
+    for &net in &nets {
         if kept.last().is_some_and(|last| last.contains(net)) {
             continue;
         }
-        kept.push(NetworkAddress {
-            value: net.network(),
-            ..net
-        });
+        kept.push(net.subnet());
         // Two halves make a whole, and so on.
         while let [.., one, other] = kept.as_slice() {
             let wider = NetworkAddress {
@@ -293,10 +271,20 @@ fn merge_networks(mut nets: Vec<NetworkAddress>) -> Vec<NetworkAddress> {
             kept.push(wider);
         }
     }
-    kept
+    // netaddr gives a network that touches no other back as it was written, with its host bits.
+    let touch = |low: &NetworkAddress, high: &NetworkAddress| {
+        low.v6 == high.v6 && high.network() <= low.last().saturating_add(1)
+    };
+    let as_written = |(at, net): (usize, &NetworkAddress)| {
+        let first = nets.partition_point(|one| (one.v6, one.network()) < (net.v6, net.network()));
+        let has_neighbour = nets.get(first + 1).is_some_and(|next| touch(net, next))
+            || kept[..at].last().is_some_and(|before| touch(before, net));
+        if has_neighbour { *net } else { nets[first] }
+    };
+    kept.iter().enumerate().map(as_written).collect()
 }
 
-/// The smallest network with all of them.
+/// netaddr's `spanning_cidr`: the last network, widened until it begins no later than the first.
 fn spanning_network(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress>> {
     let Some(first) = nets.first() else {
         return Ok(None);
@@ -306,12 +294,16 @@ fn spanning_network(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress
             "cidr_merge: IPv4 and IPv6 addresses can't be merged into one network",
         ));
     }
-    let mut wide = *first;
-    while !nets.iter().all(|net| wide.contains(*net)) {
-        wide = NetworkAddress {
-            prefix: wide.prefix.saturating_sub(1),
-            ..wide
-        };
+    if nets.len() == 1 {
+        return Ok(Some(*first));
+    }
+    let lowest = nets.iter().map(|net| net.network()).min().unwrap_or(0);
+    let last = nets.iter().max_by_key(|net| (net.network(), net.prefix));
+    let mut wide = *last.unwrap_or(first);
+    wide.value = wide.last();
+    while wide.prefix > 0 && wide.value > lowest {
+        wide.prefix -= 1;
+        wide = wide.subnet();
     }
     Ok(Some(wide))
 }
@@ -319,12 +311,10 @@ fn spanning_network(nets: &[NetworkAddress]) -> EvalResult<Option<NetworkAddress
 fn ip4_hex(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [delimiter] = args.bind("ip4_hex", ["delimiter"])?;
     let delimiter = delimiter.map_or_else(|| Ok(String::new()), |text| text_of(&text))?;
-    let Some(net) = NetworkAddress::of_value(value).filter(|net| !net.v6 && !net.sized) else {
-        let shown = value.to_text();
-        return Err(TemplateError::new(format!(
-            "You must pass a valid IP address; {shown} is invalid"
-        )));
-    };
+    let net = single(value)?;
+    if net.v6 {
+        return Err(invalid_address(value));
+    }
     let digits: Vec<String> = net
         .v4()
         .octets()
@@ -336,14 +326,9 @@ fn ip4_hex(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalRe
 
 /// One address, without a size.
 fn single(value: &Value) -> EvalResult<NetworkAddress> {
-    NetworkAddress::of_value(value)
+    NetworkAddress::parse(&value.to_text())
         .filter(|net| !net.sized)
-        .ok_or_else(|| {
-            let shown = value.to_text();
-            TemplateError::new(format!(
-                "You must pass a valid IP address; {shown} is invalid"
-            ))
-        })
+        .ok_or_else(|| invalid_address(value))
 }
 
 /// The eight groups of an address of version 6.
@@ -360,10 +345,11 @@ fn ipv6form(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalR
         groups.join(":")
     };
     Ok(match format.as_str() {
-        "expand" | "x509" if !net.v6 => with_trust_of(value, net.address()),
+        "x509" if !net.v6 => return Err(invalid_address(value)),
+        "expand" | "compress" if !net.v6 => with_trust_of(value, net.address()),
         "expand" => with_trust_of(value, joined(|group| format!("{group:04x}"))),
         "x509" => with_trust_of(value, joined(|group| format!("{group:x}"))),
-        "compress" => with_trust_of(value, net.address()),
+        "compress" => with_trust_of(value, std::net::Ipv6Addr::from(net.value).to_string()),
         other => {
             return Err(TemplateError::new(format!(
                 "You must pass valid format; {other} is not a valid format"
@@ -406,94 +392,85 @@ fn ipcut(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResu
     ))
 }
 
-/// A hardware address of six bytes: with colons, dashes, dots, or bare.
-fn mac(text: &str) -> Option<[u8; 6]> {
+/// netaddr's `EUI`: a hardware address of six or eight bytes, in groups, bare, or as a number.
+fn mac(text: &str) -> Option<Vec<u8>> {
     let separator = text.chars().find(|c| matches!(c, ':' | '-' | '.'));
-    let parts: Vec<&str> = match separator {
-        Some(separator) => text.split(separator).collect(),
-        None => vec![text],
-    };
-    let width = match parts.len() {
-        6 => 2,
-        3 => 4,
-        2 => 6,
-        1 if text.len() == 12 || text.len() == 11 => 12,
-        _ => return None,
-    };
-    let mut digits = String::new();
-    for part in parts {
-        if part.is_empty()
-            || part.len() > width
-            || !part.bytes().all(|byte| byte.is_ascii_hexdigit())
-        {
-            return None;
+    let parts: Vec<&str> = text.split(separator.unwrap_or(':')).collect();
+    let widths = match (parts.len(), separator) {
+        (6 | 8, Some(':' | '-')) => 1..=2,
+        (3 | 4, _) => 1..=4,
+        (2, Some(':' | '-')) => 5..=6,
+        (1, _) if matches!(text.len(), 11 | 12) => 11..=12,
+        (1, _) if text.len() == 16 => 16..=16,
+        _ => {
+            let number: u64 = text.parse().ok()?;
+            let unused = if number >> 48 == 0 { 2 } else { 0 };
+            return Some(number.to_be_bytes()[unused..].to_vec());
         }
-        digits.push_str(&format!("{part:0>width$}"));
-    }
-    let mut bytes = [0; 6];
-    for (at, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&digits[at * 2..at * 2 + 2], 16).ok()?;
-    }
-    Some(bytes)
+    };
+    let width = *widths.end();
+    let pad = |part: &&str| {
+        widths
+            .contains(&part.len())
+            .then(|| format!("{part:0>width$}"))
+    };
+    hex::decode(parts.iter().map(pad).collect::<Option<String>>()?).ok()
 }
 
 fn hwaddr(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [query, _alias] = args.bind("hwaddr", ["query", "alias"])?;
-    let query = query.map_or_else(|| Ok(String::new()), |query| text_of(&query))?;
-    let Some(bytes) = mac(&text_of(value)?) else {
-        return Ok(Value::None);
-    };
-    let digits = |separator: &str| {
-        let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        digits.join(separator)
+    let (text, query) = (text_of(value)?, query_text(query)?);
+    let bytes = match (mac(&text), query.as_str()) {
+        (Some(bytes), "" | "bool" | "int") => bytes,
+        // The ways of writing are those of six bytes.
+        (Some(bytes), _) if bytes.len() == 6 => bytes,
+        (None, "" | "bool") => return Ok(Value::None),
+        _ => {
+            let message = format!("hwaddr: not a hardware address: {text}");
+            return Err(TemplateError::new(message));
+        }
     };
     let words = |size: usize, separator: &str| {
-        let digits = digits("");
-        let words: Vec<&str> = (0..12)
-            .step_by(size)
-            .map(|at| &digits[at..at + size])
-            .collect();
+        let words: Vec<String> = bytes.chunks(size).map(hex::encode).collect();
         words.join(separator)
     };
-    Ok(match query.as_str() {
-        "" => value.clone(),
-        "bare" => with_trust_of(value, digits("")),
-        "bool" => Value::Bool(true),
-        "int" => Value::Int(
-            bytes
-                .iter()
-                .fold(0, |number, byte| number * 256 + i64::from(*byte)),
-        ),
-        "cisco" => with_trust_of(value, words(4, ".")),
-        "eui48" | "win" => with_trust_of(value, digits("-").to_uppercase()),
-        "linux" => with_trust_of(value, digits(":")),
+    let text = match query.as_str() {
+        "" => text,
+        "bool" => return Ok(Value::Bool(true)),
+        "int" => return Ok(Value::integer(BigInt::from_bytes_be(Sign::Plus, &bytes))),
+        "bare" => words(1, "").to_uppercase(),
+        "cisco" => words(2, "."),
+        "eui48" | "win" => words(1, "-").to_uppercase(),
+        "linux" => words(1, ":"),
         "unix" => {
             let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:x}")).collect();
-            with_trust_of(value, digits.join(":"))
+            digits.join(":")
         }
-        "pgsql" | "postgresql" | "psql" => with_trust_of(value, words(6, ":")),
+        "pgsql" | "postgresql" | "psql" => words(3, ":"),
         other => {
             return Err(
                 TemplateError::new(format!("hwaddr: unknown filter type: {other}"))
                     .hint("Known: bare, bool, int, cisco, eui48, win, linux, unix, pgsql."),
             );
         }
-    })
+    };
+    Ok(with_trust_of(value, text))
 }
 
-/// The address that a machine gives itself from its hardware address.
+/// The address that a machine gives itself from its hardware address (RFC 4291, appendix A).
 fn slaac(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [query] = args.bind("slaac", ["query"])?;
-    let query = query.map_or_else(|| Ok(String::new()), |query| text_of(&query))?;
-    let (Some(net), Some([a, b, c, d, e, f])) = (
-        NetworkAddress::of_value(value).filter(|net| net.v6),
-        mac(&query),
-    ) else {
+    let net = NetworkAddress::of_value(value).filter(|net| net.v6);
+    let (Some(net), Some(mut bytes)) = (net, mac(&query_text(query)?)) else {
         return Ok(NO);
     };
-    let own = u64::from_be_bytes([a ^ 2, b, c, 0xff, 0xfe, d, e, f]);
-    Ok(with_trust_of(
-        value,
-        net.show(net.network() | u128::from(own)),
-    ))
+    if bytes.len() == 6 {
+        bytes = [&bytes[..3], &[0xff, 0xfe], &bytes[3..]].concat();
+    }
+    bytes[0] ^= 2;
+    let own = bytes
+        .iter()
+        .fold(0, |own, byte| own << 8 | u128::from(*byte));
+    let at = net.network().checked_add(own);
+    Ok(at.map_or(NO, |at| with_trust_of(value, net.show(at))))
 }

@@ -4,6 +4,7 @@ use super::{FilterEntry, filter};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
+use crate::template::globals::strptime::strptime;
 use crate::template::globals::time;
 use crate::value::Value;
 
@@ -32,7 +33,7 @@ fn strftime(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> 
     };
     let stamp = match second {
         None | Some(Value::None) => {
-            interp.trail.changing = true;
+            interp.trail.note_volatile(true);
             jiff::Timestamp::now()
         }
         Some(second) => {
@@ -66,5 +67,5 @@ fn to_datetime(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Ev
         "string",
         Some(value.clone()),
     )?)?;
-    time::strptime(&text, &format)
+    strptime(&text, &format)
 }

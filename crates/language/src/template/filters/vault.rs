@@ -55,7 +55,7 @@ fn vault(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eva
             .hint("kopsrun has no Python classes."));
     }
     let salt = salt.filter(|salt| !matches!(salt, Value::None));
-    interp.trail.changing |= salt.is_none();
+    interp.trail.note_volatile(salt.is_none());
     let (key, id) = key(secret, id.or(old_id))?;
     let plain = only_text("vault", value)?;
     let sealed = match salt.map(|salt| salt.to_text()) {

@@ -1,5 +1,6 @@
 //! Functions that every template knows, and `omit`.
 
+pub mod strptime;
 pub mod time;
 
 use super::TemplateError;
@@ -103,7 +104,7 @@ pub fn call(interp: &mut TemplateInterpreter, name: &str, args: CallArgs) -> Eva
             Ok(Value::undefined_because("undef()", hint))
         }
         "now" => {
-            interp.trail.changing = true;
+            interp.trail.note_volatile(true);
             time::now(args)
         }
         "lookup" => lookups::call(interp, args, false),

@@ -2,7 +2,7 @@
 
 use super::terms;
 use crate::template::TemplateError;
-use crate::template::eval::args::{CallArgs, text_of};
+use crate::template::eval::args::CallArgs;
 use crate::template::eval::{EvalResult, TemplateInterpreter};
 use crate::template::filters;
 use crate::value::{Key, Value, write};
@@ -56,7 +56,8 @@ fn strip(items: &mut [Value]) -> EvalResult<()> {
 
 pub(super) fn dict(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalResult<Vec<Value>> {
     let mut found = Vec::new();
-    for term in flatten_one_level(&args.positional)? {
+    for term in &args.positional {
+        term.require_all_entries()?;
         let Some(entries) = term.entries() else {
             return Err(TemplateError::new("with_dict expects a dict"));
         };
@@ -71,14 +72,21 @@ pub(super) fn indexed_items(
     _: &mut TemplateInterpreter,
     args: &mut CallArgs,
 ) -> EvalResult<Vec<Value>> {
-    if let [Value::Dict(_)] = args.positional.as_slice() {
-        return Err(TemplateError::new("with_indexed_items expects a list"));
-    }
     let items = flatten_one_level(&args.positional)?.into_iter();
     Ok((0..)
         .zip(items)
         .map(|(at, item)| Value::tuple(vec![Value::Int(at), item]))
         .collect())
+}
+
+/// One term as a list, as Ansible's `listify_lookup_plugin_terms`: a mapping gives its keys, text is stripped.
+fn term_items(term: &Value) -> EvalResult<Vec<Value>> {
+    if matches!(term, Value::List(_) | Value::Tuple(_)) || term.is_mapping() {
+        return Ok(term.iterate()?);
+    }
+    let mut single = vec![term.clone()];
+    strip(&mut single)?;
+    Ok(single)
 }
 
 /// Every combination of an item of each list, the last one fastest.
@@ -88,13 +96,9 @@ pub(super) fn nested(_: &mut TemplateInterpreter, args: &mut CallArgs) -> EvalRe
             "with_nested requires at least one element in the nested list",
         ));
     }
-    let items = |term: &Value| match term {
-        Value::List(_) | Value::Tuple(_) => term.iterate(),
-        single => Ok(vec![single.clone()]),
-    };
-    let mut rows = items(&args.positional[0])?;
+    let mut rows = term_items(&args.positional[0])?;
     for term in &args.positional[1..] {
-        let next = items(term)?;
+        let next = term_items(term)?;
         let mut longer = Vec::with_capacity(rows.len() * next.len());
         for row in &rows {
             for item in &next {
@@ -121,10 +125,7 @@ pub(super) fn zip_lists(
 ) -> EvalResult<Vec<Value>> {
     let mut lists = Vec::new();
     for term in &args.positional {
-        lists.push(match term {
-            Value::List(_) | Value::Tuple(_) | Value::Dict(_) => term.iterate()?,
-            single => vec![single.clone()],
-        });
+        lists.push(term_items(term)?);
     }
     if lists.is_empty() {
         return Err(TemplateError::new(
@@ -146,16 +147,31 @@ pub(super) fn subelements(
     _: &mut TemplateInterpreter,
     args: &mut CallArgs,
 ) -> EvalResult<Vec<Value>> {
-    let (Some(elements), Some(path)) = (args.positional.first(), args.positional.get(1)) else {
-        return Err(TemplateError::new(
-            "subelements lookup expects a list of two or three items",
+    let wrong = |why: &str| {
+        TemplateError::new(format!(
+            "subelements lookup expects a list of two or three items, {why}"
+        ))
+    };
+    let (elements, path, flags) = match args.positional.as_slice() {
+        [elements, path] => (elements, path, None),
+        [elements, path, flags] => (elements, path, Some(flags)),
+        _ => return Err(wrong("")),
+    };
+    let Some(path) = path.as_str() else {
+        return Err(wrong(
+            "first a dict or a list, second a string pointing to the subkey",
         ));
     };
-    let flags = args.positional.get(2);
-    let skip = flags
-        .and_then(|flags| flags.get("skip_missing"))
-        .is_some_and(|skip| skip.truthy());
-    let path = text_of(path)?;
+    if flags.is_some_and(|flags| !flags.is_mapping()) {
+        return Err(wrong(
+            "the optional third item must be a dict with flags ('skip_missing',)",
+        ));
+    }
+    let skip = flags.and_then(|flags| flags.get("skip_missing"));
+    let skip = skip.is_some_and(|skip| {
+        let word = skip.to_text().trim().to_lowercase();
+        matches!(&*word, "y" | "yes" | "on" | "1" | "1.0" | "true" | "t")
+    });
     let skipped = |of: &Value| {
         of.get("skipped")
             .is_some_and(|skipped| skipped != Value::Bool(false))
@@ -184,7 +200,7 @@ pub(super) fn subelements(
         }
         // The element comes without the list that its items came from.
         let element = element.deep_copy();
-        let items = take_out(&element, &path, skip)?;
+        let items = take_out(&element, path, skip)?;
         pairs.extend(
             items
                 .into_iter()

@@ -8,7 +8,7 @@ use crate::template::syntax::{self, SyntaxOptions};
 use crate::template::{TemplateError, template_variables};
 use crate::value::{OperatorText, Value};
 use indexmap::IndexMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The text of files, without white space at the end.
 pub(super) fn file(
@@ -27,6 +27,9 @@ pub(super) fn file(
     Ok(found)
 }
 
+/// How the message about a missing file begins.
+pub(super) const NOT_LOCATED: &str = "could not locate file in lookup: ";
+
 fn locate(interp: &TemplateInterpreter, kind: &str, name: &str) -> EvalResult<PathBuf> {
     let settings = interp.templar.settings();
     settings.find(kind, name).ok_or_else(|| {
@@ -35,7 +38,7 @@ fn locate(interp: &TemplateInterpreter, kind: &str, name: &str) -> EvalResult<Pa
             .iter()
             .map(|dir| dir.display().to_string())
             .collect();
-        TemplateError::new(format!("could not locate file in lookup: {name}")).hint(format!(
+        TemplateError::new(format!("{NOT_LOCATED}{name}")).hint(format!(
             "Searched in these directories and their {kind}/: {}.",
             dirs.join(", ")
         ))
@@ -53,15 +56,37 @@ pub(super) fn read_text_in(
     name: &str,
     encoding: &str,
 ) -> EvalResult<String> {
+    let path = locate(interp, "files", name)?;
+    decode(&path, &read_decrypted(interp, &path)?, encoding)
+}
+
+/// The same of a file as it is, also when it is a vault.
+pub(super) fn read_raw_text(
+    interp: &TemplateInterpreter,
+    name: &str,
+    encoding: &str,
+) -> EvalResult<String> {
+    let path = locate(interp, "files", name)?;
+    let bytes = std::fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+    decode(&path, &bytes, encoding)
+}
+
+fn unreadable(path: &Path, error: &std::io::Error) -> TemplateError {
+    TemplateError::new(format!("{} can't be read: {error}", path.display()))
+}
+
+fn read_decrypted(interp: &TemplateInterpreter, path: &Path) -> EvalResult<Vec<u8>> {
+    let bytes = interp.templar.settings().vault.read(path);
+    bytes
+        .map_err(|error| unreadable(path, &error))?
+        .map_err(|fault| TemplateError::new(format!("{}: {}", path.display(), fault.message)))
+}
+
+fn decode(path: &Path, bytes: &[u8], encoding: &str) -> EvalResult<String> {
     let encoding = host::encoding::TextEncoding::from_python_name(encoding)
         .map_err(|failure| TemplateError::new(failure.message))?;
-    let path = locate(interp, "files", name)?;
-    let bytes = interp.templar.settings().vault.read(&path);
-    let bytes = bytes
-        .map_err(|error| TemplateError::new(format!("{} can't be read: {error}", path.display())))?
-        .map_err(|fault| TemplateError::new(format!("{}: {}", path.display(), fault.message)))?;
     encoding
-        .decode(&bytes)
+        .decode(bytes)
         .map_err(|wrong| TemplateError::new(format!("{}: {wrong}", path.display())))
 }
 
@@ -101,11 +126,12 @@ pub(super) fn template(
         .unwrap_or_default();
     let native = args.take_flag("jinja2_native", false);
     // In native mode what a file gives is text that stays so, unless it is asked for natively.
-    let stays_text = interp.templar.settings().native && !native;
+    let settings = interp.templar.settings();
+    let stays_text = settings.native && !native && !settings.is_219();
     let mut options = SyntaxOptions::file();
     for name in OPTIONS {
         if let Some(value) = args.take(name) {
-            options.set(name, &value.to_text())?;
+            options.set(name, &value)?;
         }
     }
     let given: IndexMap<String, Value> = vars
@@ -120,9 +146,7 @@ pub(super) fn template(
             let why = format!("{} isn't rendered: it came from a host", path.display());
             return Err(TemplateError::new(why));
         }
-        let text = std::fs::read_to_string(&path).map_err(|error| {
-            TemplateError::new(format!("{} can't be read: {error}", path.display()))
-        })?;
+        let text = decode(&path, &read_decrypted(interp, &path)?, "utf-8")?;
         let mut vars = template_variables(&name, &path, None, managed.as_deref());
         vars.extend(given.clone());
         let in_file = |mut error: TemplateError| {
@@ -158,16 +182,23 @@ pub(super) fn fileglob(
     let settings = interp.templar.settings();
     let mut found = Vec::new();
     for pattern in words(args)? {
-        let path = settings.expand_home(&pattern);
-        let dirs: Vec<PathBuf> = if path.is_absolute() {
-            vec![PathBuf::new()]
-        } else {
-            let dirs = settings.search.iter().chain([&settings.playbook_dir]);
-            dirs.flat_map(|dir| [dir.join("files"), dir.clone()])
-                .collect()
+        let (dirs, name): (Vec<PathBuf>, &str) = match pattern.rsplit_once('/') {
+            // The directory is looked for by its name: wildcards in it find nothing.
+            Some((dir, name)) => {
+                let dir = settings.find("files", if dir.is_empty() { "/" } else { dir });
+                (dir.into_iter().collect(), name)
+            }
+            None => {
+                let dirs = settings.search.iter().chain([&settings.playbook_dir]);
+                let dirs = dirs.flat_map(|dir| [dir.join("files"), dir.clone()]);
+                (dirs.collect(), &pattern)
+            }
         };
-        for dir in dirs {
-            let files = filters::files(&dir.join(&path).to_string_lossy())?;
+        for mut dir in dirs {
+            if pattern.starts_with(['/', '~']) {
+                dir = crate::path::normalize(&dir.to_string_lossy()).into();
+            }
+            let files = filters::files(&dir.join(name).to_string_lossy());
             if !files.is_empty() {
                 found.extend(files.into_iter().map(Value::from));
                 break;

@@ -4,7 +4,7 @@ use super::words;
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
-use crate::template::filters::{self, CompiledPattern, PatternFlags};
+use crate::template::filters::{self, CompiledPattern, RegexFlags};
 use crate::template::syntax;
 use crate::value::{Key, Value};
 use indexmap::IndexMap;
@@ -78,7 +78,7 @@ fn matching_variables(
     groups: Option<&Value>,
 ) -> EvalResult<Vec<(String, Value)>> {
     let pattern = match kind {
-        NameComparison::Regex => Some(CompiledPattern::new(term, PatternFlags::default())?),
+        NameComparison::Regex => Some(CompiledPattern::new(term, RegexFlags::default())?),
         _ => None,
     };
     let fits = |name: &str| -> EvalResult<bool> {

@@ -2,6 +2,7 @@
 
 mod chance;
 mod collections;
+mod config;
 mod files;
 mod gather;
 mod password;
@@ -14,7 +15,9 @@ mod variables;
 use super::eval::args::{CallArgs, text_of};
 use super::eval::{EvalResult, TemplateInterpreter};
 use super::filters::short_name;
-use super::{TemplateError, eval};
+use super::{TemplateError, eval, plugins};
+use crate::playbook::inline_args::{self, InlineArgs};
+use crate::python_plugins::PluginKind;
 use crate::value::{Value, ValueError};
 pub(super) use files::FOLDER;
 use host::suggestions::nearest;
@@ -23,7 +26,7 @@ type LookupFunction = fn(&mut TemplateInterpreter, &mut CallArgs) -> EvalResult<
 
 const LOOKUPS: &[(&str, LookupFunction)] = &[
     ("collection_version", tree::collection_version),
-    ("config", variables::config),
+    ("config", config::config),
     ("csvfile", tables::csvfile),
     ("dependent", gather::dependent),
     ("dict", collections::dict),
@@ -189,12 +192,28 @@ pub fn problem(name: &str) -> Option<TemplateError> {
     })
 }
 
+fn is_plugin(interp: &TemplateInterpreter, name: &str) -> EvalResult<bool> {
+    let built_in = LOOKUPS.iter().any(|(known, _)| *known == short_name(name));
+    plugins::is_plugin(interp, PluginKind::Lookup, name, built_in)
+}
+
 /// Runs a lookup by name on its terms.
 pub fn run(
     interp: &mut TemplateInterpreter,
     name: &str,
     args: &mut CallArgs,
 ) -> EvalResult<Vec<Value>> {
+    if let Some(replay) = interp.templar.settings().replay.clone() {
+        let host = interp.templar.variable("inventory_hostname").ok().flatten();
+        let host = host.as_ref().and_then(Value::as_str).unwrap_or_default();
+        if let Some(found) = replay(short_name(name), &args.positional, &args.named, host) {
+            interp.trail.changing = true;
+            return found.map_err(TemplateError::new);
+        }
+    }
+    if is_plugin(interp, name)? {
+        return plugins::lookup(interp, name, std::mem::take(args));
+    }
     let own = short_name(name);
     match LOOKUPS.iter().find(|(known, _)| *known == own) {
         Some((_, run)) => run(interp, args),
@@ -230,9 +249,16 @@ pub fn call(
     for term in &args.positional {
         eval::output::ValueSurvey::from_value(term)?;
     }
+    let is_python = is_plugin(interp, &name)?;
     let found = match run(interp, &name, &mut args) {
         Ok(found) => found,
-        Err(error) if error.is_undefined() || problem(&name).is_some() => return Err(error),
+        // It has Ansible's words already.
+        Err(error) if is_python && !matches!(errors.as_deref(), Some("ignore" | "warn")) => {
+            return Err(error);
+        }
+        Err(error) if error.is_undefined() || !is_python && problem(&name).is_some() => {
+            return Err(error);
+        }
         Err(_) if matches!(errors.as_deref(), Some("ignore" | "warn")) => {
             return Ok(if want_list {
                 Value::list(Vec::new())
@@ -241,7 +267,7 @@ pub fn call(
             });
         }
         Err(mut error) => {
-            error.message = format!("lookup '{name}': {}", error.message);
+            error.message = failure_words(&name, &error.message);
             return Err(error);
         }
     };
@@ -266,6 +292,15 @@ pub fn call(
     })
 }
 
+/// A term with options in it, split as the line of a module is.
+fn split_term(term: &str) -> EvalResult<InlineArgs> {
+    inline_args::split(term, false).map_err(|what| {
+        TemplateError::new(format!(
+            "failed at splitting arguments, either an unbalanced jinja2 block or quotes: {what}"
+        ))
+    })
+}
+
 /// The terms as text.
 fn words(args: &CallArgs) -> EvalResult<Vec<String>> {
     let mut words = Vec::new();
@@ -285,4 +320,19 @@ fn words(args: &CallArgs) -> EvalResult<Vec<String>> {
 /// The terms of a lookup that works on lists: the arguments, or the items of the only one.
 fn terms(args: &CallArgs) -> Vec<Value> {
     args.positional.clone()
+}
+
+/// The message of a lookup that failed. Of a missing file it has Ansible's words, which playbooks match on.
+fn failure_words(name: &str, message: &str) -> String {
+    let missing = message.strip_prefix(files::NOT_LOCATED);
+    match (short_name(name), missing) {
+        ("file", Some(file)) => {
+            format!("The 'file' lookup had an issue accessing the file '{file}'. file not found")
+        }
+        ("template", Some(file)) => {
+            format!("the template file {file} could not be found for the lookup")
+        }
+        ("first_found", _) if message.starts_with("No file was found") => message.to_owned(),
+        _ => format!("lookup '{name}': {message}"),
+    }
 }

@@ -1,6 +1,6 @@
 //! The lookup `sequence`: `start=1 end=10 stride=2 format=host%02d`, or short `1-10/2:host%02d`.
 
-use super::words;
+use super::{split_term, words};
 use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, text_of};
 use crate::template::eval::{EvalResult, TemplateInterpreter, percent};
@@ -145,12 +145,13 @@ pub(super) fn sequence(_: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
             sequence.set(name, &text_of(value)?)?;
         }
         if !term.is_empty() && !sequence.parse_shortcut(&term)? {
-            for word in term.split_whitespace() {
-                let Some((name, value)) = word.split_once('=') else {
-                    return Err(TemplateError::new(format!(
-                        "sequence: '{word}' isn't of the form name=value"
-                    )));
-                };
+            let line = split_term(&term)?;
+            if let Some(word) = line.free {
+                return Err(TemplateError::new(format!(
+                    "sequence: '{word}' isn't of the form name=value"
+                )));
+            }
+            for (name, value) in &line.options {
                 sequence.set(name, value)?;
             }
         }

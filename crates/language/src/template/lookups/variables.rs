@@ -4,7 +4,7 @@ use super::words;
 use crate::template::TemplateError;
 use crate::template::eval::args::CallArgs;
 use crate::template::eval::{EvalResult, TemplateInterpreter};
-use crate::template::filters::{CompiledPattern, PatternFlags};
+use crate::template::filters::{CompiledPattern, RegexFlags};
 use crate::value::{Value, ValueError};
 
 /// Variables of the environment that the command was started in.
@@ -27,7 +27,7 @@ pub(super) fn env(interp: &mut TemplateInterpreter, args: &mut CallArgs) -> Eval
 }
 
 /// Terms that have to be text.
-fn settings(args: &CallArgs) -> EvalResult<Vec<String>> {
+pub(super) fn settings(args: &CallArgs) -> EvalResult<Vec<String>> {
     let text = |term: &Value| match term {
         Value::Str(text) => Ok(text.text.to_string()),
         other => Err(TemplateError::new(format!(
@@ -66,41 +66,6 @@ pub(super) fn vars(
     Ok(found)
 }
 
-/// Settings of the run by their names in Ansible, as `DEFAULT_ROLES_PATH`.
-pub(super) fn config(
-    interp: &mut TemplateInterpreter,
-    args: &mut CallArgs,
-) -> EvalResult<Vec<Value>> {
-    let missing = args
-        .take("on_missing")
-        .map_or_else(|| "error".to_owned(), |missing| missing.to_text());
-    let plugin = args.take("plugin_type").is_some() | args.take("plugin_name").is_some();
-    if plugin {
-        return Err(
-            TemplateError::new("config: plugin settings can't be looked up").hint(
-                "kopsrun does not run Ansible plugins. Read the variable for that setting instead.",
-            ),
-        );
-    }
-    if !matches!(missing.as_str(), "error" | "warn" | "skip") {
-        return Err(TemplateError::new(format!(
-            "\"on_missing\" must be a string and one of \"error\", \"warn\" or \"skip\", not {missing}"
-        )));
-    }
-    let mut found = Vec::new();
-    for name in words(args)? {
-        match interp.templar.settings().config.get(&name) {
-            Some(value) => found.push(value.clone()),
-            None if missing == "error" => {
-                return Err(TemplateError::new(format!("Unable to find setting {name}"))
-                    .hint("Only settings that kopsrun supports can be looked up."));
-            }
-            None => {}
-        }
-    }
-    Ok(found)
-}
-
 /// Names of variables that fit a regular expression, the variables of the weakest level first.
 pub(super) fn varnames(
     interp: &mut TemplateInterpreter,
@@ -109,7 +74,7 @@ pub(super) fn varnames(
     let names = interp.templar.names();
     let mut found = Vec::new();
     for pattern in settings(args)? {
-        let pattern = CompiledPattern::new(&pattern, PatternFlags::default()).map_err(|error| {
+        let pattern = CompiledPattern::new(&pattern, RegexFlags::default()).map_err(|error| {
             TemplateError::new(format!(
                 "Unable to use \"{pattern}\" as a search parameter: {}",
                 error.message

@@ -16,7 +16,8 @@ mod tests;
 pub use lex::unescape;
 
 use super::TemplateError;
-use crate::value::{read, write};
+use super::eval::literal;
+use crate::value::{Value, read, write};
 use ast::{Expr, ExprKind, Stmt, Template};
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, RwLock};
@@ -64,33 +65,37 @@ impl SyntaxOptions {
         };
         let (line, rest) = rest.split_once('\n').unwrap_or((rest, ""));
         for part in split_header(line) {
-            let Some((name, value)) = part.split_once(':') else {
-                return Err(TemplateError::new(format!(
-                    "failed to parse '#jinja2:' header: '{}' has no value",
+            let wrong = |why: &str| {
+                TemplateError::new(format!(
+                    "failed to parse jinja2 override '{}': {why}",
                     part.trim()
                 ))
                 .with_position(1, 1)
-                .hint("Write it as `#jinja2: trim_blocks: True, lstrip_blocks: True`."));
+                .hint("Write it as `#jinja2: trim_blocks: True, variable_start_string: '[['`.")
             };
-            self.set(name.trim(), value.trim())?;
+            let (name, value) = part
+                .split_once(':')
+                .ok_or_else(|| wrong("it has no colon"))?;
+            let value = literal::parse_python(value.trim())
+                .ok_or_else(|| wrong("the value is no Python literal"))?;
+            self.set(name.trim(), &value)?;
         }
         Ok(rest)
     }
 
-    /// Sets an option by the name that Jinja2 has for it.
-    pub fn set(&mut self, name: &str, value: &str) -> Result<(), TemplateError> {
-        let text = value.trim_matches(|c| c == '"' || c == '\'').to_owned();
-        let flag = || match value {
-            "True" | "true" | "yes" => Ok(true),
-            "False" | "false" | "no" => Ok(false),
-            _ => Err(TemplateError::new(format!(
-                "'#jinja2:' header: {name} must be True or False, not {value}"
-            ))
-            .with_position(1, 1)),
-        };
+    /// Sets an option by the name that Jinja2 has for it. For a flag Python's truth counts: the text `"False"` is true.
+    pub fn set(&mut self, name: &str, value: &Value) -> Result<(), TemplateError> {
+        let text = value.to_text();
         match name {
-            "trim_blocks" => self.trim_blocks = flag()?,
-            "lstrip_blocks" => self.lstrip_blocks = flag()?,
+            "trim_blocks" => self.trim_blocks = value.truthy(),
+            "lstrip_blocks" => self.lstrip_blocks = value.truthy(),
+            "newline_sequence" if text == "\n" => {}
+            "line_statement_prefix" | "line_comment_prefix" if *value == Value::None => {}
+            // The lexer would find it at every position, and never get on.
+            _ if name.ends_with("_string") && text.is_empty() => {
+                let why = format!("'#jinja2:' header: {name} can't be empty");
+                return Err(TemplateError::new(why).with_position(1, 1));
+            }
             "block_start_string" => self.block.0 = text,
             "block_end_string" => self.block.1 = text,
             "variable_start_string" => self.variable.0 = text,
@@ -98,7 +103,7 @@ impl SyntaxOptions {
             "comment_start_string" => self.comment.0 = text,
             "comment_end_string" => self.comment.1 = text,
             // Nothing else is ever kept, or escaped.
-            "keep_trailing_newline" | "autoescape" => {}
+            "keep_trailing_newline" | "autoescape" | "optimized" | "auto_reload" => {}
             _ => {
                 return Err(TemplateError::new(format!(
                     "'#jinja2:' header: '{name}' isn't supported"
@@ -132,13 +137,29 @@ fn split_header(line: &str) -> Vec<&str> {
         }
     }
     parts.push(&line[from..]);
-    parts.retain(|part| !part.trim().is_empty());
     parts
 }
 
 /// True when the text may hold a tag; without one it is itself.
 pub fn may_be_template(text: &str) -> bool {
-    text.contains("{{") || text.contains("{%") || text.contains("{#")
+    text.contains("{{")
+        || text.contains("{%")
+        || text.contains("{#")
+        || text.starts_with("#jinja2:")
+}
+
+/// A text in YAML, parsed by the rules of its header, and what follows the header. None when it has no tags.
+pub fn inline_template(text: &str) -> Result<Option<(Arc<Template>, &str)>, TemplateError> {
+    if !may_be_template(text) {
+        return Ok(None);
+    }
+    let mut options = SyntaxOptions::default();
+    let body = options.header(text)?;
+    let marks = [&options.variable, &options.block, &options.comment];
+    if !marks.iter().any(|(begin, _)| body.contains(begin)) {
+        return Ok(None);
+    }
+    Ok(Some((template(body, &options)?, body)))
 }
 
 /// How many parsed texts are kept. Beyond that all are dropped: they can only come from generated text then.

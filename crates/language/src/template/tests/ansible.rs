@@ -6,7 +6,7 @@ use super::{
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
 use crate::template::eval::args::{CallArgs, flag, require_argument, text_of, truth};
-use crate::template::filters::{CompiledPattern, PatternFlags, is_address};
+use crate::template::filters::{CompiledPattern, RegexFlags};
 use crate::value::{Value, ValueError};
 use std::path::Path;
 
@@ -115,13 +115,6 @@ pub(super) const TESTS: &[TestEntry] = &[
         args.none("urn")
             .map(|()| value.to_text().to_lowercase().starts_with("urn:"))
     }),
-    ("ip", |_, value, args| address("ip", value, args, None)),
-    ("ipv4", |_, value, args| {
-        address("ipv4", value, args, Some(false))
-    }),
-    ("ipv6", |_, value, args| {
-        address("ipv6", value, args, Some(true))
-    }),
 ];
 
 /// A field of a task's result.
@@ -170,9 +163,10 @@ fn pattern(name: &str, value: &Value, args: CallArgs) -> EvalResult<bool> {
             args.bind(name, ["pattern", "ignorecase", "multiline"])?;
         [pattern, ignore_case, multi_line, Some(name.into())]
     };
-    let flags = PatternFlags {
+    let flags = RegexFlags {
         ignore_case: flag(ignore_case.as_ref(), false)?,
         multi_line: flag(multi_line.as_ref(), false)?,
+        ..RegexFlags::default()
     };
     let pattern = match pattern {
         Some(pattern) => text_of(&pattern)?,
@@ -182,9 +176,12 @@ fn pattern(name: &str, value: &Value, args: CallArgs) -> EvalResult<bool> {
     let text = text_of(value)?;
     match kind.as_ref().and_then(Value::as_str) {
         Some("match") => pattern.is_at_start(&text),
-        Some("fullmatch") => Err(TemplateError::new("match_type fullmatch isn't supported")
-            .hint("End the pattern with `$`.")),
-        _ => pattern.is_found(&text),
+        Some("fullmatch") => pattern.is_whole(&text),
+        None | Some("search" | "findall") => pattern.is_found(&text),
+        Some(other) => Err(
+            TemplateError::new(format!("there is no match_type '{other}'"))
+                .hint("Known: search, match, fullmatch."),
+        ),
     }
 }
 
@@ -281,9 +278,4 @@ fn scheme(name: &str, value: &Value, args: CallArgs, with_host: bool) -> EvalRes
     let (scheme, host) = url_parts(text);
     let known = schemes.is_empty() || schemes.contains(&scheme);
     Ok(known && (!with_host || !host.is_empty() || scheme == "file"))
-}
-
-fn address(name: &str, value: &Value, args: CallArgs, v6: Option<bool>) -> EvalResult<bool> {
-    args.none(name)?;
-    Ok(is_address(&text_of(value)?, v6))
 }

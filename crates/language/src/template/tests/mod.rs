@@ -2,6 +2,7 @@
 
 mod ansible;
 mod networks;
+mod pep440;
 mod version;
 
 pub use version::order as loose_order;
@@ -11,7 +12,8 @@ use super::eval::compare_values;
 use super::eval::{EvalResult, TemplateInterpreter};
 use super::filters::{self, short_name};
 use super::syntax::ast::Comparison;
-use super::{TemplateError, eval};
+use super::{TemplateError, eval, plugins};
+use crate::python_plugins::PluginKind;
 use crate::value::{Value, ValueError};
 use host::suggestions::nearest;
 
@@ -67,16 +69,16 @@ const JINJA: &[TestEntry] = &[
     ("none", |_, value, args| {
         args.none("none").map(|()| matches!(value, Value::None))
     }),
-    ("filter", |_, value, args| {
-        args.none("filter").map(|()| {
-            value
-                .as_str()
-                .is_some_and(|name| filters::problem(name).is_none())
-        })
+    ("filter", |interp, value, args| {
+        args.none("filter")?;
+        let name = value.as_str().unwrap_or_default();
+        Ok(filters::problem(name).is_none()
+            || plugins::is_plugin(interp, PluginKind::Filter, name, false)?)
     }),
-    ("test", |_, value, args| {
-        args.none("test")
-            .map(|()| value.as_str().is_some_and(|name| problem(name).is_none()))
+    ("test", |interp, value, args| {
+        args.none("test")?;
+        let name = value.as_str().unwrap_or_default();
+        Ok(problem(name).is_none() || plugins::is_plugin(interp, PluginKind::Test, name, false)?)
     }),
     ("float", |_, value, args| {
         args.none("float")
@@ -242,7 +244,12 @@ pub fn apply(
     value: &Value,
     args: CallArgs,
 ) -> EvalResult<bool> {
-    match find(name) {
+    let built_in = find(name);
+    if plugins::is_plugin(interp, PluginKind::Test, name, built_in.is_some())? {
+        let result = plugins::apply(interp, PluginKind::Test, name, value.clone(), args)?;
+        return Ok(truth(&result)?);
+    }
+    match built_in {
         Some(run) => run(interp, value, args),
         None => Err(problem(name)
             .unwrap_or_else(|| TemplateError::new(format!("there is no test named '{name}'")))),

@@ -8,8 +8,19 @@ use crate::template::filters::NetworkAddress;
 use crate::value::Value;
 
 pub(super) const TESTS: &[TestEntry] = &[
+    ("ip", |_, value, args| {
+        args.none("ip").map(|()| network(value).is_some())
+    }),
+    ("ipv4", |_, value, args| {
+        args.none("ipv4")
+            .map(|()| network(value).is_some_and(|net| !net.v6))
+    }),
+    ("ipv6", |_, value, args| {
+        args.none("ipv6")
+            .map(|()| network(value).is_some_and(|net| net.v6))
+    }),
     ("in_network", |_, value, args| {
-        in_networks("in_network", value, args, |found| found > 0)
+        Ok(is_subnet(value, &single_argument("in_network", args)?))
     }),
     ("in_any_network", |_, value, args| {
         in_networks("in_any_network", value, args, |found| found > 0)
@@ -18,16 +29,10 @@ pub(super) const TESTS: &[TestEntry] = &[
         in_networks("in_one_network", value, args, |found| found == 1)
     }),
     ("subnet_of", |_, value, args| {
-        let outer = single_argument("subnet_of", args)?;
-        Ok(network(value)
-            .zip(network(&outer))
-            .is_some_and(|(inner, outer)| outer.contains(inner)))
+        Ok(is_subnet(value, &single_argument("subnet_of", args)?))
     }),
     ("supernet_of", |_, value, args| {
-        let inner = single_argument("supernet_of", args)?;
-        Ok(network(value)
-            .zip(network(&inner))
-            .is_some_and(|(outer, inner)| outer.contains(inner)))
+        Ok(is_subnet(&single_argument("supernet_of", args)?, value))
     }),
     ("ip_address", |_, value, args| {
         of_address("ip_address", value, args, |_| true)
@@ -45,11 +50,11 @@ pub(super) const TESTS: &[TestEntry] = &[
         of_address("multicast", value, args, NetworkAddress::is_multicast)
     }),
     ("private", |_, value, args| {
-        of_address("private", value, args, |net| !net.is_global())
+        of_address("private", value, args, is_private)
     }),
     ("public", |_, value, args| {
         of_address("public", value, args, |net| {
-            net.is_global() && !net.is_multicast()
+            !is_private(net) && !net.is_within("100.64.0.0/10")
         })
     }),
     ("unspecified", |_, value, args| {
@@ -59,10 +64,12 @@ pub(super) const TESTS: &[TestEntry] = &[
         of_address("reserved", value, args, is_reserved)
     }),
     ("ipv4_netmask", |_, value, args| {
-        mask("ipv4_netmask", value, args, |mask| mask)
+        mask("ipv4_netmask", value, args, |net| {
+            net.highest() ^ net.hosts()
+        })
     }),
     ("ipv4_hostmask", |_, value, args| {
-        mask("ipv4_hostmask", value, args, |mask| !mask)
+        mask("ipv4_hostmask", value, args, NetworkAddress::hosts)
     }),
     ("ipv6_ipv4_mapped", |_, value, args| {
         of_address("ipv6_ipv4_mapped", value, args, |net| {
@@ -95,7 +102,25 @@ pub(super) const TESTS: &[TestEntry] = &[
 
 /// A network, written by its first address; a single address is one of one.
 fn network(value: &Value) -> Option<NetworkAddress> {
-    NetworkAddress::of_value(value).filter(|net| net.value == net.network())
+    NetworkAddress::parse_strict(value.as_str()?)
+}
+
+fn is_subnet(inner: &Value, outer: &Value) -> bool {
+    let both = network(inner).zip(network(outer));
+    both.is_some_and(|(inner, outer)| outer.contains(inner))
+}
+
+/// `is_private` of Python 3.11's `ipaddress`, which has other ranges than the filters' library.
+fn is_private(net: NetworkAddress) -> bool {
+    if net.is_within("::ffff:0:0/96") {
+        return is_private(NetworkAddress::of_number(
+            net.value & u128::from(u32::MAX),
+            false,
+        ));
+    }
+    let others = "100.64.0.0/10 192.0.0.0/24 64:ff9b:1::/48 2002::/16";
+    net.is_within("192.0.0.0/29 192.0.0.170/31 2001::/23")
+        || !(net.is_global() || net.is_within(others))
 }
 
 fn in_networks(
@@ -104,21 +129,9 @@ fn in_networks(
     args: CallArgs,
     holds: fn(usize) -> bool,
 ) -> EvalResult<bool> {
-    let outer = single_argument(what, args)?;
-    let outer = match &outer {
-        Value::List(_) | Value::Tuple(_) => outer.iterate()?,
-        single => vec![single.clone()],
-    };
-    let Some(inner) = network(value) else {
-        return Ok(false);
-    };
-    Ok(holds(
-        outer
-            .iter()
-            .filter_map(network)
-            .filter(|net| net.contains(inner))
-            .count(),
-    ))
+    let networks = single_argument(what, args)?.iterate()?;
+    let around = networks.iter().filter(|outer| is_subnet(value, outer));
+    Ok(holds(around.count()))
 }
 
 fn of_address(
@@ -128,9 +141,7 @@ fn of_address(
     is: fn(NetworkAddress) -> bool,
 ) -> EvalResult<bool> {
     args.none(what)?;
-    Ok(NetworkAddress::of_value(value)
-        .filter(|net| !net.sized)
-        .is_some_and(is))
+    Ok(network(value).filter(|net| !net.sized).is_some_and(is))
 }
 
 /// Kept free by the Internet's registry.
@@ -138,35 +149,33 @@ fn is_reserved(net: NetworkAddress) -> bool {
     if !net.v6 {
         return net.value >> 28 == 0xf;
     }
-    let top = net.value >> 120;
-    let given = matches!(top, 0x20..=0x3f | 0xfc..=0xff);
-    let local = top == 0xfe && (net.value >> 118) & 3 >= 2;
-    !given && !local
+    !net.is_within("2000::/3 fc00::/7 fe80::/9 ff00::/8")
 }
 
-/// A mask of version 4 that begins with ones and goes on with zeros.
-fn mask(what: &str, value: &Value, args: CallArgs, turned: fn(u32) -> u32) -> EvalResult<bool> {
+/// The collection tries a mask on the network 10.0.0.0, so it takes none that is shorter than 7 bits.
+fn mask(
+    what: &str,
+    value: &Value,
+    args: CallArgs,
+    mask_of: fn(NetworkAddress) -> u128,
+) -> EvalResult<bool> {
     args.none(what)?;
-    let address = value
-        .as_str()
-        .and_then(|text| text.parse::<std::net::Ipv4Addr>().ok());
-    Ok(address.is_some_and(|address| {
-        let mask = turned(u32::from(address));
-        mask != 0 && mask.leading_ones() + mask.trailing_zeros() >= 32
-    }))
+    let text = value.to_text();
+    let net = NetworkAddress::parse_strict(&format!("10.0.0.0/{text}"));
+    Ok(net.is_some_and(|net| net.show(mask_of(net)) == text))
 }
 
 /// Six bytes with colons or dashes between, or three words with dots.
 fn is_mac(text: &str) -> bool {
-    let parts = |separator: char, count: usize, width: usize| {
-        let parts: Vec<&str> = text.split(separator).collect();
+    let parts = |separators: &[char], count: usize, width: usize| {
+        let parts: Vec<&str> = text.split(separators).collect();
         parts.len() == count
             && parts.iter().all(|part| {
                 part.len() == width && part.bytes().all(|byte| byte.is_ascii_hexdigit())
             })
     };
     let bare = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    bare || parts(':', 6, 2) || parts('-', 6, 2) || parts('.', 3, 4)
+    bare || parts(&[':', '-'], 6, 2) || parts(&['.'], 3, 4)
 }
 
 /// A name of labels of letters, digits and hyphens.

@@ -1,5 +1,6 @@
-//! Versions: `is version('1.2', '>=')`, loose as Python's `LooseVersion`, or strict, or by semver's rules.
+//! Versions: `is version('1.2', '>=')`, loose as Python's `LooseVersion`, or strict, or by the rules of semver or PEP 440.
 
+use super::pep440::Pep440Version;
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
 use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};
@@ -132,6 +133,12 @@ fn compare_semver(one: &str, other: &str) -> Option<Ordering> {
 pub(super) fn test(value: &Value, args: CallArgs) -> EvalResult<bool> {
     let [other, operator, strictly, kind] =
         args.bind("version", ["version", "operator", "strict", "version_type"])?;
+    let is_given = |value: &Option<Value>| !matches!(value, None | Some(Value::None));
+    if is_given(&strictly) && is_given(&kind) {
+        return Err(TemplateError::new(
+            "Cannot specify both 'strict' and 'version_type'",
+        ));
+    }
     let own = text_of(value)?;
     let other = text_of(&require_argument("version", "version", other)?)?;
     if own.is_empty() {
@@ -157,7 +164,11 @@ pub(super) fn test(value: &Value, args: CallArgs) -> EvalResult<bool> {
         ))
     };
     let order = match kind.as_str() {
-        "loose" | "pep440" => order(&own, &other)?,
+        "loose" => order(&own, &other)?,
+        "pep440" => {
+            let parse = |text: &str| Pep440Version::parse(text).ok_or_else(invalid);
+            parse(&own)?.cmp(&parse(&other)?)
+        }
         "strict" => match (strict(&own), strict(&other)) {
             (Some(one), Some(other)) => one.cmp(&other),
             _ => return Err(invalid()),
@@ -165,7 +176,7 @@ pub(super) fn test(value: &Value, args: CallArgs) -> EvalResult<bool> {
         "semver" | "semantic" => compare_semver(&own, &other).ok_or_else(invalid)?,
         _ => {
             return Err(TemplateError::new(format!("Invalid version type ({kind})"))
-                .hint("Known: loose, strict, semver, semantic."));
+                .hint("Known: loose, strict, semver, semantic, pep440."));
         }
     };
     match operator.as_str() {

@@ -70,6 +70,9 @@ pub fn call(receiver: &Value, name: &str, args: CallArgs) -> EvalResult {
             Ok(Value::Bool(value.fract() == 0.0))
         }
         Value::Object(object) if object.keys().is_some() => {
+            if matches!(name, "items" | "values") {
+                receiver.require_all_entries()?;
+            }
             let entries = receiver.entries().unwrap_or_default();
             container::read_only(&entries, name, args)
         }

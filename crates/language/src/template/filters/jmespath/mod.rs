@@ -24,6 +24,7 @@ pub(super) const FILTERS: &[FilterEntry] = &[filter(
 fn json_query(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     let [expression] = args.bind("json_query", ["expr"])?;
     let expression = text_of(&require_argument("json_query", "expr", expression)?)?;
+    value.require_all_entries()?;
     search(&expression, value).map_err(|problem| {
         TemplateError::new(format!("json_query: {problem} in the query `{expression}`"))
             .hint("The language is described on https://jmespath.org.")
