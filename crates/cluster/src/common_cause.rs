@@ -54,7 +54,7 @@ pub fn merge_hints<'a>(hints: impl IntoIterator<Item = &'a String>) -> Vec<Strin
 }
 
 /// Replaces `10.0.0.1:22` and `node1.example:22`. URLs, lines of files and fingerprints stay.
-fn without_addresses(text: &str) -> String {
+pub fn without_addresses(text: &str) -> String {
     let generalize = |word: &str| {
         let bare = word.trim_end_matches([':', ',']);
         let is_address = bare.rsplit_once(':').is_some_and(|(name, port)| {

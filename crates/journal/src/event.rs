@@ -157,6 +157,10 @@ pub enum RunEvent {
     Asked {
         question: String,
     },
+    /// What a `meta` task did, or why it didn't, in the words of Ansible. Only with `-vv`.
+    MetaResult {
+        message: String,
+    },
     /// A handler will run on a host.
     Notified {
         handler: String,

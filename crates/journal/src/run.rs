@@ -284,13 +284,19 @@ impl RecordedRun {
     /// Append under the lock, so that the order in the file is the order that the observer sees.
     fn append(&self, event: RunEvent) -> MutexGuard<'_, RecordWriter> {
         let mut writer = self.writer();
-        let record = EventRecord {
+        let mut record = EventRecord {
             seq: writer.next,
             time: Timestamp::now(),
             event,
         };
         writer.next += 1;
+        // Arguments can hold secrets under any name. `-vvv` shows them, but they are stored only
+        // where a playbook shows a registered result itself.
+        let arguments = task_result(&mut record).and_then(|all| all.shift_remove("invocation"));
         writer.write(&record);
+        if let (Some(arguments), Some(result)) = (arguments, task_result(&mut record)) {
+            result.insert("invocation".to_owned(), arguments);
+        }
         if let Some(observer) = &self.observer {
             observer(&record);
         }
@@ -343,6 +349,17 @@ impl EventSink for Arc<RecordedRun> {
 
     fn emit_synced(&self, event: RunEvent) -> io::Result<()> {
         self.as_ref().emit_synced(event)
+    }
+}
+
+fn task_result(
+    record: &mut EventRecord,
+) -> Option<&mut serde_json::Map<String, serde_json::Value>> {
+    match &mut record.event {
+        RunEvent::HostResult { result, .. } | RunEvent::Retrying { result, .. } => {
+            result.as_object_mut()
+        }
+        _ => None,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Whether everybody on a host may see a call's arguments, as they see the command lines of processes.
 
 use super::module_call::ModuleCall;
+use kopsrun_language::playbook::ArgumentStyle;
 use kopsrun_language::value::Value;
 
 impl ModuleCall<'_> {
@@ -9,7 +10,10 @@ impl ModuleCall<'_> {
     pub(super) fn is_safe_in_argv(&self) -> bool {
         let task = &self.attempt.task;
         let args = &task.args;
-        args.whole.is_none()
+        // An action plugin makes other arguments of them.
+        let style = args.foreign.as_ref().map(|module| module.style);
+        style != Some(ArgumentStyle::ActionPlugin)
+            && args.whole.is_none()
             && args.free_form.is_none()
             && args.map.values().all(|var| is_plain(&var.value))
             && task.frame.defaults().is_empty()

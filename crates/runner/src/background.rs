@@ -33,16 +33,28 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     }
     let module = &*call.does;
     if is_action(module) && module != "async_status" || WITH_FILES.contains(&module) {
-        return Err(async_error(call, "async is not supported for this task.")
+        let message = format!("This action ({}) does not support async.", task.action);
+        return Err(async_error(call, &message)
             .hint(format!(
                 "`{module}` runs at least partly on the controller. Remove `async`."
             ))
             .into());
     }
-    if call.check {
-        return Err(async_error(call, "check mode and async cannot be used on same task.").into());
+    // Ansible's action for `uri` refuses check mode before it starts a job.
+    if call.check && module == "uri" {
+        return actions::run(call).await;
     }
-    let poll = seconds(call, task.poll.as_ref())?.unwrap_or(POLL);
+    let configured = call
+        .attempt
+        .batch
+        .run
+        .request
+        .config
+        .get("DEFAULT_POLL_INTERVAL");
+    let configured = configured.and_then(super::keywords::number);
+    let poll = seconds(call, task.poll.as_ref())?
+        .or(configured)
+        .unwrap_or(POLL);
     let mut args = Map::new();
     let (module, given) = match &task.args.foreign {
         None => (module, call.json_args()),

@@ -11,7 +11,7 @@ use super::task_result::{DynamicInclude, HostTaskResult, TaskEffect, TaskResult}
 use super::task_variables::TaskVariables;
 use futures::future::BoxFuture;
 use indexmap::IndexMap;
-use kopsrun_journal::{MessageLevel, NO_MORE_HOSTS, RunEvent};
+use kopsrun_journal::RunEvent;
 use kopsrun_language::inventory::HostName;
 use kopsrun_language::playbook::{
     InheritedKeyword, Play, PlayStrategy, Role, Task, TaskListItem, VariableLayers,
@@ -21,6 +21,7 @@ use kopsrun_language::value::{Key, Value};
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -33,6 +34,8 @@ pub(super) struct PlayBatch {
     /// Directory of the playbook.
     pub dir: PathBuf,
     pub name: Arc<str>,
+    /// `hosts:` of the play, rendered.
+    pub pattern: String,
     /// The hosts of this batch, in the order of the play.
     pub hosts: Vec<HostName>,
     /// All hosts of the play, and those that it adds.
@@ -56,9 +59,11 @@ pub(super) struct PlayBatch {
     pub files: Mutex<HashMap<HostName, VariableLayers>>,
     pub force_handlers: bool,
     pub max_fail: Option<f64>,
-    /// Hosts that failed in this batch with no section left to run, which count for `max_fail`, as in Ansible. With others the play
-    /// would end before an `always` has brought nodes back into service.
+    /// Hosts that count for `max_fail` and get no later play, as in Ansible: those that failed with no section left to run, and
+    /// those that failed because another host did or an include is missing, even if a rescue takes over.
     pub(super) lost: Mutex<HashSet<HostName>>,
+    /// `max_fail` is passed: only open sections still run.
+    pub(super) over_limit: AtomicBool,
     throttles: Mutex<HashMap<u64, Arc<Semaphore>>>,
     chosen: Mutex<HashMap<u64, bool>>,
     /// Hosts whose failure `meta: clear_host_errors` took back in an `always` section.
@@ -82,6 +87,7 @@ impl PlayBatch {
         hosts: Vec<HostName>,
         all: Vec<HostName>,
     ) -> Self {
+        run.recap.apply_late_failures();
         let roster = HostStates::new(&hosts);
         for host in &hosts {
             if run.recap.is_lost(host) {
@@ -95,6 +101,7 @@ impl PlayBatch {
             play: Arc::clone(play),
             dir: play.dir(),
             name: Arc::from(name),
+            pattern: String::new(),
             hosts,
             all: RwLock::new(all),
             roster,
@@ -110,6 +117,7 @@ impl PlayBatch {
             force_handlers: run.request.force_handlers,
             max_fail: None,
             lost: Mutex::default(),
+            over_limit: AtomicBool::new(false),
             throttles: Mutex::default(),
             chosen: Mutex::default(),
             cleared: Mutex::default(),
@@ -216,6 +224,9 @@ impl PlayBatch {
         let Some(first) = hosts.first().cloned() else {
             return Ok(());
         };
+        self.run
+            .read_host_vars(&hosts)
+            .map_err(StopReason::Refused)?;
         let view = Arc::new(self.view(Some(task)));
         let templar = self.templar(&view, &first);
         let name = self.title(task, &templar);
@@ -280,24 +291,25 @@ impl PlayBatch {
         if let Some(profile) = &self.run.request.profile {
             profile.banner(&name, hosts.len(), begun);
         }
-        let bad = done
-            .iter()
-            .any(|one| one.done.unreachable && !one.stays || one.done.is_failed() && !one.ignored);
+        // As in Ansible, `ignore_unreachable` doesn't excuse a host here.
+        let host_is_off = self.run.request.host_is_off;
+        let bad = done.iter().any(|one| {
+            one.done.unreachable && !host_is_off || one.done.is_failed() && !one.ignored
+        });
+        let failed = done.iter().filter(|one| one.done.is_failed());
+        let failed: Vec<HostName> = failed.map(|one| one.host.clone()).collect();
         let sharers = self.roster.reachable(&self.hosts);
         let includes = self.take(task, &name, done, shared.then_some(&sharers), section)?;
         let at = if once { &everyone } else { &hosts };
         self.includes(task, includes, at, section, fatal && !lenient)
             .await?;
         if bad && (fatal || once) && !lenient {
-            self.fail_all(&everyone, shared);
-            if !section.always && !section.rescuable {
-                lock(&self.lost).extend(everyone.iter().cloned());
-            }
+            self.fail_others(&failed, shared && !failed.is_empty());
         }
         if self.free.is_some() {
             return Ok(());
         }
-        self.check_percentage(&everyone)
+        self.check_percentage(section)
     }
 
     fn throttle(&self, task: &Task, width: usize) -> Arc<Semaphore> {
@@ -437,7 +449,7 @@ impl PlayBatch {
                 }
             }
             if let Some(register) = &task.register {
-                let value = super::host_task::registered_value(&done.result);
+                let value = super::invocation::without_invocation(done.to_value());
                 for receiver in receivers {
                     self.run
                         .store
@@ -543,9 +555,7 @@ impl PlayBatch {
             });
             if !section.rescuable {
                 recap.fail(host);
-                if !section.always {
-                    lock(&self.lost).insert(host.clone());
-                }
+                self.count_failure(host, section);
             }
             self.roster.set(
                 host,
@@ -554,7 +564,7 @@ impl PlayBatch {
                         task,
                         task.name.as_ref().map_or("", |_| name),
                     )),
-                    result: Some(super::host_task::registered_value(&done.result)),
+                    result: Some(done.to_value()),
                     shared: false,
                 }),
             );
@@ -568,40 +578,6 @@ impl PlayBatch {
                 counts.changed += u32::from(done.is_changed());
             }
         });
-    }
-
-    /// Every host of the batch fails with the one that did.
-    pub(super) fn fail_all(&self, hosts: &[HostName], shared: bool) {
-        for host in self.roster.active(hosts) {
-            self.run.recap.fail(&host);
-            let failure = HostFailure {
-                shared,
-                ..HostFailure::default()
-            };
-            self.roster.set(&host, HostState::Failed(failure));
-        }
-    }
-
-    fn check_percentage(&self, hosts: &[HostName]) -> Result<(), StopReason> {
-        let Some(limit) = self.max_fail else {
-            return Ok(());
-        };
-        let failed = lock(&self.lost);
-        let failed = failed.iter().filter(|host| self.run.recap.has_failed(host));
-        let share = failed.count() as f64 * 100.0 / self.hosts.len().max(1) as f64;
-        if share > limit {
-            self.fail_all(hosts, false);
-            // Ansible tells it when the limit is passed, and again when it gives up.
-            for _ in 0..2 {
-                self.run.sink.emit(RunEvent::Note {
-                    level: MessageLevel::Info,
-                    text: NO_MORE_HOSTS.to_owned(),
-                    host: None,
-                });
-            }
-            return Err(StopReason::TooManyFailed);
-        }
-        Ok(())
     }
 }
 

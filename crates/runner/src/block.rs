@@ -26,6 +26,7 @@ impl PlayBatch {
             rescuable: section.rescuable || rescues,
             ..rescuing
         };
+        let was_over_limit = self.is_over_limit();
         self.items(&block.tasks, hosts, inner).await?;
         let failed = self.roster.failed_hosts(hosts);
         if rescues && !failed.is_empty() {
@@ -44,6 +45,10 @@ impl PlayBatch {
                 self.run.recap.clear_failure(host);
             }
             self.items(&block.rescue, &failed, rescuing).await?;
+        }
+        if self.is_over_limit() && !was_over_limit {
+            // A rescue doesn't take back the end of the play.
+            self.fail_all(hosts, false);
         }
         self.roster.end_shared_failures(hosts);
         if !block.always.is_empty() {
@@ -65,6 +70,10 @@ impl PlayBatch {
                     self.run.recap.fail(&host);
                 }
             }
+        }
+        // `meta: clear_host_errors` in `always` doesn't take back the end of the play either.
+        if self.is_over_limit() && !was_over_limit && !section.always && !section.rescuable {
+            return Err(StopReason::TooManyFailed);
         }
         Ok(())
     }

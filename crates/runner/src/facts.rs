@@ -211,7 +211,7 @@ pub async fn gather(
     let mut request = request.clone();
     request.source = PlaySource::Task {
         pattern: pattern.to_owned(),
-        module: "setup".to_owned(),
+        module: "gather_facts".to_owned(),
         args: String::new(),
     };
     super::run(&request, connect, sink).await

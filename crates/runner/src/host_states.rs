@@ -19,6 +19,8 @@ pub(super) enum HostState {
     Unreachable,
     /// `meta: end_host` and the like: done, and not failed.
     Ended,
+    /// `meta: refresh_inventory` no longer finds it among the hosts of the play.
+    Removed,
     /// `meta: end_role`: goes on after the role.
     RoleEnded(Arc<Role>),
 }
@@ -93,10 +95,10 @@ impl HostStates {
         })
     }
 
-    /// Those that are not unreachable.
+    /// Those that are neither unreachable nor removed.
     pub(super) fn reachable(&self, hosts: &[HostName]) -> Vec<HostName> {
         self.filter_hosts(hosts, |standing| {
-            !matches!(standing, HostState::Unreachable)
+            !matches!(standing, HostState::Unreachable | HostState::Removed)
         })
     }
 
@@ -116,6 +118,8 @@ pub(super) struct RunRecap {
     counts: Mutex<HashMap<HostName, HostRecap>>,
     failed: Mutex<HashSet<HostName>>,
     unreachable: Mutex<HashSet<HostName>>,
+    /// Hosts that fail when the next batch begins. As in Ansible, they don't change the exit code if none follows.
+    late_failures: Mutex<HashSet<HostName>>,
 }
 
 impl RunRecap {
@@ -125,6 +129,16 @@ impl RunRecap {
 
     pub(super) fn fail(&self, host: &HostName) {
         lock(&self.failed).insert(host.clone());
+    }
+
+    /// The hosts get no further batch, although a rescue may have brought them through this one.
+    pub(super) fn fail_late(&self, hosts: impl IntoIterator<Item = HostName>) {
+        lock(&self.late_failures).extend(hosts);
+    }
+
+    pub(super) fn apply_late_failures(&self) {
+        let late = std::mem::take(&mut *lock(&self.late_failures));
+        lock(&self.failed).extend(late);
     }
 
     pub(super) fn mark_unreachable(&self, host: &HostName) {
@@ -147,12 +161,13 @@ impl RunRecap {
 
     /// Hosts that are out for the rest of the run.
     pub(super) fn count_removed(&self) -> usize {
-        lock(&self.failed).len() + lock(&self.unreachable).len()
+        self.lost_or_failed().len()
     }
 
     /// Hosts that failed or weren't reached, by name.
     pub(super) fn lost_or_failed(&self) -> Vec<HostName> {
-        let failed = lock(&self.failed).clone();
+        let mut failed = lock(&self.failed).clone();
+        failed.extend(lock(&self.late_failures).iter().cloned());
         let mut hosts: Vec<HostName> = lock(&self.unreachable).union(&failed).cloned().collect();
         hosts.sort();
         hosts

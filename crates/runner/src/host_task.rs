@@ -111,6 +111,9 @@ impl HostTask {
                 == Some(true);
         }
         done.no_log |= self.is_no_log(templar);
+        if let Some(shadow) = &self.batch.run.request.shadow {
+            shadow.finish_step(self, &done);
+        }
         // A loop notifies for all of its items when one of them changed something.
         let may_notify = done.is_changed() || item.is_some() && !done.is_skipped();
         if may_notify && !done.is_failed() && !done.unreachable {
@@ -169,7 +172,7 @@ impl HostTask {
 
     /// The address of a host where it isn't its name.
     fn address(&self, host: &str) -> Option<String> {
-        let vars = self.batch.run.store.vars(&HostName::from(host));
+        let vars = self.batch.run.store.vars(&HostName::from(host)).ok()?;
         let address = as_text(&vars.get("ansible_host")?.value);
         (address != host).then_some(address)
     }
@@ -233,6 +236,13 @@ impl HostTask {
         let to = keep
             .text(InheritedKeyword::DelegateTo)
             .map(|to| to.filter(|name| !name.is_empty()));
+        // Without its variables, the other host would be reached with the wrong settings.
+        let to = to.and_then(|to| {
+            if let Some(name) = &to {
+                self.batch.run.store.vars(&HostName::from(name.as_str()))?;
+            }
+            Ok(to)
+        });
         let name = to.as_ref().ok().and_then(Option::as_deref);
         let templar = &match name {
             Some(name) => self.delegated_templar(templar, name),
@@ -261,6 +271,9 @@ impl HostTask {
             Ok(done) => done,
             Err(problem) => TaskResult::from_problem(problem),
         };
+        if let Some(shadow) = &self.batch.run.request.shadow {
+            shadow.restore_hidden_outcome(self, &mut done);
+        }
         if done.delegate.is_none() && !done.is_skipped() {
             done.delegate.name = to;
         }
@@ -272,7 +285,7 @@ impl HostTask {
     fn delegated_templar(&self, templar: &Templar, name: &str) -> Templar {
         let to = HostName::from(name);
         let there = self.batch.templar(&self.view, &to);
-        let own = self.batch.run.store.vars(&self.host);
+        let own = self.batch.run.store.vars(&self.host).unwrap_or_default();
         let mut locals = IndexMap::new();
         for name in [
             "ansible_host",
@@ -354,7 +367,9 @@ impl HostTask {
                 return Ok(done);
             }
             self.emit_retry(self.is_no_log(templar), &done, attempts - attempt, attempts);
-            tokio::time::sleep(delay).await;
+            if self.batch.run.request.shadow.is_none() {
+                tokio::time::sleep(delay).await;
+            }
             attempt += 1;
         }
     }
@@ -405,6 +420,9 @@ impl HostTask {
         let limit = keep
             .number(InheritedKeyword::Timeout)?
             .filter(|seconds| *seconds > 0.0);
+        if let Some(shadow) = &self.batch.run.request.shadow {
+            return Box::pin(shadow.call(self, templar, locals, to)).await;
+        }
         let call = ModuleCall::new(self, templar, locals, to).map_err(TaskProblem::Unready)?;
         let mut done = match limit {
             None => background::run(&call).await?,
@@ -424,6 +442,7 @@ impl HostTask {
                 }
             }
         };
+        super::invocation::add_invocation(&call, &mut done);
         done.delegate.name = call.delegated_to().map(str::to_owned);
         Ok(done)
     }
@@ -435,9 +454,7 @@ impl HostTask {
             carried.add(effect);
         }
         if let Some(name) = &self.task.register {
-            carried
-                .vars
-                .insert(name.to_string(), registered_value(&done.result));
+            carried.vars.insert(name.to_string(), done.to_value());
         }
         carried.above(templar)
     }
@@ -544,11 +561,6 @@ fn complete(done: &mut TaskResult) {
         done.result.insert("failed".to_owned(), bad.into());
     }
     done.result.entry("changed").or_insert(Json::Bool(false));
-}
-
-/// A result as templates see it: data, never a template.
-pub(super) fn registered_value(result: &serde_json::Map<String, Json>) -> Value {
-    Value::from_json(&Json::Object(result.clone()))
 }
 
 fn whole_number(value: &Value, what: &str, var: &InventoryVar) -> Result<u32, Diagnostic> {

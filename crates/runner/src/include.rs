@@ -53,7 +53,10 @@ pub(super) fn resolve_include(call: &ModuleCall<'_>) -> Result<TaskResult, TaskP
             vars_from: call.text("vars_from"),
             defaults_from: call.text("defaults_from"),
             handlers_from: call.text("handlers_from"),
-            public: call.flag("public", false),
+            public: call.flag(
+                "public",
+                call.attempt.batch.run.request.private_role_vars == Some(false),
+            ),
             allow_duplicates: Some(call.flag("allow_duplicates", true)),
             unchecked: !validate,
         })
@@ -138,7 +141,7 @@ impl PlayBatch {
             }
         }
         // All files are read, and told, before the first of their tasks.
-        let (mut ready, mut broken) = (Vec::new(), false);
+        let (mut ready, mut broken) = (Vec::new(), Vec::new());
         for (include, members) in groups {
             let members: Vec<HostName> = hosts
                 .iter()
@@ -159,12 +162,15 @@ impl PlayBatch {
                         return Err(StopReason::Refused(mistake.clone()));
                     }
                     self.include_failed(task, &faults, &members, section);
-                    broken = true;
+                    broken.extend(members);
                 }
             }
         }
-        if broken && fatal {
-            self.fail_all(hosts, false);
+        if !broken.is_empty() && fatal {
+            self.fail_others(&broken, false);
+        }
+        if !broken.is_empty() && self.free.is_none() {
+            self.check_percentage(section)?;
         }
         for (items, members) in ready {
             let members = self.roster.active(&members);
@@ -260,11 +266,8 @@ impl PlayBatch {
             .unwrap_or_else(PoisonError::into_inner);
         for loaded in included.imported.into_iter().chain(included.role) {
             lock(&self.included).push(Arc::clone(&loaded.role));
-            for handler in loaded.handlers {
-                if !handlers.iter().any(|known| known.place == handler.place) {
-                    handlers.push(handler);
-                }
-            }
+            // Also of a role that is known: the last definition counts, with the variables of its include.
+            handlers.extend(loaded.handlers);
         }
         included.items
     }
@@ -282,6 +285,8 @@ impl PlayBatch {
             .map(|fault| fault.message.clone())
             .collect::<Vec<_>>()
             .join("; ");
+        let words: Vec<&str> = faults.iter().map(Diagnostic::headline).collect();
+        let words = words.join("; ");
         let first = faults.first();
         for host in hosts {
             self.run.sink.emit(RunEvent::HostResult {
@@ -293,7 +298,7 @@ impl PlayBatch {
                 item: None,
                 status: TaskStatus::Failed,
                 message: Some(message.clone()),
-                result: serde_json::json!({"reason": message}),
+                result: serde_json::json!({"reason": words}),
                 diff: None,
                 delegate: DelegateHost::default(),
                 detail: ResultDetail::Normal,
@@ -306,7 +311,7 @@ impl PlayBatch {
                 hints: first.map(|fault| fault.hints.clone()).unwrap_or_default(),
                 duration: 0.0,
             });
-            self.fail_one(host, section, &message);
+            self.fail_one(host, section, &words);
         }
     }
 }

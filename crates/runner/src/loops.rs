@@ -1,7 +1,7 @@
 //! Loops: the items of a task, one turn for each, and what came of them together.
 
 use super::carried_vars::CarriedVars;
-use super::host_task::{HostTask, registered_value};
+use super::host_task::HostTask;
 use super::keywords::{as_text, boolean, condition, number, render};
 use super::report::LoopReport;
 use super::task_result::{HostTaskResult, TaskEffect, TaskProblem, TaskResult};
@@ -64,6 +64,7 @@ impl HostTask {
         for index in 0..items.len() {
             if index > 0
                 && let Some(pause) = pause
+                && self.batch.run.request.shadow.is_none()
             {
                 tokio::time::sleep(Duration::from_secs_f64(pause.max(0.0))).await;
             }
@@ -188,10 +189,9 @@ impl HostTask {
     fn label_templar(&self, templar: &Templar, done: &TaskResult) -> Templar {
         match &self.task.register {
             None => templar.clone(),
-            Some(name) => templar.with_locals(IndexMap::from([(
-                name.to_string(),
-                registered_value(&done.result),
-            )])),
+            Some(name) => {
+                templar.with_locals(IndexMap::from([(name.to_string(), done.to_value())]))
+            }
         }
     }
 
@@ -201,9 +201,7 @@ impl HostTask {
             carried.add(effect);
         }
         if let Some(name) = &self.task.register {
-            carried
-                .vars
-                .insert(name.to_string(), registered_value(&turn.done.result));
+            carried.vars.insert(name.to_string(), turn.done.to_value());
         }
     }
 
@@ -244,7 +242,10 @@ impl HostTask {
     fn items(&self, looping: &TaskLoop, templar: &Templar) -> Result<Vec<Value>, Diagnostic> {
         let at = &looping.terms.place;
         let Some(lookup) = &looping.lookup else {
-            let value = render(templar, &looping.terms)?;
+            let mut value = render(&templar.with_strict_undefined(), &looping.terms)?;
+            if templar.settings().is_219() {
+                value = crate::omitted::without_omitted(value);
+            }
             return match list_of(&value) {
                 Some(items) => Ok(items),
                 None => Err(Diagnostic::new(format!(
@@ -261,15 +262,15 @@ impl HostTask {
         let terms = if short == "first_found" {
             render_defined(templar, &looping.terms.value).unwrap_or_else(|| Value::list(Vec::new()))
         } else {
-            render(templar, &looping.terms)?
+            render(
+                &templar.with_strict_undefined(),
+                &trim_terms(&looping.terms),
+            )?
         };
         let terms = match (list_of(&terms), &terms) {
             (Some(items), _) => items,
-            // Going through a mapping gives its names.
-            (None, Value::Dict(entries)) if short == "items" => {
-                let entries = entries.read().map(|entries| entries.clone());
-                let names = entries.unwrap_or_default().into_keys().map(|name| name.0);
-                names.collect()
+            (None, _) if terms.is_mapping() => {
+                mapping_terms(short, terms).map_err(|fault| fault.at(at))?
             }
             (None, _) => vec![terms],
         };
@@ -277,6 +278,31 @@ impl HostTask {
             .lookup(lookup, terms, folder(&self.task.action))
             .map_err(|error| fault(error).at(at))?;
         Ok(found)
+    }
+}
+
+/// Ansible strips the text after `with_NAME:` before it renders it.
+fn trim_terms(terms: &InventoryVar) -> InventoryVar {
+    let mut terms = terms.clone();
+    if let Value::Str(text) = &mut terms.value {
+        text.text = Arc::from(text.text.trim());
+    }
+    terms
+}
+
+/// Ansible gives a lookup the mapping after `with_NAME:` in place of its list of terms. Most lookups then go through the keys.
+fn mapping_terms(lookup: &str, mapping: Value) -> Result<Vec<Value>, Diagnostic> {
+    match lookup {
+        "dict" => Ok(vec![mapping]),
+        "random_choice" if !mapping.truthy() => Ok(Vec::new()),
+        "flattened" | "indexed_items" | "list" | "random_choice" | "subelements" => {
+            Err(Diagnostic::new(format!("with_{lookup} expects a list"))
+                .hint("Convert a mapping to a list with `dict2items`."))
+        }
+        _ => {
+            let entries = mapping.entries().unwrap_or_default();
+            Ok(entries.into_keys().map(|key| key.0).collect())
+        }
     }
 }
 
@@ -297,12 +323,17 @@ fn collect(host_done: &mut HostTaskResult, turns: Vec<HostTaskResult>) {
         && turns
             .iter()
             .all(|turn| turn.ignored || !turn.done.is_failed());
-    host_done.stays = turns.iter().any(|turn| turn.stays);
+    host_done.stays = unreachable
+        && turns
+            .iter()
+            .all(|turn| turn.stays || !turn.done.unreachable);
     host_done.looped = true;
     let (mut results, mut notify, mut fault) = (Vec::new(), Vec::new(), None);
     let no_log = turns.iter().any(|turn| turn.done.no_log);
     let delegate = turns.last().map(|turn| turn.done.delegate.clone());
+    let mut own_facts = Vec::new();
     for mut turn in turns {
+        own_facts.push(turn.done.own_facts);
         host_done.effects.append(&mut turn.effects);
         notify.append(&mut turn.done.notify);
         fault = turn.done.fault.or(fault);
@@ -318,8 +349,10 @@ fn collect(host_done: &mut HostTaskResult, turns: Vec<HostTaskResult>) {
     }
     done = done.with("msg", message).with("changed", changed);
     done.fault = fault;
-    done.unreachable = unreachable;
+    // As in Ansible, a failed item counts before an unreachable one.
+    done.unreachable = unreachable && !failed;
     done.no_log = no_log;
+    done.own_facts_of_items = own_facts;
     done.delegate = delegate.unwrap_or_default();
     if changed && !failed {
         done.notify = notify;

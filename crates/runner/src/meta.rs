@@ -1,15 +1,13 @@
-//! `meta`, and handlers.
+//! `meta`: tasks that steer the play itself.
 
 use super::batch::{PlayBatch, TaskSection, task_started_event};
 use super::host_states::{HostFailure, HostState};
 use super::keywords::{RenderedKeywords, as_text, condition, render};
 use super::run::StopReason;
 use super::run_state::lock;
-use host::suggestions::nearest;
-use kopsrun_journal::{DelegateHost, MessageLevel, ResultDetail, RunEvent, TaskStatus};
+use kopsrun_journal::{DelegateHost, ResultDetail, RunEvent, TaskStatus};
 use kopsrun_language::inventory::HostName;
 use kopsrun_language::playbook::{InheritedKeyword, Task};
-use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::Templar;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -38,6 +36,12 @@ impl PlayBatch {
             what.as_str(),
             "noop" | "refresh_inventory" | "reset_connection"
         );
+        let mut conditions = task.frame.conditions();
+        if !conditional && !conditions.is_empty() {
+            conditions.clear();
+            self.run
+                .warn(&format!("{what} task does not support when conditional"));
+        }
         let mut chosen = Vec::new();
         for host in asked {
             if self.free.is_none() {
@@ -48,12 +52,19 @@ impl PlayBatch {
             }
             let templar = self.templar(&view, host);
             let mut holds = true;
-            for when in task.frame.conditions() {
+            for when in &conditions {
                 holds = holds && condition(&templar, when).map_err(StopReason::Fault)?;
             }
             if holds {
+                if what == "flush_handlers" {
+                    self.mark_notifications(host);
+                }
+                // Ansible has no line for a role that ends.
+                if what != "end_role" {
+                    self.emit_meta(|| outcome_message(&what, host));
+                }
                 chosen.push(host.clone());
-            } else if conditional {
+            } else {
                 if let Some(last) = &self.free {
                     *lock(last) = Some(task.id);
                     let check = self.run.request.check;
@@ -61,7 +72,11 @@ impl PlayBatch {
                         .sink
                         .emit(task_started_event(task, name, 1, check, false));
                 }
-                self.run.sink.emit(skipped_event(host, name, &what));
+                let reason = skip_reason(&what, task, host);
+                self.emit_meta(|| reason.clone());
+                self.run
+                    .sink
+                    .emit(skipped_event(host, name, &what, &reason));
             }
         }
         if chosen.is_empty() {
@@ -102,7 +117,6 @@ impl PlayBatch {
             "end_host" => {
                 for host in chosen {
                     self.roster.set(host, HostState::Ended);
-                    self.note(host, "play ended for this host");
                 }
             }
             "clear_facts" => {
@@ -123,6 +137,7 @@ impl PlayBatch {
                         self.roster.set(host, HostState::Active);
                     }
                     self.run.recap.clear_failure(host);
+                    lock(&self.lost).remove(host);
                     lock(&self.cleared).insert(host.clone());
                 }
             }
@@ -131,20 +146,30 @@ impl PlayBatch {
                     self.reset(task, host).await?;
                 }
             }
-            "refresh_inventory" => {
-                self.run.store.reload().map_err(StopReason::Fault)?;
-            }
+            "refresh_inventory" => self.refresh_inventory()?,
             _ => {}
         }
         Ok(())
     }
 
-    fn note(&self, host: &HostName, text: &str) {
-        self.run.sink.emit(RunEvent::Note {
-            level: MessageLevel::Debug,
-            text: text.to_owned(),
-            host: Some(host.to_string()),
-        });
+    /// Ansible's `META:` line, which only `-vv` shows.
+    fn emit_meta(&self, message: impl FnOnce() -> String) {
+        if self.run.request.verbosity > 1 {
+            let message = message();
+            self.run.sink.emit(RunEvent::MetaResult { message });
+        }
+    }
+
+    /// Hosts that have left the play get no more tasks. New ones are hosts of the play, but not of this batch, as in Ansible.
+    fn refresh_inventory(&self) -> Result<(), StopReason> {
+        self.run.store.reload().map_err(StopReason::Fault)?;
+        let all = self.run.select_hosts(&self.pattern);
+        let all = all.map_err(StopReason::Fault)?;
+        for host in self.hosts.iter().filter(|host| !all.contains(host)) {
+            self.roster.set(host, HostState::Removed);
+        }
+        *self.all.write().unwrap_or_else(PoisonError::into_inner) = all;
+        Ok(())
     }
 
     async fn reset(self: &Arc<Self>, task: &Arc<Task>, host: &HostName) -> Result<(), StopReason> {
@@ -174,210 +199,6 @@ impl PlayBatch {
         Ok(())
     }
 
-    /// Remembers the names that a changed task notifies. Which handlers they mean is found out when handlers run,
-    /// because an include may still bring others; a handler notifies others at once.
-    pub(super) fn notify(
-        self: &Arc<Self>,
-        task: &Task,
-        done: &super::task_result::TaskResult,
-        host: &HostName,
-    ) -> Result<(), StopReason> {
-        for name in &done.notify {
-            if let Some(fault) = self.missing_handler(name, task) {
-                return Err(StopReason::Fault(fault));
-            }
-            if task.handler {
-                self.mark(name, host);
-                continue;
-            }
-            let mut all = lock(&self.notifications);
-            let names = all.entry(host.clone()).or_default();
-            if !names.contains(name) {
-                names.push(name.clone());
-            }
-        }
-        Ok(())
-    }
-
-    /// The fault when nobody hears a notification.
-    pub(super) fn missing_handler(self: &Arc<Self>, name: &str, task: &Task) -> Option<Diagnostic> {
-        if !self.handlers_named(name).is_empty() {
-            return None;
-        }
-        if self.run.request.config_flag("ERROR_ON_MISSING_HANDLER") == Some(false) {
-            self.run.warn(&format!(
-                "The requested handler '{name}' was not found in either the main handlers list nor in the listening \
-                 handlers list"
-            ));
-            return None;
-        }
-        Some(self.unknown_handler(name, task))
-    }
-
-    /// Marks the handlers that a name means.
-    fn mark(self: &Arc<Self>, name: &str, host: &HostName) {
-        for handler in self.handlers_named(name) {
-            let new = {
-                let mut notified = lock(&self.notified);
-                notified.entry(handler.id).or_default().insert(host.clone())
-            };
-            if new {
-                let name = self.handler_name(&handler).unwrap_or_default();
-                self.run.sink.emit(RunEvent::Notified {
-                    handler: match handler.frame.role() {
-                        Some(role) => format!("{} : {name}", role.name),
-                        None => name,
-                    },
-                    host: host.to_string(),
-                });
-            }
-        }
-    }
-
-    /// The name of a handler; none when it has none or a template in it can't be rendered without a host.
-    fn handler_name(self: &Arc<Self>, handler: &Task) -> Option<String> {
-        let own = handler.name.as_ref()?;
-        let written = as_text(&own.value);
-        if !written.contains("{{") && !written.contains("{%") {
-            return Some(written);
-        }
-        let view = self.view(Some(handler));
-        let name = render(&self.hostless(&view), own).ok()?;
-        Some(as_text(&name))
-    }
-
-    /// The handler of a name, and all that listen to it. Of several with one name the role that came last counts, and
-    /// in one list of handlers the first.
-    fn handlers_named(self: &Arc<Self>, name: &str) -> Vec<Arc<Task>> {
-        let handlers: Vec<Arc<Task>> = {
-            let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-            let lists = handlers.chunk_by(|a, b| same_list(a, b));
-            let lists: Vec<&[Arc<Task>]> = lists.collect();
-            lists.into_iter().rev().flatten().cloned().collect()
-        };
-        let mut found: Vec<Arc<Task>> = Vec::new();
-        let named = handlers.iter().find(|handler| {
-            self.handler_name(handler)
-                .is_some_and(|own| is_called(handler, &own, name))
-        });
-        found.extend(named.cloned());
-        let mut seen = Vec::new();
-        for handler in &handlers {
-            let listens = handler
-                .listen
-                .iter()
-                .any(|topic| is_called(handler, &as_text(&topic.value), name));
-            let own = handler.name.as_ref().map(|own| as_text(&own.value));
-            if !listens || own.is_some() && seen.contains(&own) {
-                continue;
-            }
-            seen.push(own);
-            if !found.iter().any(|known| known.id == handler.id) {
-                found.push(Arc::clone(handler));
-            }
-        }
-        found
-    }
-
-    fn unknown_handler(&self, name: &str, task: &Task) -> Diagnostic {
-        let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-        let known: Vec<String> = handlers
-            .iter()
-            .flat_map(|handler| handler.name.iter().chain(&handler.listen))
-            .map(|var| as_text(&var.value))
-            .collect();
-        let at = task
-            .frame
-            .notify()
-            .last()
-            .map_or_else(|| task.place.clone(), |var| var.place.clone());
-        let fault = Diagnostic::new(format!(
-            "no handler is named `{name}`, and none listens to it"
-        ))
-        .at(&at);
-        let near = nearest(name, known.iter().map(String::as_str), 3);
-        if near.is_empty() {
-            fault.hint(
-                "Define handlers in `handlers:` of the play or in handlers/main.yml of its roles.",
-            )
-        } else {
-            fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
-        }
-    }
-
-    /// Runs the handlers that were notified, in the order of definition, until none is left that comes later.
-    pub(super) async fn flush(
-        self: &Arc<Self>,
-        hosts: &[HostName],
-        section: TaskSection,
-    ) -> Result<(), StopReason> {
-        // A handler that fails is no task of the block, but the sections of that come all the same.
-        let section = TaskSection {
-            rescuable: false,
-            always: section.always || section.rescuable,
-        };
-        for host in hosts {
-            let names = lock(&self.notifications).remove(host).unwrap_or_default();
-            for name in names {
-                self.mark(&name, host);
-            }
-        }
-        let mut index = 0;
-        loop {
-            let handler = {
-                let handlers = self.handlers.read().unwrap_or_else(PoisonError::into_inner);
-                match handlers.get(index) {
-                    Some(handler) => Arc::clone(handler),
-                    None => return Ok(()),
-                }
-            };
-            index += 1;
-            let wanted: Vec<HostName> = {
-                let mut notified = lock(&self.notified);
-                let wanted = notified.entry(handler.id).or_default();
-                let taken = hosts.iter().filter(|host| wanted.remove(*host));
-                taken.cloned().collect()
-            };
-            if !wanted.is_empty() {
-                self.handle(&handler, &wanted, section).await?;
-            }
-        }
-    }
-
-    async fn handle(
-        self: &Arc<Self>,
-        handler: &Arc<Task>,
-        hosts: &[HostName],
-        section: TaskSection,
-    ) -> Result<(), StopReason> {
-        if !self.force_handlers {
-            let active = self.roster.active(hosts);
-            if active.is_empty() {
-                return Ok(());
-            }
-            return Box::pin(self.task(handler, &active, section)).await;
-        }
-        // Failed hosts take part, and stay failed.
-        let present = self.roster.present(hosts);
-        let failed: Vec<(HostName, HostState)> = present
-            .iter()
-            .map(|host| (host.clone(), self.roster.get(host)))
-            .filter(|(_, standing)| matches!(standing, HostState::Failed(_)))
-            .collect();
-        for (host, _) in &failed {
-            self.roster.set(host, HostState::Active);
-        }
-        let ended = if present.is_empty() {
-            Ok(())
-        } else {
-            Box::pin(self.task(handler, &present, section)).await
-        };
-        for (host, standing) in failed {
-            self.roster.set(&host, standing);
-        }
-        ended
-    }
-
     /// A host that joins the play because it was added to the inventory.
     pub(super) fn add(&self, name: &str) {
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
@@ -392,10 +213,8 @@ impl PlayBatch {
         self.run.recap.count(host, |counts| counts.failed += 1);
         if !section.rescuable {
             self.run.recap.fail(host);
-            if !section.always {
-                lock(&self.lost).insert(host.clone());
-            }
         }
+        lock(&self.lost).insert(host.clone());
         let result = serde_json::json!({"failed": true, "changed": false, "msg": message});
         self.roster.set(
             host,
@@ -408,51 +227,60 @@ impl PlayBatch {
     }
 }
 
+/// What Ansible says of a `meta` task that takes effect.
+fn outcome_message(what: &str, host: &HostName) -> String {
+    match what {
+        "clear_facts" => "facts cleared".to_owned(),
+        "clear_host_errors" => "cleared host errors".to_owned(),
+        "end_batch" => "ending batch".to_owned(),
+        "end_host" => format!("ending play for {host}"),
+        "end_play" => "ending play".to_owned(),
+        "flush_handlers" => format!("triggered running handlers for {host}"),
+        "refresh_inventory" => "inventory successfully refreshed".to_owned(),
+        "reset_connection" => "reset connection".to_owned(),
+        other => other.to_owned(),
+    }
+}
+
+/// What Ansible says of a `meta` task whose condition is false.
+fn skip_reason(what: &str, task: &Task, host: &HostName) -> String {
+    let consequence = match what {
+        "clear_facts" => format!(", not clearing facts and fact cache for {host}"),
+        "clear_host_errors" => format!(", not clearing host error state for {host}"),
+        "end_batch" => ", continuing current batch".to_owned(),
+        "end_host" => format!(", continuing execution for {host}"),
+        "end_play" => ", continuing play".to_owned(),
+        // Ansible has no comma here.
+        "end_role" => {
+            let role = task.frame.role().map_or("", |role| &role.name);
+            format!("continuing role {role} for {host}")
+        }
+        "flush_handlers" => format!(", not running handlers for {host}"),
+        _ => String::new(),
+    };
+    format!("{what} conditional evaluated to False{consequence}")
+}
+
 /// The event that a host doesn't do what `meta` says.
-fn skipped_event(host: &HostName, name: &str, what: &str) -> RunEvent {
-    let reason = format!("{what} conditional evaluated to False");
+fn skipped_event(host: &HostName, name: &str, what: &str, reason: &str) -> RunEvent {
+    let message = match what {
+        "end_host" => {
+            format!("end_host conditional evaluated to false, continuing execution for {host}")
+        }
+        _ => what.to_owned(),
+    };
     RunEvent::HostResult {
         host: host.to_string(),
         task: name.to_owned(),
         item: None,
         status: TaskStatus::Skipped,
         message: None,
-        result: serde_json::json!({"msg": what, "skip_reason": reason}),
+        result: serde_json::json!({"msg": message, "skip_reason": reason}),
         diff: None,
         delegate: DelegateHost::default(),
         detail: ResultDetail::Normal,
         place: None,
         hints: Vec::new(),
         duration: 0.0,
-    }
-}
-
-/// True for handlers of one list: of the same use of a role, or of the play itself.
-fn same_list(a: &Task, b: &Task) -> bool {
-    match (a.frame.role(), b.frame.role()) {
-        (None, None) => true,
-        (Some(a), Some(b)) => Arc::ptr_eq(a, b),
-        _ => false,
-    }
-}
-
-/// True when `name` means a handler by its own name or topic: alone, or after the name of its role, with or without the
-/// role's collection.
-fn is_called(handler: &Task, own: &str, name: &str) -> bool {
-    if own == name {
-        return true;
-    }
-    let prefix = name
-        .strip_suffix(own)
-        .and_then(|rest| rest.strip_suffix(" : "));
-    match (handler.frame.role(), prefix) {
-        (Some(role), Some(prefix)) => {
-            let short = role
-                .collection
-                .as_ref()
-                .and_then(|collection| role.name.strip_prefix(&**collection)?.strip_prefix('.'));
-            *role.name == *prefix || short == Some(prefix)
-        }
-        _ => false,
     }
 }

@@ -11,9 +11,10 @@ use host::{BecomeUser, ModuleTask};
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, InventoryVar};
 use kopsrun_language::playbook::{InheritedKeyword, module_of};
-use kopsrun_language::source_location::Diagnostic;
+use kopsrun_language::source_location::{Diagnostic, not_found_words};
 use kopsrun_language::template::Templar;
 use kopsrun_language::value::{TextOrigin, Value};
+use kopsrun_language::vars::FACTS_GATHERED;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -132,7 +133,7 @@ impl<'a> ModuleCall<'a> {
             return HostName::from(name);
         }
         let by_address = inventory.hosts().into_iter().find(|host| {
-            let vars = store.vars(host);
+            let vars = store.vars(host).unwrap_or_default();
             vars.get("ansible_host")
                 .is_some_and(|var| as_text(&var.value) == name)
         });
@@ -197,6 +198,15 @@ impl<'a> ModuleCall<'a> {
 
     pub(super) fn host(&self) -> &HostName {
         &self.attempt.host
+    }
+
+    /// The same call with other arguments.
+    pub(super) fn with_arguments(&self, args: IndexMap<String, Value>) -> Self {
+        Self {
+            args,
+            delegated: self.delegated.clone(),
+            ..self.without_delegation()
+        }
     }
 
     /// The same call without its arguments and its delegation: for what concerns the host itself.
@@ -311,8 +321,15 @@ impl<'a> ModuleCall<'a> {
             .iter()
             .map(|path| path.display().to_string())
             .collect();
+        let searched = if Path::new(name).is_absolute() {
+            &[]
+        } else {
+            candidates.as_slice()
+        };
+        let words = not_found_words(Path::new(name), searched);
         Err(
             Diagnostic::new(format!("`{name}` was not found on the controller"))
+                .words(format!("{words}\nIf you are using a module and expect the file to exist on the remote, see the remote_src option"))
                 .at(self.place(arg))
                 .hint(format!("Paths tried: {}.", listed.join(", "))),
         )
@@ -652,13 +669,16 @@ impl<'a> ModuleCall<'a> {
     }
 
     /// Facts that modules return become facts of the host.
-    fn store_facts(&self, module: &str, mut done: TaskResult) -> TaskResult {
+    pub(super) fn store_facts(&self, module: &str, mut done: TaskResult) -> TaskResult {
+        let is_gathering = [&self.does, &self.attempt.task.action]
+            .iter()
+            .any(|name| &***name == "gather_facts");
         if let Some(Json::Object(facts)) = done.result.get("ansible_facts") {
             let facts = facts
                 .iter()
                 .filter(|(name, _)| is_fact_of(module, name))
                 .map(|(name, value)| (name.clone(), Value::from_json(value)))
-                .chain((module == "setup").then(|| ("module_setup".to_owned(), Value::Bool(true))))
+                .chain(is_gathering.then(|| (FACTS_GATHERED.to_owned(), Value::Bool(true))))
                 .collect();
             done = done.effect(super::task_result::TaskEffect::Facts(facts));
         }

@@ -101,6 +101,7 @@ impl HostTask {
                 .any(|keyword| task.frame.get(keyword).is_some());
         if items.len() < 2
             || waits
+            || self.batch.run.request.shadow.is_some()
             || task.args.foreign.is_some()
             || !actions::may_queue(&task.module)
         {

@@ -6,6 +6,7 @@ use super::host_states::RunRecap;
 use super::request::{PlayError, PlaySource, PlaybookRequest, PlaybookSummary};
 use super::run::{PlaybookRun, StopReason};
 use super::run_state::{SharedRunState, lock};
+use super::shadow::ShadowReplay;
 use super::shards::ShardGroup;
 use super::tags::TagSelection;
 use super::task_variables::fault;
@@ -14,13 +15,16 @@ use indexmap::IndexMap;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_language::inventory::{InventoryVar, InventoryVars, UnknownNamePolicy};
 use kopsrun_language::playbook::{
-    InheritedKeyword, Play, PlayStrategy, PlaybookLoader, PlaybookSettings,
+    InheritedKeyword, Play, PlayStrategy, PlaybookLoader, PlaybookSettings, ReadingRules,
+    VersionMismatchPolicy,
 };
 use kopsrun_language::source_location::{Diagnostic, SourceLocation};
 use kopsrun_language::template::{Templar, TemplateSettings};
 use kopsrun_language::value::Value;
 use kopsrun_language::vars::{HostScope, LearnedVars};
+use kopsrun_language::yaml::DuplicateKeyPolicy;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Semaphore;
 
@@ -48,7 +52,9 @@ pub(super) fn reader(
 ) -> PlaybookLoader {
     let environment = Arc::clone(&request.environment);
     let vault = Arc::clone(&request.vault);
-    let native = request.native;
+    let ansible = request.ansible.clone();
+    let (native, semantics) = (request.native, request.semantics);
+    let replay = request.shadow.as_ref().map(ShadowReplay::lookup_source);
     PlaybookLoader::new(PlaybookSettings {
         statics: statics(request),
         roles_path: request.roles_path.clone(),
@@ -60,6 +66,7 @@ pub(super) fn reader(
         library: request.library.clone(),
         ansible: request.ansible.clone(),
         listing,
+        rules: reading_rules(request),
         render: Arc::new(move |var, layers| {
             let scope = HostScope {
                 magic: Vec::new(),
@@ -76,7 +83,10 @@ pub(super) fn reader(
             let settings = TemplateSettings {
                 environment: Arc::clone(&environment),
                 vault: Arc::clone(&vault),
+                ansible: ansible.clone(),
                 native,
+                semantics,
+                replay: replay.clone(),
                 ..TemplateSettings::default()
             };
             Templar::new(Arc::new(scope), Arc::new(settings))
@@ -84,6 +94,22 @@ pub(super) fn reader(
                 .map_err(|error| fault(error).at(&var.place))
         }),
     })
+}
+
+/// What ansible.cfg says of how files and roles are read.
+fn reading_rules(request: &PlaybookRequest) -> ReadingRules {
+    let text = |name| request.config_text(name).unwrap_or_default();
+    ReadingRules {
+        private_role_vars: request.private_role_vars == Some(true),
+        duplicate_keys: DuplicateKeyPolicy::from_setting(&text("DUPLICATE_YAML_DICT_KEY")),
+        yaml_extensions: request.config_list("YAML_FILENAME_EXTENSIONS"),
+        semantics: request.semantics,
+        version_mismatch: match &*text("COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH") {
+            "error" => VersionMismatchPolicy::Fails,
+            "ignore" => VersionMismatchPolicy::Ignores,
+            _ => VersionMismatchPolicy::Warns,
+        },
+    }
 }
 
 /// What ansible.cfg says of plays that don't say it themselves.
@@ -119,7 +145,7 @@ fn statics(request: &PlaybookRequest) -> Arc<InventoryVars> {
     let place = SourceLocation::file(Path::new("the command line"));
     let all = [
         ("groups", super::run_state::groups(&request.inventory)),
-        ("ansible_version", super::task_variables::version()),
+        ("ansible_version", super::task_variables::version(request)),
         ("ansible_check_mode", Value::Bool(request.check)),
         ("ansible_diff_mode", Value::Bool(request.diff)),
         (
@@ -193,6 +219,9 @@ async fn run_all(
     let width = request.width();
     // Facts, added hosts and failures go on from one playbook to the next.
     let store = Arc::new(SharedRunState::new(Arc::clone(&request.inventory)));
+    if let Some(shadow) = &request.shadow {
+        shadow.load_facts(&store);
+    }
     let recap = Arc::new(RunRecap::default());
     let stats = Arc::new(CustomStats::default());
     let sums = Arc::new(ChecksumCache::default());
@@ -268,6 +297,7 @@ async fn run_all(
         hosts,
         exit_code,
         interrupted: request.cancel.is_cancelled(),
+        matched_hosts: store.matched_hosts.load(Ordering::Relaxed),
     };
     outcome?;
     if waiting && !summary.interrupted {

@@ -1,6 +1,7 @@
 //! Results as events, without what must not be seen.
 
 use super::host_task::HostTask;
+use super::invocation;
 use super::task_result::HostTaskResult;
 use super::task_result::TaskResult;
 use kopsrun_journal::{ResultDetail, RunEvent, TaskStatus};
@@ -46,12 +47,14 @@ impl ItemReport<'_> {
                 .and_then(|fault| fault.place.as_ref())
                 .unwrap_or(&attempt.task.place);
             place = Some(at.to_string());
-            hints = fault.map(|fault| fault.hints.clone()).unwrap_or_default();
+            hints.extend(explanation_hint(done));
+            hints.extend(fault.into_iter().flat_map(|fault| fault.hints.clone()));
         }
         let result = if hidden {
             censor_result(done)
         } else {
-            display_result(&done.result, bad || done.detail == ResultDetail::Always)
+            let whole = bad || done.detail == ResultDetail::Always;
+            display_result(&done.result, whole, invocation::is_shown(attempt))
         };
         let shows_diff = !hidden && self.diff;
         attempt.emit(RunEvent::HostResult {
@@ -126,7 +129,7 @@ impl LoopReport<'_> {
         } else {
             let mut result = done.result.clone();
             result.shift_remove("results");
-            display_result(&result, true)
+            display_result(&result, true, false)
         };
         attempt.emit(RunEvent::LoopFinished {
             host: attempt.host.to_string(),
@@ -137,6 +140,13 @@ impl LoopReport<'_> {
             duration: self.duration.as_secs_f64(),
         });
     }
+}
+
+/// kopsrun's words for a failure, unless `msg` holds them.
+fn explanation_hint(done: &TaskResult) -> Option<String> {
+    let own = done.explanation.as_ref()?;
+    let said = done.result.get("msg").and_then(Json::as_str);
+    (!said.is_some_and(|said| said.contains(own))).then(|| own.clone())
 }
 
 fn censor_result(done: &TaskResult) -> Json {
@@ -155,13 +165,14 @@ fn censor_result(done: &TaskResult) -> Json {
 }
 
 /// The result for people: lines that repeat texts are left out, long texts are cut where nobody asked for them.
-fn display_result(result: &Map<String, Json>, whole: bool) -> Json {
+fn display_result(result: &Map<String, Json>, whole: bool, invocation: bool) -> Json {
     let entries = result
         .iter()
         .filter(|(name, _)| match name.as_str() {
             // What can be told from the text.
             "stdout_lines" | "stderr_lines" => !result.contains_key("rc"),
             "diff" => false,
+            "invocation" => invocation,
             _ => true,
         })
         .map(|(name, value)| {
@@ -210,7 +221,10 @@ fn message(done: &TaskResult, status: TaskStatus) -> Option<String> {
                 .get("rc")
                 .and_then(Json::as_i64)
                 .filter(|rc| *rc != 0);
-            let main = text("msg")
+            let main = done
+                .explanation
+                .clone()
+                .or_else(|| text("msg"))
                 .or_else(|| text("stderr"))
                 .or_else(|| text("stdout"));
             let detail =

@@ -1,11 +1,13 @@
 //! What a run of playbooks is asked to do, and what comes of it.
 
 use super::profile::RunProfile;
+use super::shadow::ShadowReplay;
 use super::shards::ShardOptions;
 use indexmap::IndexMap;
 use kopsrun_journal::HostRecap;
 use kopsrun_language::inventory::Inventory;
 use kopsrun_language::python_modules::InstalledAnsible;
+use kopsrun_language::semantics::AnsibleSemantics;
 use kopsrun_language::source_location::{Diagnostic, DiagnosticCause, SourceLocation};
 use kopsrun_language::template::RunCommand;
 use kopsrun_language::value::Value;
@@ -24,6 +26,8 @@ pub struct PlaybookRequest {
     pub inventory: Arc<Inventory>,
     /// A host pattern that every play is cut down to (`@file` included).
     pub limit: Option<String>,
+    /// The operation knows that its host is powered off: being unreachable ends nothing, also under `run_once`.
+    pub host_is_off: bool,
     /// Tags to run; empty means all.
     pub tags: Vec<String>,
     pub skip_tags: Vec<String>,
@@ -63,6 +67,10 @@ pub struct PlaybookRequest {
     pub command: Option<RunCommand>,
     /// `jinja2_native`.
     pub native: bool,
+    /// `ansible_semantics`.
+    pub semantics: AnsibleSemantics,
+    /// `private_role_vars`, where it was set: Ansible tells `false` from its default.
+    pub private_role_vars: Option<bool>,
     /// `hash_behaviour=merge`.
     pub merge_hashes: bool,
     /// The ansible.cfg that was read.
@@ -79,6 +87,8 @@ pub struct PlaybookRequest {
     pub asker: Option<Arc<dyn PromptAnswerer>>,
     /// Collects where the time goes.
     pub profile: Option<Arc<RunProfile>>,
+    /// Answers in the place of hosts. Set by [`crate::shadow::replay`].
+    pub shadow: Option<Arc<ShadowReplay>>,
     /// Show values that `no_log` hides. Only ever set by tests.
     pub show_no_log: bool,
     /// Cancelled by Ctrl-C: running tasks are cancelled on their hosts, the rest is not started.
@@ -183,6 +193,18 @@ impl PlaybookRequest {
         self.forks.filter(|forks| *forks > 0).unwrap_or(FORKS)
     }
 
+    /// A text of ansible.cfg; none for an empty one.
+    pub(super) fn config_text(&self, name: &str) -> Option<String> {
+        let text = self.config.get(name)?.as_str()?;
+        (!text.is_empty()).then(|| text.to_owned())
+    }
+
+    /// A list of ansible.cfg.
+    pub(super) fn config_list(&self, name: &str) -> Option<Vec<String>> {
+        let items = self.config.get(name)?.iterate().ok()?;
+        Some(items.iter().map(Value::to_text).collect())
+    }
+
     /// A switch of ansible.cfg.
     pub(super) fn config_flag(&self, name: &str) -> Option<bool> {
         self.config.get(name).map(Value::truthy)
@@ -193,6 +215,7 @@ impl PlaybookRequest {
             source,
             inventory,
             limit: None,
+            host_is_off: false,
             tags: Vec::new(),
             skip_tags: Vec::new(),
             extra_vars: IndexMap::new(),
@@ -216,6 +239,8 @@ impl PlaybookRequest {
             vault: Arc::default(),
             command: None,
             native: false,
+            semantics: AnsibleSemantics::default(),
+            private_role_vars: None,
             merge_hashes: false,
             config_file: None,
             config: Arc::default(),
@@ -224,6 +249,7 @@ impl PlaybookRequest {
             step: None,
             asker: None,
             profile: None,
+            shadow: None,
             show_no_log: false,
             cancel: CancellationToken::new(),
         }
@@ -239,6 +265,8 @@ pub struct PlaybookSummary {
     pub exit_code: u8,
     /// Stopped by Ctrl-C.
     pub interrupted: bool,
+    /// A play had a host, even if no task ran there.
+    pub matched_hosts: bool,
 }
 
 /// Why a run didn't start, or had to stop as a whole.

@@ -23,6 +23,7 @@ use kopsrun_language::template::Templar;
 use kopsrun_language::value::Value;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Semaphore;
 
@@ -136,18 +137,12 @@ impl PlaybookRun {
 
     /// False: the playbook ends here.
     async fn play(self: &Arc<Self>, play: &Arc<Play>) -> Result<bool, StopReason> {
-        self.enter(&play.dir()).map_err(StopReason::Refused)?;
+        self.enter(&play.dir());
         let play = &self.with_prompt_answers(play).await?;
         let templar = self.play_templar(play);
         let at = |var: &InventoryVar| render(&templar, var).map_err(StopReason::Refused);
         self.readable(play, &templar)?;
-        let pattern = match at(&play.hosts)? {
-            Value::List(items) => {
-                let items = items.read().map(|items| items.clone()).unwrap_or_default();
-                items.iter().map(as_text).collect::<Vec<_>>().join(",")
-            }
-            other => as_text(&other),
-        };
+        let pattern = host_pattern(&at(&play.hosts)?);
         let name = render(&templar, &play.name).unwrap_or_else(|_| play.name.value.clone());
         let name = as_text(&name);
         let inventory = self.store.inventory();
@@ -160,7 +155,7 @@ impl PlaybookRun {
             .map_err(|fault| StopReason::Fault(fault.at(&play.hosts.place)))?;
         self.report_pattern_mismatch(selection.warnings, &play.hosts.place)?;
         // `order:` changes who goes first, not what `ansible_play_hosts` names.
-        let all = selection.hosts.clone();
+        let mut all = selection.hosts.clone();
         let mut hosts = selection.hosts;
         order(
             &mut hosts,
@@ -194,6 +189,7 @@ impl PlaybookRun {
             });
             return Ok(true);
         }
+        self.store.matched_hosts.store(true, Ordering::Relaxed);
         let serial = play.serial.as_ref().map(at).transpose()?;
         let serial = serial.filter(|size| !Templar::is_omit(size));
         let batches =
@@ -207,21 +203,24 @@ impl PlaybookRun {
         let force = self.of_play(force, &templar, "bool", boolean)?;
         let max_fail = ("max_fail_percentage", play.max_fail_percentage.as_ref());
         let max_fail = self.of_play(max_fail, &templar, "float", percentage)?;
-        let gather = ("gather_facts", play.gather_facts.as_ref());
-        self.of_play(gather, &templar, "bool", boolean)?;
-        let timeout = ("gather_timeout", play.gather_timeout.as_ref());
-        self.of_play(timeout, &templar, "int", number)?;
+        self.check_gathering(play, &templar)?;
         for (number, hosts_of_batch) in batches.into_iter().enumerate() {
             let before = self.recap.count_removed();
-            let hosts_of_batch = match &self.together {
+            let mut hosts_of_batch = match &self.together {
                 Some(together) => together.own_hosts(&hosts_of_batch),
                 None => hosts_of_batch,
             };
             let mut count = hosts_of_batch.len();
+            // An earlier batch may have changed the inventory.
+            if !Arc::ptr_eq(&inventory, &self.store.inventory()) {
+                all = self.select_hosts(&pattern).map_err(StopReason::Fault)?;
+                hosts_of_batch.retain(|host| all.contains(host));
+            }
             started(&hosts_of_batch);
-            if count > 0 {
+            if !hosts_of_batch.is_empty() {
                 let mut batch = PlayBatch::new(self, play, &name, hosts_of_batch, all.clone());
                 batch.max_fail = max_fail;
+                batch.pattern.clone_from(&pattern);
                 batch.force_handlers = force.unwrap_or(batch.force_handlers);
                 match Arc::new(batch).run_all().await {
                     Ok(()) | Err(StopReason::Batch) => {}
@@ -240,6 +239,22 @@ impl PlaybookRun {
             }
         }
         Ok(true)
+    }
+
+    /// The hosts of a pattern in the inventory as it is now.
+    pub(super) fn select_hosts(&self, pattern: &str) -> Result<Vec<HostName>, Diagnostic> {
+        let (inventory, limit) = (self.store.inventory(), self.request.limit.as_deref());
+        let selection = inventory.select(pattern, limit, UnknownNamePolicy::Warn)?;
+        Ok(selection.hosts)
+    }
+
+    /// Refuses a play whose keywords for gathering facts have values of the wrong kind.
+    fn check_gathering(&self, play: &Play, templar: &Templar) -> Result<(), StopReason> {
+        let gather = ("gather_facts", play.gather_facts.as_ref());
+        self.of_play(gather, templar, "bool", boolean)?;
+        let timeout = ("gather_timeout", play.gather_timeout.as_ref());
+        self.of_play(timeout, templar, "int", number)?;
+        Ok(())
     }
 
     /// The value of a play's keyword, as `convert` makes it; the error: it isn't of that kind.
@@ -284,14 +299,13 @@ impl PlaybookRun {
     }
 
     /// Variables of groups and hosts beside the playbook are those beside the file that the play stands in.
-    fn enter(&self, dir: &Path) -> Result<(), Diagnostic> {
+    fn enter(&self, dir: &Path) {
         let mut beside = lock(&self.beside);
         if *beside != dir {
             self.store
-                .replace(self.store.inventory().with_playbook_dir(dir)?);
+                .replace(self.store.inventory().with_playbook_dir(dir));
             dir.clone_into(&mut beside);
         }
-        Ok(())
     }
 
     /// True once the task that `start_at` names was reached.
@@ -342,10 +356,23 @@ impl PlaybookRun {
 impl PlayBatch {
     /// Facts, then the sections of the play, with handlers after each.
     async fn run_all(self: &Arc<Self>) -> Result<(), StopReason> {
-        if self.free.is_some() {
-            return self.run_free_strategy().await;
+        let ended = match self.free {
+            Some(_) => self.run_free_strategy().await,
+            None => self.sections(&self.hosts).await,
+        };
+        self.run.recap.fail_late(lock(&self.lost).drain());
+        match ended {
+            Ok(()) | Err(StopReason::Play | StopReason::Batch | StopReason::TooManyFailed)
+                if self.is_over_limit() =>
+            {
+                // Whatever the open sections did to the failures: such a run is no success.
+                for host in self.roster.reachable(&self.hosts) {
+                    self.run.recap.fail(&host);
+                }
+                Err(StopReason::TooManyFailed)
+            }
+            other => other,
         }
-        self.sections(&self.hosts).await
     }
 
     /// The play from facts to its last handlers, on some of its hosts.
@@ -397,6 +424,17 @@ impl PlayBatch {
     }
 }
 
+/// `hosts:` as one pattern.
+fn host_pattern(hosts: &Value) -> String {
+    match hosts {
+        Value::List(items) => {
+            let items = items.read().map(|items| items.clone()).unwrap_or_default();
+            items.iter().map(as_text).collect::<Vec<_>>().join(",")
+        }
+        other => as_text(other),
+    }
+}
+
 /// True for a text or a list of texts.
 fn names_files(entry: &Value) -> bool {
     match entry {
@@ -420,7 +458,7 @@ fn invalid(field: &str, value: &Value, kind: &str, place: &SourceLocation) -> St
     )
 }
 
-/// The task that gathers facts; tagged `always`, as in Ansible.
+/// The task that gathers facts; tagged `always` unless the play has tags, as in Ansible.
 fn gather_facts_task(play: &Play, args: TaskArgs) -> Task {
     let place = play
         .gather_facts
@@ -432,7 +470,8 @@ fn gather_facts_task(play: &Play, args: TaskArgs) -> Task {
     };
     let frame = InheritanceFrame {
         keywords: Keywords {
-            tags: vec![text("always")],
+            tags: Vec::from_iter(play.frame.keywords.tags.is_empty().then(|| text("always"))),
+            when: play.gather_when.clone(),
             // Each host has facts of its own, also where its tasks run once for all.
             set: [InheritedKeyword::CheckMode, InheritedKeyword::RunOnce]
                 .map(|keyword| {

@@ -6,6 +6,7 @@ use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::value::{Key, Value};
 use kopsrun_language::vars::LearnedVars;
 use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// The inventory and what was learned, for all plays of a run.
@@ -18,6 +19,8 @@ pub(super) struct SharedRunState {
     changing: Mutex<()>,
     /// What the run added to the inventory, in order.
     added: Mutex<Vec<AddedHost>>,
+    /// A play had a host.
+    pub(super) matched_hosts: AtomicBool,
 }
 
 /// What the sources of an inventory don't say, and has to be said again when they are read again.
@@ -35,26 +38,28 @@ enum AddedHost {
 }
 
 impl AddedHost {
-    fn apply(&self, inventory: &mut Inventory) -> Result<(), Diagnostic> {
+    /// True when a host, one of its variables or one of its groups is new.
+    fn apply(&self, inventory: &mut Inventory) -> Result<bool, Diagnostic> {
         match self {
             Self::Host { name, groups, vars } => {
-                inventory.add_host(name, vars.clone())?;
+                let mut changed = inventory.add_host(name, vars.clone())?;
                 for group in groups {
-                    inventory.add_to_group(group, name)?;
+                    changed |= inventory.add_to_group(group, name)?;
                 }
+                Ok(changed)
             }
             Self::Group {
                 group,
                 parents,
                 host,
             } => {
-                inventory.add_to_group(group, host)?;
+                let changed = inventory.add_to_group(group, host)?;
                 for parent in parents.iter().filter(|parent| *parent != "all") {
                     inventory.add_child(parent, group)?;
                 }
+                Ok(changed)
             }
         }
-        Ok(())
     }
 }
 
@@ -72,6 +77,7 @@ impl SharedRunState {
             learned: Mutex::default(),
             changing: Mutex::default(),
             added: Mutex::default(),
+            matched_hosts: AtomicBool::new(false),
         }
     }
 
@@ -93,16 +99,16 @@ impl SharedRunState {
         *lock(&self.cache) = VariableCache::default();
     }
 
-    /// The merged variables of a host.
-    pub(super) fn vars(&self, host: &HostName) -> Arc<InventoryVars> {
+    /// The merged variables of a host. The error: one of its files can't be read.
+    pub(super) fn vars(&self, host: &HostName) -> Result<Arc<InventoryVars>, Diagnostic> {
         if let Some(vars) = lock(&self.cache).vars.get(host) {
-            return Arc::clone(vars);
+            return Ok(Arc::clone(vars));
         }
-        let vars = Arc::new(self.inventory().vars(host));
+        let vars = Arc::new(self.inventory().vars(host)?);
         lock(&self.cache)
             .vars
             .insert(Arc::clone(host), Arc::clone(&vars));
-        vars
+        Ok(vars)
     }
 
     pub(super) fn learned_vars(&self, host: &HostName) -> Arc<LearnedVars> {
@@ -128,11 +134,7 @@ impl SharedRunState {
     ) -> Result<bool, Diagnostic> {
         let _changing = lock(&self.changing);
         let mut inventory = Inventory::clone(&self.inventory());
-        let changed = !inventory.has_host(name)
-            || groups
-                .iter()
-                .any(|group| !in_group(&inventory, group, name));
-        self.add(
+        let changed = self.add(
             &mut inventory,
             AddedHost::Host {
                 name: name.to_owned(),
@@ -144,10 +146,10 @@ impl SharedRunState {
         Ok(changed)
     }
 
-    fn add(&self, inventory: &mut Inventory, what: AddedHost) -> Result<(), Diagnostic> {
-        what.apply(inventory)?;
+    fn add(&self, inventory: &mut Inventory, what: AddedHost) -> Result<bool, Diagnostic> {
+        let changed = what.apply(inventory)?;
         lock(&self.added).push(what);
-        Ok(())
+        Ok(changed)
     }
 
     /// Reads the inventory's sources again; what the run added stays.

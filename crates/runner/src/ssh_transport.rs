@@ -1,5 +1,6 @@
 //! Hands on hosts through links.
 
+use super::connection_words::connection_words;
 use super::profile::{HostActivity, RunProfile};
 use super::run_state::lock;
 use super::transport::{
@@ -88,6 +89,7 @@ fn transport_error(error: LinkError) -> TransportError {
             error,
             LinkError::NoSudo { .. } | LinkError::SudoPassword { .. } | LinkError::Content { .. }
         ),
+        words: connection_words(&error),
         hints: error.advice(),
         message: error.to_string(),
     }
@@ -131,6 +133,7 @@ impl HostTransport for SshTransport {
             let link = self.link(at).await.map_err(transport_error)?;
             let here = |error: std::io::Error| TransportError {
                 message: format!("{} can't be written: {error}", into.display()),
+                words: None,
                 hints: Vec::new(),
                 reachable: true,
             };
@@ -202,6 +205,7 @@ impl HostTransport for SshTransport {
                         at.name,
                         within.as_secs()
                     ),
+                    words: None,
                     hints: Vec::new(),
                     reachable: false,
                 }),

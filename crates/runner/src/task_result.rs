@@ -6,7 +6,7 @@ use kopsrun_journal::{DelegateHost, ResultDetail};
 use kopsrun_language::inventory::HostName;
 use kopsrun_language::playbook::{RoleCall, Task};
 use kopsrun_language::source_location::Diagnostic;
-use kopsrun_language::value::Value;
+use kopsrun_language::value::{Key, Value, write};
 use serde_json::{Map, Value as Json};
 use std::sync::Arc;
 
@@ -30,6 +30,12 @@ pub(super) struct TaskResult {
     pub notify: Vec<String>,
     /// Shown instead of the result: what `debug` says.
     pub said: Option<String>,
+    /// Why it failed in kopsrun's words, where `msg` has Ansible's.
+    pub explanation: Option<String>,
+    /// `ansible_facts` where the playbook made them. Unlike JSON, each text knows whether it is the operator's.
+    pub own_facts: Option<Value>,
+    /// The same for each of the `results` of a loop.
+    pub own_facts_of_items: Vec<Option<Value>>,
 }
 
 /// What a call does to what the run knows.
@@ -130,6 +136,44 @@ impl TaskResult {
         self
     }
 
+    /// With variables that an action on the controller has made as its `ansible_facts`.
+    #[must_use]
+    pub(super) fn with_own_facts(mut self, vars: &IndexMap<String, Value>) -> Self {
+        let vars = vars.iter();
+        let vars = vars.map(|(name, value)| (Key(Value::name(name)), value.clone()));
+        let facts = Value::dict(vars.collect());
+        self = self.with("ansible_facts", facts.to_json());
+        self.own_facts = Some(facts);
+        self
+    }
+
+    /// The result as templates see it: data, never a template. The exception is Ansible's `_ACTION_WITH_CLEAN_FACTS`:
+    /// the variables of `include_vars` and `set_fact` are in it what they are outside of it.
+    pub(super) fn to_value(&self) -> Value {
+        let restore = |result: &Value, facts: Option<&Value>| {
+            if let (Value::Dict(entries), Some(facts)) = (result, facts) {
+                write(entries).insert("ansible_facts".into(), facts.clone());
+            }
+        };
+        let value = Value::from_json(&Json::Object(self.result.clone()));
+        restore(&value, self.own_facts.as_ref());
+        let items = value.get("results").and_then(|items| items.iterate().ok());
+        for (item, facts) in items.iter().flatten().zip(&self.own_facts_of_items) {
+            restore(item, facts.as_ref());
+        }
+        value
+    }
+
+    /// Gives `msg` the words that playbooks match on. What it said before is for people.
+    #[must_use]
+    fn with_words(mut self, words: Option<impl Into<Json>>) -> Self {
+        if let Some(words) = words {
+            let own = self.result.insert("msg".to_owned(), words.into());
+            self.explanation = own.and_then(|own| own.as_str().map(str::to_owned));
+        }
+        self
+    }
+
     #[must_use]
     pub(super) fn effect(mut self, effect: TaskEffect) -> Self {
         self.effects.push(effect);
@@ -160,7 +204,8 @@ impl TaskResult {
     pub(super) fn from_problem(problem: TaskProblem) -> Self {
         match problem {
             TaskProblem::Failed(fault) => {
-                let mut done = Self::failed(fault.message.clone());
+                let mut done =
+                    Self::failed(fault.message.clone()).with_words(fault.words.as_deref());
                 if !fault.undefined {
                     done = done.with("changed", false);
                 }
@@ -176,13 +221,15 @@ impl TaskResult {
             TaskProblem::Lost(lost) if lost.reachable => {
                 let mut fault = Diagnostic::new(lost.message);
                 fault.hints = lost.hints;
+                fault.words = lost.words.map(Into::into);
                 Self::from_problem(TaskProblem::Failed(fault))
             }
             TaskProblem::Lost(lost) => {
                 let mut done = Self::default()
                     .with("changed", false)
                     .with("unreachable", true)
-                    .with("msg", lost.message.clone());
+                    .with("msg", lost.message.clone())
+                    .with_words(lost.words);
                 let mut fault = Diagnostic::new(lost.message);
                 fault.hints = lost.hints;
                 done.fault = Some(fault);
@@ -195,6 +242,7 @@ impl TaskResult {
     /// From what a module said.
     pub(super) fn from_outcome(outcome: host::ModuleOutcome) -> Self {
         let mut result = outcome.data;
+        let words = result.shift_remove(host::ANSIBLE_WORDS);
         result.insert("changed".to_owned(), outcome.changed.into());
         if outcome.failed {
             result.insert("failed".to_owned(), true.into());
@@ -206,6 +254,7 @@ impl TaskResult {
             result,
             ..Self::default()
         }
+        .with_words(words)
     }
 }
 

@@ -4,6 +4,7 @@ use super::batch::PlayBatch;
 use super::request::PlaybookRequest;
 use super::run::PlaybookRun;
 use super::run_state::lock;
+use super::shadow::ShadowReplay;
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, Inventory, InventoryVars};
 use kopsrun_language::playbook::{
@@ -11,14 +12,11 @@ use kopsrun_language::playbook::{
 };
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::{Templar, TemplateError, TemplateSettings};
-use kopsrun_language::value::{DynamicObject, TextOrigin, Value};
+use kopsrun_language::value::{DynamicObject, TextOrigin, Value, ValueError};
 use kopsrun_language::vars::HostScope;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
-
-/// The release of Ansible whose behaviour kopsrun follows.
-const FOLLOWS: (i64, i64, i64) = (2, 18, 19);
 
 /// What is the same for all hosts of one task.
 pub(super) struct TaskVariables {
@@ -113,7 +111,11 @@ impl PlayBatch {
             files: VariableLayers::new(),
             roles: self.roles(),
             learned: run.store.learned_vars(host),
-            inventory: run.store.vars(host),
+            // Tasks have asked before, see `read_host_vars`. Where nobody has, the run must not go on without them.
+            inventory: run.store.vars(host).unwrap_or_else(|fault| {
+                run.broken_file(fault);
+                Arc::default()
+            }),
             connection: Some(Arc::from(
                 run.request.connection.as_deref().unwrap_or("ssh"),
             )),
@@ -187,7 +189,9 @@ impl PlayBatch {
         let mut magic = IndexMap::clone(&of_run);
         let names =
             |hosts: &[HostName]| Value::list(hosts.iter().map(|host| Value::name(host)).collect());
-        let batch = self.roster.remaining_hosts(&self.hosts);
+        let mut batch = self.roster.remaining_hosts(&self.hosts);
+        // Failed hosts run `always` sections, but are no longer hosts of the play.
+        batch.retain(|host| !run.recap.has_failed(host) && !lock(&self.lost).contains(host));
         let here = names(&batch);
         // Hosts of other batches are gone when they are out for the whole run.
         let every = self
@@ -249,6 +253,20 @@ impl PlayBatch {
 }
 
 impl PlaybookRun {
+    /// Reads the files of the hosts that a task is about to use. As in Ansible, one that can't be read ends the run.
+    pub(super) fn read_host_vars(&self, hosts: &[HostName]) -> Result<(), Diagnostic> {
+        for host in hosts {
+            self.store.vars(host)?;
+        }
+        for warning in self.store.inventory().take_file_warnings() {
+            match &warning.place {
+                Some(place) => self.warn(&format!("{} ({place})", warning.message)),
+                None => self.warn(&warning.message),
+            }
+        }
+        Ok(())
+    }
+
     /// Variables that are the same for the whole run.
     pub(super) fn magic(&self, dir: &Path) -> IndexMap<String, Value> {
         let inventory = self.store.inventory();
@@ -277,7 +295,7 @@ pub(super) fn magic(
     };
     set("groups", groups);
     set("playbook_dir", own_path(dir));
-    set("ansible_version", version());
+    set("ansible_version", version(request));
     // What Ansible names is the Python that runs it; kopsrun runs none, so it is where systems have theirs.
     set(
         "ansible_playbook_python",
@@ -348,7 +366,13 @@ pub(super) fn template_settings(
         environment: Arc::clone(&request.environment),
         vault: Arc::clone(&request.vault),
         command: request.command.clone(),
+        ansible: request.ansible.clone(),
+        replay: request.shadow.as_ref().map(ShadowReplay::lookup_source),
         native: request.native,
+        semantics: request.semantics,
+        strict_conditions: request.config_flag("ALLOW_BROKEN_CONDITIONALS") == Some(false),
+        keeps_undefined: request.config_flag("DEFAULT_UNDEFINED_VAR_BEHAVIOR") == Some(false),
+        null_representation: request.config.get("DEFAULT_NULL_REPRESENTATION").cloned(),
         merge_hashes: request.merge_hashes,
         facts_apart: request.config_flag("INJECT_FACTS_AS_VARS") == Some(false),
         trust_lookups: request.config_flag("DEFAULT_ALLOW_UNSAFE_LOOKUPS") == Some(true),
@@ -392,15 +416,10 @@ fn own_path(path: &Path) -> Value {
     operator_value(&path.to_string_lossy())
 }
 
-/// The version of Ansible whose language this is, as text.
-pub(super) fn ansible_version() -> String {
-    let (major, minor, revision) = FOLLOWS;
-    format!("{major}.{minor}.{revision}")
-}
-
-pub(super) fn version() -> Value {
-    let (major, minor, revision) = FOLLOWS;
-    let text = ansible_version();
+/// `ansible_version`: the release of Ansible whose language this is.
+pub(super) fn version(request: &PlaybookRequest) -> Value {
+    let [major, minor, revision] = request.semantics.release();
+    let text = request.semantics.version();
     let entries = [
         ("string", Value::name(&text)),
         ("full", Value::name(&text)),
@@ -465,12 +484,12 @@ impl std::fmt::Debug for HostVars {
 }
 
 impl HostVars {
-    fn view(&self, name: &str) -> Option<Arc<HostView>> {
+    fn view(&self, name: &str) -> Result<Option<Arc<HostView>>, Diagnostic> {
         if let Some(view) = lock(&self.templars).get(name) {
-            return Some(Arc::clone(view));
+            return Ok(Some(Arc::clone(view)));
         }
-        if !self.run.store.inventory().has_host(name) && name != "localhost" {
-            return None;
+        if !self.run.store.inventory().is_host_or_localhost(name) {
+            return Ok(None);
         }
         let host: HostName = Arc::from(name);
         let scope = HostScope {
@@ -481,18 +500,18 @@ impl HostVars {
             files: VariableLayers::new(),
             roles: Arc::from([]),
             learned: self.run.store.learned_vars(&host),
-            inventory: self.run.store.vars(&host),
+            inventory: self.run.store.vars(&host)?,
             connection: None,
             settings: Arc::clone(&self.settings),
         };
         let templar = Templar::new(Arc::new(scope.clone()), Arc::clone(&self.settings));
-        let view = Arc::new(HostView {
-            scope,
-            templar,
-            for_settings: self.for_settings,
-        });
+        let templar = match self.for_settings {
+            true => templar.for_settings(),
+            false => templar,
+        };
+        let view = Arc::new(HostView { scope, templar });
         lock(&self.templars).insert(host, Arc::clone(&view));
-        Some(view)
+        Ok(Some(view))
     }
 }
 
@@ -512,8 +531,13 @@ impl DynamicObject for HostVars {
     }
 
     fn get(&self, key: &Value) -> Option<Value> {
-        let view = self.view(&text_of(key)?)?;
-        Some(Value::Object(view))
+        match self.view(key.as_str()?) {
+            Ok(view) => Some(Value::Object(view?)),
+            Err(fault) => Some(Value::unreadable(match &fault.place {
+                Some(place) => format!("{} ({place})", fault.message),
+                None => fault.message,
+            })),
+        }
     }
 
     fn keys(&self) -> Option<Vec<Value>> {
@@ -527,6 +551,15 @@ impl DynamicObject for HostVars {
         Some(keys)
     }
 
+    fn require_all_entries(&self) -> Result<(), ValueError> {
+        let mut hosts = self
+            .keys()
+            .into_iter()
+            .flatten()
+            .filter_map(|host| self.get(&host));
+        hosts.try_for_each(|host| host.require_readable().map(drop))
+    }
+
     fn holds_variables(&self) -> bool {
         true
     }
@@ -536,7 +569,6 @@ impl DynamicObject for HostVars {
 struct HostView {
     scope: HostScope,
     templar: Templar,
-    for_settings: bool,
 }
 
 impl std::fmt::Debug for HostView {
@@ -551,13 +583,7 @@ impl DynamicObject for HostView {
     }
 
     fn get(&self, key: &Value) -> Option<Value> {
-        use kopsrun_language::template::VariableScope;
-        let name = text_of(key)?;
-        let rendered = match self.for_settings {
-            true => self.templar.for_settings().variable(&name).transpose()?,
-            false => self.templar.render(&self.scope.get(&name)?),
-        };
-        Some(rendered.unwrap_or_else(|error| Value::undefined_because(name, error.message)))
+        self.templar.variable_for_hostvars(key.as_str()?)
     }
 
     fn keys(&self) -> Option<Vec<Value>> {

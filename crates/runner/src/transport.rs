@@ -136,6 +136,8 @@ pub struct RawOutput {
 #[error("{message}")]
 pub struct TransportError {
     pub message: String,
+    /// What Ansible says of the same, for the result of a task.
+    pub words: Option<String>,
     pub hints: Vec<String>,
     /// The host itself answers: the task fails, and the host isn't unreachable.
     pub reachable: bool,

@@ -102,9 +102,9 @@ impl HookFiles {
             ("kopsrun_node", json!(of.host)),
             ("kopsrun_step", json!(of.step)),
         ]);
-        Ok(Some(tagged_playbook::request(
-            site, playbook, of.host, told,
-        )))
+        let mut request = tagged_playbook::request(site, playbook, of.host, told);
+        request.host_is_off = self.machine_is_off;
+        Ok(Some(request))
     }
 }
 

@@ -42,8 +42,8 @@ use std::sync::Arc;
 pub const MACHINE_ID: &str = "cat /etc/machine-id";
 /// The same, and what there is of a kubelet: images are copied together with their id.
 const KUBELET: &str = "cat /etc/machine-id; ls -d /etc/kubernetes/kubelet.conf /var/lib/kubelet/pki /var/lib/kubelet/pods 2>/dev/null; exit 0";
-/// The groups whose hosts run the control plane: kubespray's, and its older name.
-pub const PLANES: [&str; 2] = ["kube_control_plane", "kube-master"];
+/// The groups whose hosts run the control plane: kubespray's, and its older names.
+pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
 /// The same for nodes that take pods.
 const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
@@ -55,12 +55,12 @@ impl From<KubeError> for StepFailure {
 
 /// Hosts of the control plane, as the inventory has them.
 pub fn planes(site: &ClusterSite) -> Vec<String> {
-    hosts_of(site, PLANES)
+    hosts_of(site, &PLANES)
 }
 
 /// Hosts that take pods, as the inventory has them: some may be of the control plane too.
 pub fn workers(site: &ClusterSite) -> Vec<String> {
-    hosts_of(site, WORKERS)
+    hosts_of(site, &WORKERS)
 }
 
 /// Hosts that are meant to be nodes of either kind, each once.
@@ -68,10 +68,12 @@ pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
     planes(site).into_iter().chain(workers(site)).collect()
 }
 
-fn hosts_of(site: &ClusterSite, groups: [&str; 2]) -> Vec<String> {
+fn hosts_of(site: &ClusterSite, groups: &[&str]) -> Vec<String> {
     let groups = groups.iter().filter_map(|g| site.inventory.group_hosts(g));
     let mut hosts: Vec<String> = groups.flatten().map(|host| host.to_string()).collect();
-    hosts.dedup();
+    // Inventories that were migrated list a host under the old and the new name.
+    let mut seen = BTreeSet::new();
+    hosts.retain(|host| seen.insert(host.clone()));
     hosts
 }
 
@@ -85,6 +87,7 @@ pub async fn accesses(
             "the inventory group '{}' is missing or empty",
             PLANES[0]
         ))
+        .hint("the older names 'kube_master' and 'kube-master' work too")
         .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
     }
     let connected = join_all(planes.iter().map(|name| site.host(name))).await;

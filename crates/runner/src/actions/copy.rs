@@ -4,6 +4,7 @@ use crate::keywords::as_text;
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use crate::transport::{BlobContent, BlobsByName};
+use host::files::LinkTrail;
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::eval::json::{self, JsonStyle};
 use kopsrun_language::value::Value;
@@ -20,6 +21,11 @@ const MARK: u64 = 16;
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let mut args = call.json_args();
     if call.flag("remote_src", false) {
+        // The documented default is that of the controller's trees: those of the host keep their links.
+        let follow = args.entry("local_follow").or_insert(Json::Null);
+        if follow.is_null() {
+            *follow = false.into();
+        }
         return call.module("copy", args, BlobsByName::new()).await;
     }
     if let Some(content) = call
@@ -30,6 +36,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         if call.text("src").is_some() {
             return Err(call
                 .fault("copy: src and content are mutually exclusive")
+                .words("src and content are mutually exclusive")
                 .into());
         }
         let text = match content {
@@ -47,9 +54,10 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         )]);
         return send(call, args, blobs).await;
     }
-    let src = call
-        .text("src")
-        .ok_or_else(|| call.fault("copy: either src or content is required"))?;
+    let src = call.text("src").ok_or_else(|| {
+        call.fault("copy: either src or content is required")
+            .words("src (or content) is required")
+    })?;
     let path = call.find("files", src.trim_end_matches('/'), "src")?;
     args.shift_remove("src");
     if path.is_dir() {
@@ -131,14 +139,19 @@ async fn file(
     Ok(done)
 }
 
-/// What a file holds: of a vault (unless `decrypt: false`) what was encrypted, all others are streamed.
-pub(super) fn content(call: &ModuleCall<'_>, path: &Path) -> Result<BlobContent, Diagnostic> {
-    let unreadable = |error| call.fault(format!("{} can't be read: {error}", path.display()));
+/// Whether ansible-vault has encrypted a file.
+pub(super) fn is_vault(call: &ModuleCall<'_>, path: &Path) -> Result<bool, Diagnostic> {
     let mut start = Vec::new();
     std::fs::File::open(path)
         .and_then(|file| file.take(MARK).read_to_end(&mut start))
-        .map_err(unreadable)?;
-    if !is_encrypted(&start) || !call.flag("decrypt", true) {
+        .map_err(|error| call.fault(format!("{} can't be read: {error}", path.display())))?;
+    Ok(is_encrypted(&start))
+}
+
+/// What a file holds: of a vault (unless `decrypt: false`) what was encrypted, all others are streamed.
+pub(super) fn content(call: &ModuleCall<'_>, path: &Path) -> Result<BlobContent, Diagnostic> {
+    let unreadable = |error| call.fault(format!("{} can't be read: {error}", path.display()));
+    if !is_vault(call, path)? || !call.flag("decrypt", true) {
         return Ok(BlobContent::File(path.to_owned()));
     }
     let plain = call.attempt.batch.run.request.vault.read(path);
@@ -188,11 +201,17 @@ async fn tree(
     if !content_only {
         base.push(root.file_name().unwrap_or_default());
     }
-    let (mut dirs, mut files) = (vec![PathBuf::new()], Vec::new());
-    walk(root, Path::new(""), &mut dirs, &mut files)
+    let mut tree = SourceTree {
+        root,
+        follow: call.flag("local_follow", true),
+        dirs: Vec::new(),
+        files: Vec::new(),
+        links: Vec::new(),
+    };
+    tree.walk(Path::new(""), &LinkTrail::default())
         .map_err(|error| call.fault(format!("{} can't be read: {error}", root.display())))?;
     let (mut blobs, mut modes) = (BlobsByName::new(), Vec::new());
-    for file in files {
+    for file in tree.files {
         let path = root.join(&file);
         if is_preserve(&args) {
             modes.push(mode_of(call, &path)?);
@@ -203,9 +222,9 @@ async fn tree(
         args.shift_remove("mode");
         args.insert("modes".to_owned(), modes.into());
     }
-    let dirs: Vec<String> = dirs.iter().map(|dir| text(dir)).collect();
     let files: Vec<&String> = blobs.keys().collect();
-    args.insert("dirs".to_owned(), dirs.into());
+    args.insert("dirs".to_owned(), tree.dirs.into());
+    args.insert("links".to_owned(), serde_json::json!(tree.links));
     args.insert("files".to_owned(), serde_json::json!(files));
     args.insert("dest".to_owned(), text(&base).into());
     let done = call.module("_copy_tree", args, blobs).await?;
@@ -223,25 +242,39 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Directories and files below, in order of name, relative to the root. Links are followed.
-fn walk(
-    root: &Path,
-    below: &Path,
-    dirs: &mut Vec<PathBuf>,
-    files: &mut Vec<PathBuf>,
-) -> std::io::Result<()> {
-    let mut names = std::fs::read_dir(root.join(below))?
-        .map(|entry| entry.map(|entry| entry.file_name()))
-        .collect::<Result<Vec<_>, _>>()?;
-    names.sort();
-    for name in names {
-        let relative = below.join(name);
-        if std::fs::metadata(root.join(&relative))?.is_dir() {
-            dirs.push(relative.clone());
-            walk(root, &relative, dirs, files)?;
-        } else {
-            files.push(relative);
+/// What is in a directory of the controller, in order of name, relative to it.
+struct SourceTree<'a> {
+    root: &'a Path,
+    follow: bool,
+    dirs: Vec<String>,
+    files: Vec<PathBuf>,
+    /// Those that stay links, with their targets.
+    links: Vec<(String, String)>,
+}
+
+impl SourceTree<'_> {
+    fn walk(&mut self, below: &Path, trail: &LinkTrail) -> std::io::Result<()> {
+        self.dirs.push(text(below));
+        let mut entries =
+            std::fs::read_dir(self.root.join(below))?.collect::<Result<Vec<_>, _>>()?;
+        entries.sort_by_cached_key(std::fs::DirEntry::file_name);
+        for entry in entries {
+            let (path, relative) = (entry.path(), below.join(entry.file_name()));
+            let mut behind = None;
+            if entry.file_type()?.is_symlink() {
+                behind = self.follow.then(|| trail.follow(&path)).flatten();
+                if behind.is_none() {
+                    let target = std::fs::read_link(&path)?;
+                    self.links.push((text(&relative), text(&target)));
+                    continue;
+                }
+            }
+            if std::fs::metadata(&path)?.is_dir() {
+                self.walk(&relative, behind.as_ref().unwrap_or(trail))?;
+            } else {
+                self.files.push(relative);
+            }
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -44,7 +44,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             // As a template of its own, so that the result has the type that it would have in one.
             let template = format!("{{{{ {text} }}}}");
             let template = Value::from_operator(template, TextOrigin::File(call.place("var")));
-            let value = match call.templar.render(&template) {
+            let value = match call.templar.with_strict_undefined().render(&template) {
                 Ok(Value::Undefined(missing)) => not_defined(call, &missing.message()),
                 Err(error) if error.is_undefined() => not_defined(call, &error.message),
                 Err(error) => return Err(TaskProblem::Unready(fault(error).at(call.place("var")))),

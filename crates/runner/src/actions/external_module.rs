@@ -8,6 +8,9 @@ use kopsrun_language::source_location::Diagnostic;
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 
+/// The argument with which an action plugin lets a module pass over those that it doesn't know.
+pub(super) const IGNORE_UNKNOWN: &str = "_ansible_ignore_unknown_opts";
+
 /// Runs the module.
 pub(super) async fn run(
     call: &ModuleCall<'_>,
@@ -30,6 +33,11 @@ pub(crate) async fn request(
         }
         ArgumentStyle::Json => (read(call, module)?, 0, "json"),
         ArgumentStyle::Pairs => (read(call, module)?, 0, "pairs"),
+        ArgumentStyle::ActionPlugin => {
+            let message = format!("This action ({}) does not support async.", module.name);
+            let hint = "kopsrun runs no action plugin in the background. Remove `async`.";
+            return Err(call.fault(message).hint(hint).into());
+        }
     };
     let name = module.path.file_name().unwrap_or_default();
     let mut args = Map::new();
@@ -37,7 +45,13 @@ pub(crate) async fn request(
     args.insert("args".to_owned(), Json::Object(arguments(call, module)));
     args.insert("name".to_owned(), name.to_string_lossy().into());
     args.insert("at".to_owned(), at.into());
-    if let Some(python) = call.setting("ansible_python_interpreter")?
+    let configured = call
+        .attempt
+        .batch
+        .run
+        .request
+        .config_text("INTERPRETER_PYTHON");
+    if let Some(python) = call.setting("ansible_python_interpreter")?.or(configured)
         && !python.starts_with("auto")
     {
         args.insert("interpreter".to_owned(), python.into());
@@ -55,7 +69,7 @@ fn arguments(call: &ModuleCall<'_>, module: &ExternalModule) -> Map<String, Json
         "_ansible_no_log": false,
         "_ansible_debug": false,
         "_ansible_verbosity": request.verbosity,
-        "_ansible_version": crate::task_variables::ansible_version(),
+        "_ansible_version": request.semantics.version(),
         "_ansible_module_name": module.name,
         "_ansible_syslog_facility": "LOG_USER",
         "_ansible_selinux_special_fs": ["fuse", "nfs", "vboxsf", "ramfs", "9p", "vfat"],
@@ -65,7 +79,7 @@ fn arguments(call: &ModuleCall<'_>, module: &ExternalModule) -> Map<String, Json
         "_ansible_keep_remote_files": false,
         "_ansible_tmpdir": null,
         "_ansible_remote_tmp": "~/.ansible/tmp",
-        "_ansible_ignore_unknown_opts": false,
+        IGNORE_UNKNOWN: args.contains_key(IGNORE_UNKNOWN),
         "_ansible_target_log_info": null,
     });
     if let Json::Object(own) = own {

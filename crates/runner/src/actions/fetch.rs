@@ -24,6 +24,17 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
     }
     call.refuse_climbing("dest", &dest)?;
     let target = target(call, &src, &dest);
+    if target.is_dir() {
+        let words = if call.flag("flat", false) && !dest.ends_with('/') {
+            "dest is an existing directory, use a trailing slash if you want to fetch src into that directory".to_owned()
+        } else {
+            format!(
+                "calculated dest '{}' is an existing directory, use another path that does not point to an existing directory",
+                target.display()
+            )
+        };
+        return Err(call.fault(words).into());
+    }
     let parent = target.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(parent)
         .map_err(|error| call.fault(format!("{} can't be created: {error}", parent.display())))?;

@@ -1,34 +1,37 @@
 //! `add_host` and `group_by`: hosts and groups that exist from here on.
 
-use crate::keywords::as_text;
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskEffect, TaskProblem, TaskResult};
-use kopsrun_language::inventory::names;
+use kopsrun_language::inventory::{names, split_port};
+use kopsrun_language::source_location::Diagnostic;
+use kopsrun_language::value::Value;
 use serde_json::{Map, json};
 
-/// Names under which `add_host` takes the host and its groups.
+/// Arguments that name the host, and those that name its groups. The first one that is given counts.
 const NAMES: [&str; 3] = ["name", "hostname", "host"];
-const GROUPS: [&str; 3] = ["groups", "group", "groupname"];
+const GROUPS: [&str; 3] = ["groupname", "groups", "group"];
+/// All other arguments become variables: in Ansible also `host` and `group`.
+const NO_VARIABLES: [&str; 4] = ["name", "hostname", "groupname", "groups"];
 
 pub(super) fn add_host(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
-    let name = NAMES
+    if call.free.is_some() {
+        let message =
+            "Invalid raw parameters passed, requires a dictionary/mapping got a  <class 'str'>";
+        return Err(call.fault(message).into());
+    }
+    let address = NAMES
         .iter()
         .find_map(|name| call.text(name))
-        .ok_or_else(|| call.fault("add_host: the argument name is missing"))?;
-    names::check("host", &name)?;
-    let groups: Vec<String> = GROUPS.iter().flat_map(|group| call.list(group)).collect();
-    let vars = call
-        .args
-        .iter()
-        .filter(|(arg, _)| !NAMES.contains(&arg.as_str()) && !GROUPS.contains(&arg.as_str()))
-        .map(|(arg, value)| (arg.clone(), value.clone()));
-    let vars: indexmap::IndexMap<_, _> = vars.collect();
-    if let Some(port) = vars.get("ansible_port")
-        && as_text(port).parse::<u16>().is_err()
-    {
-        return Err(call
-            .fault(format!("`{}` is not a port", as_text(port)))
-            .into());
+        .ok_or_else(|| call.fault("name, host or hostname needs to be provided"))?;
+    // A range isn't expanded here: it stays a part of the name, and so does its port.
+    let parts = split_port(&address).filter(|(name, _)| !name.contains('['));
+    let (name, port) = parts.unwrap_or((&address, None));
+    names::check("host", name)?;
+    let groups = group_names(call)?;
+    let mut vars = call.args.clone();
+    vars.retain(|arg, _| !NO_VARIABLES.contains(&arg.as_str()));
+    if let Some(port) = port.filter(|port| *port != 0) {
+        vars.insert("ansible_ssh_port".to_owned(), Value::Int(port.into()));
     }
     // At once: only then is known whether it changes anything.
     let batch = &call.attempt.batch;
@@ -37,11 +40,23 @@ pub(super) fn add_host(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem>
         "groups": groups,
         "host_vars": vars.iter().map(|(name, value)| (name.clone(), value.to_json())).collect::<Map<_, _>>(),
     });
-    let changed = batch.run.store.add_host(&name, &groups, vars)?;
+    let changed = batch.run.store.add_host(name, &groups, vars)?;
     if changed {
-        batch.add(&name);
+        batch.add(name);
     }
     Ok(TaskResult::changed(changed).with("add_host", shown))
+}
+
+/// The groups of `add_host`, each once.
+fn group_names(call: &ModuleCall<'_>) -> Result<Vec<String>, Diagnostic> {
+    let given = GROUPS.iter().find_map(|arg| call.args.get(*arg));
+    let listed = match given.filter(|groups| groups.truthy()) {
+        None => Vec::new(),
+        Some(groups @ (Value::List(_) | Value::Str(_))) => crate::keywords::names(groups),
+        Some(_) => return Err(call.fault("Groups must be specified as a list.")),
+    };
+    let unique: indexmap::IndexSet<&str> = listed.iter().map(|group| group.trim()).collect();
+    Ok(unique.into_iter().map(str::to_owned).collect())
 }
 
 pub(super) fn group_by(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {

@@ -18,7 +18,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
                 .with("failed", true)
                 .with("ansible_facts", Json::Object(Map::new()))
                 .with("ansible_included_var_files", Vec::<String>::new())
-                .with("message", fault.message.clone());
+                .with("message", fault.headline());
             done.fault = Some(fault);
             Ok(done)
         }
@@ -60,24 +60,29 @@ fn read(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             }
         }
     }
-    let shown: Map<String, Json> = vars
-        .iter()
-        .map(|(name, value)| (name.clone(), value.to_json()))
-        .collect();
     let names: Vec<String> = files
         .iter()
         .map(|file| std::path::absolute(file).unwrap_or_else(|_| file.clone()))
         .map(|file| file.display().to_string())
         .collect();
-    Ok(TaskResult::changed(false)
-        .with("ansible_facts", Json::Object(shown))
+    let mut done = TaskResult::changed(false)
+        .with_own_facts(&vars)
         .with("ansible_included_var_files", names)
-        .effect(TaskEffect::Included(vars)))
+        .effect(TaskEffect::Included(vars));
+    // As in Ansible: `-v` and the run record would show the secrets.
+    for file in &files {
+        done.no_log |= super::copy::is_vault(call, file)?;
+    }
+    Ok(done)
 }
 
 /// The files of a directory, sorted by name at each level.
 fn list_vars_files(call: &ModuleCall<'_>, dir: &str) -> Result<Vec<PathBuf>, Diagnostic> {
-    let root = call.find("vars", dir, "dir")?;
+    let root = call.find("vars", dir, "dir").map_err(|fault| {
+        let path = call.attempt.batch.dir.join(dir);
+        let path = std::path::absolute(&path).unwrap_or(path);
+        fault.words(format!("{} directory does not exist", path.display()))
+    })?;
     call.own_file("dir", &root)?;
     let mut extensions = call.list("extensions");
     if extensions.is_empty() {

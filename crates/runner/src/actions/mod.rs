@@ -1,5 +1,6 @@
 //! What the controller does of a task, one file each; everything else goes straight to the host's agent.
 
+mod action_plugin;
 mod argument_spec;
 mod assemble;
 mod assert;
@@ -8,6 +9,7 @@ mod debug;
 mod etcd;
 pub(super) mod external_module;
 mod fetch;
+mod gather_facts;
 mod groups;
 mod include_vars;
 mod k8s;
@@ -27,9 +29,8 @@ mod wait_for_connection;
 use super::module_call::ModuleCall;
 use super::task_result::{TaskProblem, TaskResult};
 use super::transport::BlobsByName;
-use kopsrun_language::playbook::wrong_arguments;
+use kopsrun_language::playbook::{ArgumentStyle, wrong_arguments};
 use kopsrun_language::value::Value;
-use serde_json::{Map, Value as Json};
 
 /// Actions that happen once for all hosts, as with `run_once`.
 pub(super) fn once_for_all(module: &str) -> bool {
@@ -64,8 +65,23 @@ pub(super) fn may_queue(module: &str) -> bool {
     )
 }
 
+/// Ansible's actions of these names return a file that is missing, or a template that is wrong, as their result.
+const RETURN_FAULTS: &[&str] = &["assemble", "copy", "script", "template", "unarchive", "uri"];
+
 /// Does what the task says.
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+    match dispatch(call).await {
+        // `failed_when` and `until` judge a result. A refusal of kopsrun has no words of Ansible, and stays a failure.
+        Err(TaskProblem::Failed(fault))
+            if fault.words.is_some() && RETURN_FAULTS.contains(&&*call.does) =>
+        {
+            Ok(TaskResult::from_problem(TaskProblem::Failed(fault)))
+        }
+        other => other,
+    }
+}
+
+async fn dispatch(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let task = &call.attempt.task;
     if task.args.doubtful
         && let Some(error) = wrong_arguments(&call.does, &call.json_args())
@@ -73,7 +89,10 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         return Ok(call.argument_failure(error));
     }
     if let Some(module) = &call.attempt.task.args.foreign {
-        return external_module::run(call, module).await;
+        return match module.style {
+            ArgumentStyle::ActionPlugin => Box::pin(action_plugin::run(call, module)).await,
+            _ => external_module::run(call, module).await,
+        };
     }
     match &*call.does {
         "add_host" => groups::add_host(call),
@@ -92,16 +111,9 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         "etcd_member" => etcd::member::run(call).await,
         "etcd_snapshot" => etcd::snapshot::run(call).await,
         "fetch" => fetch::run(call).await,
-        "gather_facts" => {
-            let defaults = call.defaults("setup")?;
-            let mut args: Map<String, Json> = defaults
-                .iter()
-                .map(|(name, value)| (name.clone(), value.to_json()))
-                .collect();
-            args.extend(call.json_args());
-            args.shift_remove("parallel");
-            call.module("setup", args, BlobsByName::new()).await
-        }
+        "gather_facts" => gather_facts::run(call).await,
+        // The task that a play begins with.
+        "setup" if &*task.action == "gather_facts" => gather_facts::run(call).await,
         "group_by" => groups::group_by(call),
         "include_role" | "include_tasks" => super::include::resolve_include(call),
         "include_vars" => include_vars::run(call),

@@ -6,7 +6,6 @@ use crate::task_result::{TaskEffect, TaskProblem, TaskResult};
 use indexmap::IndexMap;
 use kopsrun_language::inventory::InventoryVar;
 use kopsrun_language::value::{TextOrigin, Value};
-use serde_json::{Map, Value as Json};
 
 /// Ansible's classic rule: text that says yes or no is a switch, however it was quoted.
 fn coerce_boolean(value: &Value) -> Value {
@@ -22,7 +21,6 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let cacheable = call.flag("cacheable", false);
     let native = call.attempt.batch.run.request.native;
     let mut facts = IndexMap::new();
-    let mut shown = Map::new();
     // Words that are no name=value are a variable too, as in Ansible.
     let words = call.free.as_deref().map(Value::from);
     let words = words.map(|words| ("_raw_params".to_owned(), words));
@@ -55,7 +53,6 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         } else {
             coerce_boolean(&value)
         };
-        shown.insert(name.clone(), value.to_json());
         facts.insert(name, value);
     }
     if facts.is_empty() {
@@ -65,7 +62,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             )
             .into());
     }
-    let done = TaskResult::changed(false).with("ansible_facts", Json::Object(shown));
+    let done = TaskResult::changed(false).with_own_facts(&facts);
     let done = if cacheable {
         done.effect(TaskEffect::Facts(facts.clone()))
     } else {

@@ -61,6 +61,12 @@ pub(super) fn render(call: &ModuleCall<'_>, src: &str, path: &Path) -> Result<St
         let (line, column) = error.position().unwrap_or((0, 0));
         let file: Arc<Path> = Arc::from(path);
         let mut fault = fault(error);
+        let class = if fault.undefined {
+            "AnsibleUndefinedVariable"
+        } else {
+            "AnsibleError"
+        };
+        fault.words = Some(format!("{class}: {}", fault.message).into());
         // It is the action that fails, not the rendering of its arguments.
         fault.undefined = false;
         // Inside a file, the line of the file is what helps.
@@ -98,13 +104,12 @@ fn options(call: &ModuleCall<'_>) -> Result<SyntaxOptions, Diagnostic> {
     for name in ["trim_blocks", "lstrip_blocks"] {
         if call.args.contains_key(name) {
             let flag = call.flag(name, name == "trim_blocks");
-            let value = if flag { "True" } else { "False" };
-            options.set(name, value).map_err(fault)?;
+            options.set(name, &flag.into()).map_err(fault)?;
         }
     }
     for name in MARKERS {
         if let Some(value) = call.text(name) {
-            options.set(name, &value).map_err(fault)?;
+            options.set(name, &Value::untrusted(value)).map_err(fault)?;
         }
     }
     Ok(options)

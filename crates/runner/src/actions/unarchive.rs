@@ -2,7 +2,7 @@
 
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
-use crate::transport::{BlobContent, BlobsByName};
+use crate::transport::BlobsByName;
 
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let args = call.json_args();
@@ -14,6 +14,7 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         .text("src")
         .ok_or_else(|| call.fault("unarchive: the argument src is missing"))?;
     let path = call.find("files", &src, "src")?;
-    let blobs = BlobsByName::from([("content".to_owned(), BlobContent::File(path))]);
+    let content = super::copy::content(call, &path)?;
+    let blobs = BlobsByName::from([("content".to_owned(), content)]);
     call.module("unarchive", args, blobs).await
 }

@@ -34,9 +34,8 @@ pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem
         };
         if started.elapsed() + pause >= limit {
             let mut done = TaskResult::failed(format!(
-                "timed out waiting for a connection after {} seconds: {}",
-                limit.as_secs(),
-                lost.message
+                "timed out waiting for ping module test: {}",
+                lost.words.as_ref().unwrap_or(&lost.message)
             ))
             .with("elapsed", started.elapsed().as_secs());
             let mut fault = call.fault(lost.message);
