@@ -12,10 +12,11 @@ use super::shared_args::{
 use super::warnings;
 use crate::backup::SetSigner;
 use crate::cli::vault_secrets::{self, VaultSecretArgs, WhenNoSecret};
-use crate::language::inventory::{self, BrokenSourcePolicy, Inventory};
+use crate::language::inventory::{self, BrokenSourcePolicy, GroupVarsSource, Inventory};
+use crate::language::python_modules::InstalledAnsible;
 use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
-use crate::language::yaml::to_nice_yaml;
+use crate::language::yaml::{DuplicateKeyPolicy, to_nice_yaml};
 use crate::output::color::AnsiPainter;
 use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;
@@ -35,6 +36,8 @@ pub(crate) struct CommandContext {
     pub environment: Arc<BTreeMap<String, String>>,
     /// What was typed after the verb, options that came before it included.
     pub typed: Vec<String>,
+    /// kopsrun was called by the name of one of Ansible's programs.
+    pub as_ansible: bool,
     /// ansible.cfg and ANSIBLE_* variables.
     pub config: AnsibleConfig,
     pub home: PathBuf,
@@ -56,12 +59,17 @@ pub(crate) struct CommandContext {
     pub cancel: CancellationToken,
     pub(super) runtime: CommandRuntime,
     keyring: OnceLock<Arc<VaultKeyring>>,
+    ansible: OnceLock<Arc<InstalledAnsible>>,
+    /// Set by the command that runs playbooks.
+    pub python_callbacks: OnceLock<super::python_callbacks::PythonCallbacks>,
     /// Asked for once, whoever needs it first.
     login_password: OnceLock<Option<Secret<String>>>,
     /// Only files are read: what settings name isn't run. For those who look at what others have written.
     pub only_reads: AtomicBool,
     /// Warnings that were shown: each is shown once.
     pub warned: Mutex<BTreeSet<String>>,
+    /// `log_path`, once a command has opened it.
+    pub(super) log: OnceLock<super::log_file::LogFile>,
 }
 
 impl CommandContext {
@@ -107,6 +115,7 @@ impl CommandContext {
         let verbosity = output.verbose.max(configured.unwrap_or(0));
         Ok(Self {
             typed,
+            as_ansible: false,
             home,
             directory,
             config,
@@ -125,9 +134,12 @@ impl CommandContext {
             cancel: CancellationToken::new(),
             runtime: CommandRuntime::default(),
             keyring: OnceLock::new(),
+            ansible: OnceLock::new(),
+            python_callbacks: OnceLock::new(),
             login_password: OnceLock::new(),
             only_reads: AtomicBool::new(false),
             warned: Mutex::default(),
+            log: OnceLock::new(),
         })
     }
 
@@ -180,6 +192,14 @@ impl CommandContext {
         self.read_inventory(hosts, &self.sources(hosts)?, BrokenSourcePolicy::Fails)
     }
 
+    /// The same with the variables of all hosts read: an operation must not stop halfway for a missing password.
+    pub(crate) fn whole_inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
+        let inventory = self.inventory(hosts)?;
+        inventory.read_var_files()?;
+        warnings::show_of_var_files(&inventory, self);
+        Ok(inventory)
+    }
+
     /// The same for commands that may work on this machine alone, as Ansible's do: without any inventory there is
     /// only the implicit localhost.
     pub(crate) fn inventory_or_none(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
@@ -197,6 +217,7 @@ impl CommandContext {
             kind: ExitKind::Error,
             ..failure
         })?;
+        warnings::show_of_group_names(&inventory, self);
         let nothing = sources.is_empty() || inventory.nothing_read;
         if nothing && self.config.flag("INVENTORY_UNPARSED_WARNING") {
             warnings::show(
@@ -218,6 +239,13 @@ impl CommandContext {
             ignored_ends: self.config.list("INVENTORY_IGNORE_EXTS"),
             ignored_patterns: self.config.list("INVENTORY_IGNORE_PATTERNS"),
             merge: self.merge_hashes(),
+            ansible: Some(Arc::clone(self.ansible())),
+            enabled_plugins: self.config.list("INVENTORY_ENABLED"),
+            yaml_extensions: self.config.list("YAML_FILENAME_EXTENSIONS"),
+            duplicate_keys: DuplicateKeyPolicy::from_setting(
+                &self.config.text("DUPLICATE_YAML_DICT_KEY"),
+            ),
+            precedence: self.group_precedence(),
             broken,
             program: (!hosts.inventory.is_empty() || !self.only_reads.load(Ordering::Relaxed))
                 .then(|| run_programs::runner(self)),
@@ -227,6 +255,35 @@ impl CommandContext {
             warnings::show_fault(warning, self);
         }
         Ok(inventory)
+    }
+
+    /// The setting `precedence`, without the words that Ansible doesn't know either.
+    fn group_precedence(&self) -> Vec<GroupVarsSource> {
+        let known = |word: &String| {
+            let source = GroupVarsSource::from_word(word);
+            if source.is_none() {
+                let text = format!("Ignoring unknown variable precedence entry: {word}");
+                warnings::show(&text, self);
+            }
+            source
+        };
+        let words = self.config.list("VARIABLE_PRECEDENCE");
+        words.iter().filter_map(known).collect()
+    }
+
+    /// The ansible-core of the controller. The whole command shares its one process, which starts on first use.
+    pub(crate) fn ansible(&self) -> &Arc<InstalledAnsible> {
+        let describe = || Arc::new(super::installed_ansible::describe(self));
+        self.ansible.get_or_init(describe)
+    }
+
+    /// Makes the plugins and collections beside playbooks known. As in Ansible, inventories can use them too.
+    pub(crate) fn add_playbook_dirs(&self, playbooks: &[PathBuf]) {
+        for playbook in playbooks {
+            let playbook = self.directory.join(self.path(playbook));
+            let dir = playbook.parent().unwrap_or(&self.directory);
+            self.ansible().plugins.add_playbook_dir(dir);
+        }
     }
 
     /// `hash_behaviour=merge`.
@@ -288,9 +345,13 @@ impl CommandContext {
                 self.config.paths("DEFAULT_HOST_LIST")
             };
         }
+        let system = PathBuf::from(inventory::SYSTEM_INVENTORY);
+        if self.as_ansible {
+            // Also if it is missing: `group_vars/` beside it still count.
+            return vec![system];
+        }
         let usual = USUAL.iter().map(PathBuf::from);
-        let system = std::iter::once(PathBuf::from("/etc/ansible/hosts"));
-        let found = usual.chain(system).find(|path| path.exists());
+        let found = usual.chain([system]).find(|path| path.exists());
         found.into_iter().collect()
     }
 

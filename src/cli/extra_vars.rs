@@ -2,7 +2,7 @@
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
-use crate::language::source_location::Diagnostic;
+use crate::language::source_location::{Diagnostic, unreadable_words};
 use crate::language::value::{TextOrigin, Value, merge_deep};
 use crate::language::{playbook, yaml};
 use indexmap::IndexMap;
@@ -30,9 +30,12 @@ pub(crate) fn parse(
         if let Some(path) = text.strip_prefix('@') {
             let path = context.path(Path::new(path));
             let unreadable = |error: &dyn std::fmt::Display| {
-                let path = path.display();
-                let message = format!("extra variables can't be read: {path}: {error}");
-                CliFailure::new(ExitKind::Error, message)
+                let message = format!("extra variables can't be read: {}: {error}", path.display());
+                let fault = Diagnostic::new(message).words(unreadable_words(&path));
+                CliFailure {
+                    kind: ExitKind::Error,
+                    faults: vec![fault],
+                }
             };
             let bytes = context.keyring().read(&path);
             let bytes = bytes.map_err(|error| unreadable(&error))??;
@@ -54,7 +57,12 @@ pub(crate) fn parse(
 fn mapping(text: &str, file: &Path) -> Result<IndexMap<String, Value>, CliFailure> {
     let file: Arc<Path> = Arc::from(file);
     let mut vars = IndexMap::new();
-    for node in yaml::parse(text, &file)? {
+    // JSON has its own rules, such as `__ansible_vault`.
+    let documents = match text.trim_start().starts_with('{') {
+        true => vec![yaml::parse_one(text, &file, &mut Vec::new())?],
+        false => yaml::parse(text, &file)?,
+    };
+    for node in documents {
         let Some(entries) = node.as_map() else {
             let wrong = "extra variables must be a mapping of names to values";
             return Err(CliFailure::new(ExitKind::Refused, wrong)

@@ -84,6 +84,15 @@ impl CliFailure {
         .hint(hint)
     }
 
+    /// A run on no host did nothing, which a script must not take for success.
+    pub(crate) fn no_hosts(inventory: &Inventory) -> Self {
+        let failure = Self::new(ExitKind::Input, "No hosts matched, nothing to do");
+        failure.hint(match inventory.hosts().is_empty() {
+            true => "the inventory is missing, broken or empty; specify one: -i inventory.yml",
+            false => "list the hosts: kopsrun inventory --graph",
+        })
+    }
+
     /// Adds a sentence that tells what to do.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Access", "kubeconfig tunnel dashboard"),
     (
         "Playbooks",
-        "play exec lint inventory facts vault doc config",
+        "play exec lint shadow inventory facts vault doc config",
     ),
     ("Daemons", "serve heal"),
     ("History", "runs resume"),

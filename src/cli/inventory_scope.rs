@@ -73,7 +73,7 @@ impl DynamicObject for OtherHost {
 
     fn get(&self, key: &Value) -> Option<Value> {
         self.1
-            .templar(self.1.inventory.vars(&self.0))
+            .templar(self.1.inventory.vars(&self.0).ok()?)
             .variable(key.as_str()?)
             .ok()?
     }
@@ -83,6 +83,7 @@ impl DynamicObject for OtherHost {
             self.1
                 .inventory
                 .vars(&self.0)
+                .ok()?
                 .keys()
                 .map(|name| Value::name(name))
                 .collect(),

@@ -7,6 +7,7 @@
 )]
 
 pub(crate) mod ansible_argv;
+mod ansible_release;
 pub(crate) mod backup_stores;
 pub(crate) mod command_line;
 pub(crate) mod config;
@@ -16,14 +17,17 @@ pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;
 mod help;
+mod installed_ansible;
 mod inventory_scope;
 pub(crate) mod list_tasks;
 pub(crate) mod live_output;
+pub(crate) mod log_file;
 pub(crate) mod node_args;
 pub(crate) mod operation_args;
 pub(crate) mod output_settings;
 pub(crate) mod profile;
 pub(crate) mod prompt;
+pub(crate) mod python_callbacks;
 pub(crate) mod resource_limits;
 pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;
@@ -114,7 +118,10 @@ pub fn main() -> ExitCode {
         Err(error) => return report_usage(&error, &words),
     };
     let context = match CommandContext::new(&cli.output, arguments) {
-        Ok(context) => context,
+        Ok(mut context) => {
+            context.as_ansible = ansible_argv::is_ansible(&words);
+            context
+        }
         Err(failure) => {
             eprintln!(
                 "error: {}",
@@ -163,6 +170,10 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
 
 /// Says why a verb ended early: on standard error for people, on standard output for machines.
 pub(crate) fn report(failure: &CliFailure, context: &CommandContext) {
+    for fault in &failure.faults {
+        let text = crate::output::result_text::escape_control(&fault.message);
+        log_file::append("ERROR", &format!("ERROR! {text}"), context);
+    }
     if context.format == OutputFormat::Json {
         let begin = context.line_begin();
         let _closed = context.print(&format!("{begin}{}\n", failure.json()));

@@ -178,7 +178,7 @@ impl OperationArgs {
     /// Everything that an operation needs, from what was typed and what the inventory says.
     pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         self.site_of(
-            context.inventory(&self.hosts)?,
+            context.whole_inventory(&self.hosts)?,
             self.cluster(context)?,
             context,
         )
@@ -344,17 +344,22 @@ impl RenderedVariables {
     }
 
     fn value(&self, host: &str, name: &str) -> Result<Option<Value>, engine::StepFailure> {
-        self.render(self.inventory.vars(host), name).map_err(|why| {
-            engine::StepFailure::new(format!(
-                "{host}: the variable {name} can't be rendered: {why}"
-            ))
-            .hint("fix it in the inventory (this command can't use facts or playbook variables)")
-        })
+        let vars = self.inventory.vars(host).map_err(|fault| fault.message);
+        vars.and_then(|vars| self.render(vars, name))
+            .map_err(|why| {
+                engine::StepFailure::new(format!(
+                    "{host}: the variable {name} can't be rendered: {why}"
+                ))
+                .hint(
+                    "fix it in the inventory (this command can't use facts or playbook variables)",
+                )
+            })
     }
 
     /// A variable of the group `all`.
     fn of_all(&self, name: &str) -> Option<Value> {
-        self.render(self.inventory.group_vars("all"), name).ok()?
+        self.render(self.inventory.group_vars("all").ok()?, name)
+            .ok()?
     }
 
     fn render(&self, vars: InventoryVars, name: &str) -> Result<Option<Value>, String> {

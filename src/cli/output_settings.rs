@@ -51,11 +51,24 @@ pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
         junit: None,
         advice: context.terminal,
     };
-    main(&mut settings, context)?;
+    let python = context.python_callbacks.get();
+    match python.and_then(|python| python.stdout.as_ref()) {
+        Some(_) => settings.kind = StdoutCallbackKind::Null,
+        None => main(&mut settings, context)?,
+    }
     for name in config.list("CALLBACKS_ENABLED") {
-        add_callback(&mut settings, &name, context);
+        if !python.is_some_and(|python| python.enabled.contains(&name)) {
+            add_callback(&mut settings, &name, context);
+        }
     }
     Ok(settings)
+}
+
+/// True for a callback that needs no Python.
+pub(super) fn is_built_in(name: &str) -> bool {
+    let name = crate::language::template::filters::short_name(name);
+    let mut known = KNOWN.split(", ").chain(["timer", "profile_tasks", "junit"]);
+    known.any(|known| known == name)
 }
 
 /// For `exec`, `facts` and records, which settings of callbacks don't change.
@@ -96,7 +109,7 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
         }
         other if FOREIGN.contains(&other.rsplit('.').next().unwrap_or(other)) => warnings::show(
             &format!(
-                "the callback {other} is a Python plugin and is not supported, using the default callback"
+                "the callback {other} needs ansible-core and its collection on the controller, using the default callback"
             ),
             context,
         ),
@@ -106,7 +119,7 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
                 format!("Invalid callback for stdout specified: {other}"),
             )
             .hint(format!(
-                "Python callback plugins are not supported. Built-in callbacks: {KNOWN}."
+                "Python callback plugins need ansible-core on the controller. Built-in callbacks: {KNOWN}."
             )));
         }
     }
@@ -149,7 +162,7 @@ fn add_callback(settings: &mut CallbackSettings, name: &str, context: &CommandCo
         }
         other => warnings::show(
             &format!(
-                "the callback {other} is a Python plugin and is ignored (built-in callbacks: profile_tasks, timer, junit)"
+                "the callback {other} is ignored: it is not built in, and no ansible-core on the controller has it (built-in callbacks: profile_tasks, timer, junit)"
             ),
             context,
         ),

@@ -13,8 +13,9 @@ use super::shared_args::{BecomeArgs, ConnectionArgs, RunArgs};
 use super::warnings;
 use crate::journal::{self, EventSink, RunEnd, RunEvent};
 use crate::language::inventory::{Inventory, UnknownNamePolicy};
-use crate::language::python_modules::InstalledAnsible;
+use crate::language::semantics::AnsibleSemantics;
 use crate::language::source_location::DiagnosticCause;
+use crate::language::value::Value;
 use crate::runner::profile::RunProfile;
 use crate::runner::{
     self, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource, PlaybookRequest,
@@ -66,23 +67,54 @@ pub(crate) fn fill_for_reading(
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     extensions(context)?;
+    warn_of_ignored_settings(context);
     request.extra_vars = extra_vars::parse(extra_vars, context)?;
     request.vault = context.keyring();
     request.roles_path = roles_path(context);
     request.collections_path = collections_path(context);
-    let python = ansible_python(context);
-    if context.config.flag("COLLECTIONS_SCAN_SYS_PATH") {
-        let installed = installed_collections(&python);
-        request.collections_path.extend(installed);
+    let ansible = context.ansible();
+    match &request.source {
+        PlaySource::Playbooks(playbooks) => context.add_playbook_dirs(playbooks),
+        _ => ansible.plugins.add_collections(&context.directory),
     }
-    request.ansible = Some(Arc::new(ansible(python, request, context)));
-    request.native = context.config.flag("DEFAULT_JINJA2_NATIVE");
+    request.ansible = Some(Arc::clone(ansible));
+    request.semantics = super::ansible_release::semantics(request, context);
+    let is_219 = request.semantics == AnsibleSemantics::Core219;
+    request.native = is_219 || context.config.flag("DEFAULT_JINJA2_NATIVE");
+    request.private_role_vars = context.config.given_flag("DEFAULT_PRIVATE_ROLE_VARS");
     request.merge_hashes = context.merge_hashes();
     request.config_file.clone_from(&context.config.file);
-    request.config = Arc::new(context.config.values());
+    let mut settings = context.config.values();
+    if is_219 {
+        // 2.19 has another default for the first, and ignores the others.
+        let broken = context.config.given_flag("ALLOW_BROKEN_CONDITIONALS");
+        for (name, value) in [
+            (
+                "ALLOW_BROKEN_CONDITIONALS",
+                Value::Bool(broken == Some(true)),
+            ),
+            ("DEFAULT_UNDEFINED_VAR_BEHAVIOR", Value::Bool(true)),
+            ("DEFAULT_NULL_REPRESENTATION", Value::None),
+        ] {
+            settings.insert(name.to_owned(), value);
+        }
+    }
+    request.config = Arc::new(settings);
     request.environment = Arc::clone(&context.environment);
     request.working_directory.clone_from(&context.directory);
     Ok(())
+}
+
+/// Names each setting that would make Ansible do something else.
+fn warn_of_ignored_settings(context: &CommandContext) {
+    let config = &context.config;
+    for ignored in &config.ignored {
+        if config.changes_meaning(ignored) {
+            let (name, origin) = (&ignored.name, &ignored.origin);
+            let reason = ignored.reason.unwrap_or_default();
+            warnings::show(&format!("{name} ({origin}) is ignored. {reason}"), context);
+        }
+    }
 }
 
 /// Extensions of Jinja2 that are always on.
@@ -128,55 +160,50 @@ fn roles_path(context: &CommandContext) -> Vec<PathBuf> {
 }
 
 /// Where collections are looked for after those beside the playbook.
-fn collections_path(context: &CommandContext) -> Vec<PathBuf> {
-    context.config.paths("COLLECTIONS_PATHS")
+pub(super) fn collections_path(context: &CommandContext) -> Vec<PathBuf> {
+    let mut paths = context.config.paths("COLLECTIONS_PATHS");
+    if context.config.flag("COLLECTIONS_SCAN_SYS_PATH") {
+        paths.extend(installed_collections(&ansible_python(context), context));
+    }
+    paths
 }
 
-/// What is installed with the Python of ansible-core: the collections of the package `ansible`.
-fn installed_collections(python: &Path) -> Vec<PathBuf> {
-    let Some(lib) = python
-        .parent()
-        .and_then(|bin| Some(bin.parent()?.join("lib")))
-    else {
-        return Vec::new();
+/// Collections on the `sys.path` of ansible-core's Python, such as those of the package `ansible`. Asking Python would cost
+/// every run a process, so these are the places where pip and distributions install.
+fn installed_collections(python: &Path, context: &CommandContext) -> Vec<PathBuf> {
+    let own = python.parent().and_then(Path::parent);
+    let prefixes = match own {
+        Some(venv) if venv.join("pyvenv.cfg").exists() => vec![venv.to_owned()],
+        _ => [&context.home.join(".local"), Path::new("/usr/local")]
+            .into_iter()
+            .chain(own.or(Some(Path::new("/usr"))))
+            .map(Path::to_owned)
+            .collect(),
     };
-    let versions = std::fs::read_dir(&lib).into_iter().flatten().flatten();
-    let mut found: Vec<PathBuf> = versions
-        .filter(|entry| entry.file_name().to_string_lossy().starts_with("python3"))
-        .flat_map(|entry| ["site-packages", "dist-packages"].map(|name| entry.path().join(name)))
-        .map(|packages| packages.join("ansible_collections"))
-        .filter(|dir| dir.is_dir())
-        .collect();
-    found.sort();
-    found
+    let exported = context.variable("PYTHONPATH").into_iter();
+    let mut packages: Vec<PathBuf> = exported.flat_map(std::env::split_paths).collect();
+    for prefix in prefixes {
+        let versions = std::fs::read_dir(prefix.join("lib")).into_iter().flatten();
+        let mut found: Vec<PathBuf> = versions
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with("python3"))
+            .flat_map(|entry| {
+                ["site-packages", "dist-packages"].map(|name| entry.path().join(name))
+            })
+            .collect();
+        found.sort();
+        packages.extend(found);
+    }
+    let collections = packages.iter().map(|dir| dir.join("ansible_collections"));
+    collections.filter(|dir| dir.is_dir()).collect()
 }
 
 /// What runs `ansible-playbook`, or else the Python that PATH finds.
-fn ansible_python(context: &CommandContext) -> PathBuf {
+pub(super) fn ansible_python(context: &CommandContext) -> PathBuf {
     let path = context.environment.get("PATH").cloned().unwrap_or_default();
     std::env::split_paths(&path)
         .find_map(|dir| interpreter(&dir.join("ansible-playbook")))
         .unwrap_or_else(|| PathBuf::from("python3"))
-}
-
-/// The ansible-core of this machine.
-fn ansible(
-    python: PathBuf,
-    request: &PlaybookRequest,
-    context: &CommandContext,
-) -> InstalledAnsible {
-    let mut collections: Vec<PathBuf> = match &request.source {
-        PlaySource::Playbooks(playbooks) => playbooks
-            .iter()
-            .filter_map(|playbook| Some(playbook.parent()?.join("collections")))
-            .collect(),
-        _ => vec![context.directory.join("collections")],
-    };
-    collections.extend(request.collections_path.iter().cloned());
-    // Ansible takes no relative paths.
-    let whole = |dir: PathBuf| std::path::absolute(&dir).unwrap_or(dir);
-    let collections = collections.into_iter().map(whole).collect();
-    InstalledAnsible::new(python, collections)
 }
 
 /// The Python that a script names in its first line.
@@ -253,6 +280,14 @@ pub(crate) fn run(
         if let Some(shared) = shared {
             shared.send(context).await;
         }
+        let inventory = &request.inventory;
+        let result = result.and_then(|summary| {
+            let is_idle = !summary.matched_hosts && !summary.interrupted;
+            match is_idle && inventory.hosts().is_empty() && !context.as_ansible {
+                true => Err(PlayError::Refused(CliFailure::no_hosts(inventory).faults)),
+                false => Ok(summary),
+            }
+        });
         let code = finish(result, record.as_ref())?;
         if let Some(profile) = &profile {
             profile::write_profile(profile, wanted, record.as_ref(), context)?;

@@ -31,7 +31,8 @@ pub(crate) fn create(
     let mut meta = RunMeta::new(verb, arguments, absolute(inventory));
     meta.user = user(context);
     meta.options = serde_json::json!({ "directory": context.directory });
-    let observer = observer(&meta, context)?;
+    let observer = super::log_file::with_log(observer(&meta, context)?, verb == "play", context)?;
+    let observer = super::python_callbacks::add_to(observer, context);
     RecordedRun::create(&root(records, context), meta, Some(observer)).map_err(CliFailure::from)
 }
 

@@ -73,7 +73,7 @@ pub(crate) enum ColorWhen {
 /// Which hosts there are, and which of them are meant.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct HostArgs {
-    /// Inventory: a YAML or INI file, a directory, or "host1,host2,"
+    /// Inventory: a YAML, INI or TOML file, a directory, or "host1,host2,"
     ///
     /// Can be repeated.
     #[arg(
@@ -276,8 +276,9 @@ fn add_short_flags(command: clap::Command) -> clap::Command {
 }
 
 /// The commands that read `--limit`.
-const LIMITED: [&str; 11] = [
+const LIMITED: [&str; 12] = [
     "play",
+    "shadow replay",
     "exec",
     "inventory",
     "facts",

@@ -2,6 +2,7 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::warnings;
 use crate::language::vault::{DEFAULT_ID, VaultKeyring, VaultSecret, is_encrypted};
 use crate::secret::Secret;
 use clap::Args;
@@ -53,15 +54,33 @@ pub(crate) enum WhenNoSecret {
 const UNLABELLED: &str = "prompt_ask_vault_pass";
 
 /// The secrets that arguments and settings name, in Ansible's order: those of `vault_identity_list`, of `--vault-id`,
-/// of password files, then what is asked for.
+/// of password files, then what is asked for. As in Ansible's `setup_vault_secrets`, a file or script that fails is only a
+/// warning if another source gives a secret.
 pub(crate) fn load(
     args: &VaultSecretArgs,
     asking: WhenNoSecret,
     context: &CommandContext,
 ) -> Result<VaultKeyring, CliFailure> {
-    let mut keys = Vec::new();
+    let (mut keys, mut failures) = (Vec::new(), Vec::new());
     for (id, source) in secret_sources(args, asking, context) {
-        keys.push(key(&id, &source, &keys, false, context)?);
+        match key(&id, &source, &keys, false, context) {
+            Ok(key) => keys.push(key),
+            Err(failure) if ["prompt", UNLABELLED].contains(&&*source) => return Err(failure),
+            Err(failure) => failures.push((id, failure)),
+        }
+    }
+    let fatal = failures.pop_if(|_| keys.is_empty());
+    for (id, failure) in failures {
+        for fault in failure.faults {
+            let text = format!(
+                "Error getting vault password file ({id}): {}",
+                fault.message
+            );
+            warnings::show(&text, context);
+        }
+    }
+    if let Some((_, failure)) = fatal {
+        return Err(failure);
     }
     Ok(VaultKeyring::new(
         keys,
@@ -69,7 +88,8 @@ pub(crate) fn load(
     ))
 }
 
-/// The same for encrypting: a password that is asked for is asked for twice.
+/// The same for encrypting: a password that is asked for is asked for twice. Every source must work, so that nothing is
+/// encrypted with another password than was meant.
 pub(crate) fn for_encryption(
     args: &VaultSecretArgs,
     context: &CommandContext,
@@ -105,8 +125,6 @@ fn secret_sources(
         .collect();
     let configured = config.path("DEFAULT_VAULT_PASSWORD_FILE");
     let configured = configured.filter(|_| !reads);
-    // Ansible reads the file of the settings unless others are named.
-    let configured = configured.filter(|_| args.vault_password_files.is_empty());
     for file in args.vault_password_files.iter().chain(&configured) {
         wanted.push((default.clone(), file.display().to_string()));
     }

@@ -1,6 +1,7 @@
 //! Warnings as Ansible shows them: on standard error, each once.
 
 use super::context::CommandContext;
+use crate::language::inventory::{Inventory, names};
 use crate::language::source_location::Diagnostic;
 use crate::language::textwrap;
 use std::io::{self, IsTerminal};
@@ -31,6 +32,9 @@ pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     };
     let wrapped = textwrap::fill(&format!("[WARNING]: {text}{more}"), columns);
     let wrapped = crate::output::result_text::escape_control(&wrapped);
+    let line = format!("[WARNING]: {text}{more}");
+    let line = crate::output::result_text::escape_control(&line);
+    super::log_file::append("WARNING", &line, context);
     if context.color && io::stderr().is_terminal() {
         eprintln!("\x1b[1;35m{wrapped}\x1b[0m");
     } else {
@@ -64,4 +68,27 @@ pub(crate) fn show_fault(fault: &Diagnostic, context: &CommandContext) {
             crate::output::snippet::draw_warning(fault, context.color)
         );
     }
+}
+
+/// The warnings about the files of `group_vars/` and `host_vars/` that were read so far.
+pub(crate) fn show_of_var_files(inventory: &Inventory, context: &CommandContext) {
+    for warning in inventory.take_file_warnings() {
+        show_fault(&warning, context);
+    }
+}
+
+/// One warning for all groups that templates can't write as `groups.NAME`, as in Ansible.
+pub(crate) fn show_of_group_names(inventory: &Inventory, context: &CommandContext) {
+    let setting = context.config.given_value("TRANSFORM_INVALID_GROUP_CHARS");
+    let mut groups = inventory.groups();
+    groups.retain(|group| !names::is_valid_group(group));
+    if groups.is_empty() || setting.as_deref() == Some("ignore") {
+        return;
+    }
+    let details = match context.verbosity {
+        0..4 => ", use -vvvv to see details".to_owned(),
+        _ => format!(": {}", groups.join(", ")),
+    };
+    let text = "Invalid characters were found in group names but not replaced";
+    show_of(text, &details, context);
 }

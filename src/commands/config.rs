@@ -1,7 +1,7 @@
 //! `kopsrun config`: which settings hold, where they come from, and which were set for nothing.
 
-use crate::cli::config::table::{SETTINGS, SettingKind, SettingSpec};
-use crate::cli::config::{AnsibleConfig as Settings, SettingOrigin, is_true};
+use crate::cli::config::table::{SETTINGS, SettingSpec};
+use crate::cli::config::{AnsibleConfig as Settings, SettingOrigin};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::shared_args::OutputFormat;
@@ -77,7 +77,7 @@ fn document(shown: &[&SettingSpec], config: &Settings) -> Json {
         .map(|setting| {
             json!({
                 "name": setting.name,
-                "value": value(setting, config),
+                "value": config.value(setting).to_json(),
                 "origin": config.origin(setting.name).to_string(),
             })
         })
@@ -87,37 +87,21 @@ fn document(shown: &[&SettingSpec], config: &Settings) -> Json {
         .iter()
         .map(|ignored| {
             let reason = ignored.reason.unwrap_or(UNKNOWN);
-            json!({ "name": ignored.name, "origin": ignored.origin.to_string(), "reason": reason })
+            json!({
+                "name": ignored.name,
+                "origin": ignored.origin.to_string(),
+                "reason": reason,
+                "changes_meaning": config.changes_meaning(ignored),
+            })
         })
         .collect();
     let file = config.file.as_ref().map(|path| path.display().to_string());
     json!({ "file": file, "settings": settings, "ignored": ignored })
 }
 
-fn value(setting: &SettingSpec, config: &Settings) -> Json {
-    let text = config.text(setting.name);
-    let paths = || {
-        let paths = config.paths(setting.name);
-        let paths = paths.iter().map(|path| path.display().to_string());
-        paths.collect::<Vec<_>>()
-    };
-    match setting.kind {
-        SettingKind::Bool => is_true(&text).into(),
-        SettingKind::Integer => config.integer(setting.name).into(),
-        SettingKind::List => config.list(setting.name).into(),
-        SettingKind::PathSpec | SettingKind::PathList => paths().into(),
-        SettingKind::Path => match config.path(setting.name) {
-            Some(path) => path.display().to_string().into(),
-            None => Json::Null,
-        },
-        _ if text.is_empty() => Json::Null,
-        _ => text.into(),
-    }
-}
-
 /// As Python prints it, which is how `ansible-config dump` shows values.
 fn shown_value(setting: &SettingSpec, config: &Settings) -> String {
-    match value(setting, config) {
+    match config.value(setting).to_json() {
         Json::Null => "None".to_owned(),
         Json::Bool(true) => "True".to_owned(),
         Json::Bool(false) => "False".to_owned(),

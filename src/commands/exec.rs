@@ -75,9 +75,15 @@ impl ExecArgs {
 }
 
 pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    crate::cli::log_file::open(context);
     let inventory = context.inventory_or_none(&args.hosts)?;
     let limit = args.hosts.limit.as_deref();
     let selection = inventory.select(&args.pattern, limit, UnknownNamePolicy::Fault)?;
+    // An empty list is an answer, unless the inventory is missing or broken.
+    let is_answer = args.list_hosts && !inventory.hosts().is_empty();
+    if selection.hosts.is_empty() && !is_answer && !context.as_ansible {
+        return Err(CliFailure::no_hosts(&inventory));
+    }
     if args.list_hosts && context.format == OutputFormat::Json {
         let names: Vec<&str> = selection.hosts.iter().map(AsRef::as_ref).collect();
         let listing = serde_json::json!({ "hosts": names });

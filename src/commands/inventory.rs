@@ -91,9 +91,15 @@ pub(super) fn run(args: &InventoryArgs, context: &CommandContext) -> Result<u8, 
 }
 
 fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if let Some(dir) = &args.playbook_dir {
+        context
+            .ansible()
+            .plugins
+            .add_playbook_dir(&context.path(dir));
+    }
     let mut inventory = context.inventory_or_none(&args.hosts)?;
     if let Some(dir) = &args.playbook_dir {
-        inventory = inventory.with_playbook_dir(&context.path(dir))?.into();
+        inventory = inventory.with_playbook_dir(&context.path(dir)).into();
     }
     let extra = extra_vars::parse(&args.extra_vars, context)?;
     let limit = args.hosts.limit.as_deref();
@@ -102,13 +108,13 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
         .transpose()?;
     let shown = InventoryOutput {
         limit: limit.as_ref().map(|selection| &*selection.hosts),
-        export: args.form.export,
+        export: args.form.export || context.config.flag("INVENTORY_EXPORT"),
         extra: Some(&extra),
     };
     let what = &args.what;
     if let Some(host) = &what.host {
         inventory.select(host, None, UnknownNamePolicy::Fault)?;
-        let vars = output::host(&inventory, host, &shown);
+        let vars = output::host(&inventory, host, &shown)?;
         context.print(&args.form.document(&vars, context)?)?;
     } else if let Some(group) = &what.graph {
         context.print(&format!("{}\n", inventory.graph(group, args.form.vars)?))?;
@@ -116,8 +122,8 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
         names(&inventory, pattern, args, context)?;
     } else {
         let text = match args.form.yaml || context.yaml {
-            true => yaml_text(&output::tree(&inventory, &shown))?,
-            false => json(&output::list(&inventory, &shown)),
+            true => yaml_text(&output::tree(&inventory, &shown)?)?,
+            false => json(&output::list(&inventory, &shown)?),
         };
         match &args.form.output_file {
             // As ansible-inventory writes it: without the last line's end.
@@ -125,6 +131,7 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
             None => context.print(&text)?,
         }
     }
+    crate::cli::warnings::show_of_var_files(&inventory, context);
     Ok(0)
 }
 

@@ -72,7 +72,7 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
     // Hosts matter only to names of files that are made of groups.
     let inventory = match context.named_sources(&args.hosts).is_empty() {
         true => Arc::default(),
-        false => context.inventory(&args.hosts)?,
+        false => context.whole_inventory(&args.hosts)?,
     };
     let mut request = PlaybookRequest::new(source, inventory);
     run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;

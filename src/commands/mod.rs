@@ -34,6 +34,7 @@ mod runs;
 mod schedule;
 mod schema;
 mod serve;
+mod shadow;
 mod status;
 mod top;
 mod tunnel;
@@ -50,6 +51,7 @@ pub(crate) enum CliCommand {
     Play(play::PlayArgs),
     Exec(exec::ExecArgs),
     Lint(lint::LintArgs),
+    Shadow(shadow::ShadowArgs),
     Status(status::ClusterStatusArgs),
     Doctor(doctor::DoctorArgs),
     Recover(recover::RecoverClusterArgs),
@@ -140,6 +142,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Man(args) => man::run(args, context),
         CliCommand::Schema(args) => schema::run(args, context),
         CliCommand::Lint(args) => lint::run(args, context),
+        CliCommand::Shadow(args) => shadow::run(args, context),
         CliCommand::Lab(args) => lab::run(args, context),
         CliCommand::Vault(args) => vault::run(args, context),
         CliCommand::Config(args) => config::run(args, context),

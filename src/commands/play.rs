@@ -4,6 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::list_tasks;
 use crate::cli::profile::ProfileFormat;
+use crate::cli::python_callbacks::PythonCallbacks;
 use crate::cli::run_playbooks;
 use crate::cli::run_record;
 use crate::cli::shard_args::ShardArgs;
@@ -27,31 +28,11 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlayArgs {
-    /// Playbooks to run, in order
-    #[arg(required = true, value_name = "PLAYBOOK")]
-    playbooks: Vec<PathBuf>,
     #[command(flatten)]
-    hosts: HostArgs,
-    #[command(flatten)]
-    run: RunArgs,
-    /// Run only plays, roles, blocks and tasks with one of these tags
-    #[arg(short, long, value_name = "TAGS", value_delimiter = ',')]
-    tags: Vec<String>,
-    /// Skip plays, roles, blocks and tasks with one of these tags
-    #[arg(long = "skip-tags", value_name = "TAGS", value_delimiter = ',')]
-    skip_tags: Vec<String>,
-    /// Start at the task with this name
-    #[arg(long = "start-at-task", value_name = "NAME")]
-    start_at: Option<String>,
+    play: PlaybookArgs,
     /// Ask for confirmation before each task
     #[arg(long)]
     step: bool,
-    /// Colon-separated directories with Python modules (can be repeated)
-    #[arg(short = 'M', long = "module-path", value_name = "PATH")]
-    module_path: Vec<String>,
-    /// Run notified handlers even on failed hosts
-    #[arg(long = "force-handlers")]
-    force_handlers: bool,
     /// Clear the cached facts of the hosts first
     #[arg(long = "flush-cache")]
     flush_cache: bool,
@@ -65,11 +46,38 @@ pub(crate) struct PlayArgs {
     #[command(flatten)]
     only: OnlyArgs,
     #[command(flatten)]
+    records: RecordArgs,
+}
+
+// Shared with `shadow replay`. A doc comment here would become the help text of both.
+#[derive(Debug, Args)]
+pub(super) struct PlaybookArgs {
+    /// Playbooks to run, in order
+    #[arg(required = true, value_name = "PLAYBOOK")]
+    pub playbooks: Vec<PathBuf>,
+    #[command(flatten)]
+    hosts: HostArgs,
+    #[command(flatten)]
+    run: RunArgs,
+    /// Run only plays, roles, blocks and tasks with one of these tags
+    #[arg(short, long, value_name = "TAGS", value_delimiter = ',')]
+    tags: Vec<String>,
+    /// Skip plays, roles, blocks and tasks with one of these tags
+    #[arg(long = "skip-tags", value_name = "TAGS", value_delimiter = ',')]
+    skip_tags: Vec<String>,
+    /// Start at the task with this name
+    #[arg(long = "start-at-task", value_name = "NAME")]
+    start_at: Option<String>,
+    /// Colon-separated directories with Python modules (can be repeated)
+    #[arg(short = 'M', long = "module-path", value_name = "PATH")]
+    module_path: Vec<String>,
+    /// Run notified handlers even on failed hosts
+    #[arg(long = "force-handlers")]
+    force_handlers: bool,
+    #[command(flatten)]
     escalation: BecomeArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
-    #[command(flatten)]
-    records: RecordArgs,
 }
 
 #[derive(Debug, Args)]
@@ -89,42 +97,55 @@ struct OnlyArgs {
     list_tags: bool,
 }
 
-pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let inventory = context.inventory_or_none(&args.hosts)?;
-    for path in &args.playbooks {
-        exists(&context.path(path))?;
+impl PlaybookArgs {
+    /// Reads the inventory, the extra variables and the settings.
+    pub(super) fn request(&self, context: &CommandContext) -> Result<PlaybookRequest, CliFailure> {
+        context.add_playbook_dirs(&self.playbooks);
+        let inventory = context.inventory_or_none(&self.hosts)?;
+        for path in &self.playbooks {
+            exists(&context.path(path))?;
+        }
+        let playbooks = self
+            .playbooks
+            .iter()
+            .map(|path| context.path(path))
+            .collect();
+        let mut request = PlaybookRequest::new(PlaySource::Playbooks(playbooks), inventory);
+        request.limit.clone_from(&self.hosts.limit);
+        let config = &context.config;
+        request.tags = config.list("TAGS_RUN");
+        request.tags.extend(self.tags.iter().cloned());
+        request.skip_tags = config.list("TAGS_SKIP");
+        request.skip_tags.extend(self.skip_tags.iter().cloned());
+        request.start_at.clone_from(&self.start_at);
+        request.force_handlers = self.force_handlers || config.flag("DEFAULT_FORCE_HANDLERS");
+        run_playbooks::fill(
+            &mut request,
+            &self.run,
+            &self.connection,
+            &self.escalation,
+            context,
+        )?;
+        if config.flag("RETRY_FILES_ENABLED") {
+            let dir = config.path("RETRY_FILES_SAVE_PATH");
+            request.retry = dir.map_or(RetryFiles::BesidePlaybook, RetryFiles::In);
+        }
+        request.library = library(&self.module_path, context);
+        run_playbooks::some_hosts(&request.inventory, "all", request.limit.as_deref(), context)?;
+        Ok(request)
     }
-    let playbooks = args
-        .playbooks
-        .iter()
-        .map(|path| context.path(path))
-        .collect();
-    let mut request = PlaybookRequest::new(PlaySource::Playbooks(playbooks), inventory);
-    request.limit.clone_from(&args.hosts.limit);
-    let config = &context.config;
-    request.tags = config.list("TAGS_RUN");
-    request.tags.extend(args.tags.iter().cloned());
-    request.skip_tags = config.list("TAGS_SKIP");
-    request.skip_tags.extend(args.skip_tags.iter().cloned());
-    request.start_at.clone_from(&args.start_at);
-    request.force_handlers = args.force_handlers || config.flag("DEFAULT_FORCE_HANDLERS");
-    run_playbooks::fill(
-        &mut request,
-        &args.run,
-        &args.connection,
-        &args.escalation,
-        context,
-    )?;
+}
+
+pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    crate::cli::log_file::open(context);
+    context.add_playbook_dirs(&args.play.playbooks);
+    let find = || PythonCallbacks::find(args.play.run.check, args.play.run.diff, context);
+    context.python_callbacks.get_or_init(find);
+    let mut request = args.play.request(context)?;
     request.facts.flush = args.flush_cache;
     request.step = args
         .step
         .then(|| Arc::new(StepPrompter) as Arc<dyn PromptAnswerer>);
-    if config.flag("RETRY_FILES_ENABLED") {
-        let dir = config.path("RETRY_FILES_SAVE_PATH");
-        request.retry = dir.map_or(RetryFiles::BesidePlaybook, RetryFiles::In);
-    }
-    request.library = library(&args.module_path, context);
-    run_playbooks::some_hosts(&request.inventory, "all", request.limit.as_deref(), context)?;
     let only = &args.only;
     if only.syntax_check || only.list_tasks || only.list_hosts || only.list_tags {
         if only.list_tags && request.tags.is_empty() {
@@ -149,13 +170,13 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
     let record = run_record::create(
         "play",
         &context.typed,
-        &context.named_sources(&args.hosts),
+        &context.named_sources(&args.play.hosts),
         &args.records,
         context,
     )?;
     request.shard = args.shards.read(&request, &record, context)?;
     let profile = ProfileFormat::from_option(args.profile.as_deref(), context);
-    run_playbooks::run(request, &args.connection, record, &profile, context)
+    run_playbooks::run(request, &args.play.connection, record, &profile, context)
 }
 
 /// Whoever types at standard input: `--step` asks there, also where it is no terminal, as ansible-playbook does.

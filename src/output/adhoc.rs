@@ -80,7 +80,7 @@ fn display_result(result: &Value, message: Option<&str>) -> Value {
     let Some(map) = shown.as_object_mut() else {
         return shown;
     };
-    for key in ["invocation", "diff", "failed"] {
+    for key in ["diff", "failed"] {
         map.shift_remove(key);
     }
     if let (Some(message), false) = (message, map.contains_key("msg")) {

@@ -1,9 +1,10 @@
 //! What a person needs beside Ansible's own lines when a task failed: its place, and what can be done.
 
+use crate::cluster::common_cause::without_addresses;
 use crate::journal::{RunEvent, TaskStatus};
 use std::collections::HashSet;
 
-/// What was said already: of fifty hosts that fail alike at a task, the first one says it for all.
+/// What was said already: of fifty hosts that fail alike at a task, the first one says it for all. Their addresses make no difference.
 #[derive(Default)]
 pub(super) struct FailureHints(HashSet<(Option<String>, String)>);
 
@@ -12,7 +13,10 @@ impl FailureHints {
     pub(super) fn new_lines(&mut self, place: Option<&str>, hints: &[String]) -> Vec<String> {
         let at = place.map(|place| format!("task at {place}"));
         let hints = hints.iter().map(|hint| format!("hint: {hint}"));
-        let mut is_new = |line: &String| self.0.insert((place.map(str::to_owned), line.clone()));
+        let mut is_new = |line: &String| {
+            self.0
+                .insert((place.map(str::to_owned), without_addresses(line)))
+        };
         at.into_iter()
             .chain(hints)
             .filter(|line| is_new(line))
@@ -70,8 +74,20 @@ mod tests {
         );
         assert_eq!(aside("node2", TaskStatus::Failed, "make room"), "");
         assert_eq!(
-            aside("node3", TaskStatus::Unreachable, "start sshd"),
-            "node3: hint: start sshd\n"
+            aside(
+                "node3",
+                TaskStatus::Unreachable,
+                "start sshd on 10.0.0.3:22"
+            ),
+            "node3: hint: start sshd on 10.0.0.3:22\n"
+        );
+        assert_eq!(
+            aside(
+                "node4",
+                TaskStatus::Unreachable,
+                "start sshd on 10.0.0.4:22"
+            ),
+            ""
         );
     }
 }

@@ -28,7 +28,7 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
 }
 
 /// Control characters become visible; colours, tabs and ends of lines stay.
-fn escape_for_terminal(text: &str) -> Cow<'_, str> {
+pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')

@@ -22,7 +22,7 @@ pub fn draw_warning(fault: &Diagnostic, color: bool) -> String {
 }
 
 fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> String {
-    let mut group = Group::with_title(level.primary_title(fault.message.clone()));
+    let mut group = Group::with_title(level.primary_title(fault.headline().to_owned()));
     let source = fault
         .place
         .as_ref()
@@ -44,6 +44,9 @@ fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> 
             group = group.element(Level::NOTE.message(format!("in {place}")));
         }
         (None, None) => {}
+    }
+    if fault.words.is_some() {
+        group = group.element(Level::NOTE.message(fault.message.clone()));
     }
     for hint in &fault.hints {
         group = group.element(Level::HELP.message(hint.clone()));

@@ -107,6 +107,7 @@ impl<W: Write> TextRenderer<W> {
             | RunEvent::Included { .. }
             | RunEvent::Retrying { .. }
             | RunEvent::Polled { .. }
+            | RunEvent::MetaResult { .. }
             | RunEvent::Notified { .. }
             | RunEvent::Asked { .. }
             | RunEvent::Stats { .. } => match self.ad_hoc {

@@ -5,8 +5,11 @@ mod oracle;
 
 mod differential;
 mod modules;
+mod plugins;
 mod schemas;
+mod semantics;
 mod settings;
+mod shadow;
 mod templates;
 mod templates_oracle;
 mod vault;

@@ -87,8 +87,9 @@ fn settings_that_are_honoured_are_read() {
         .map(|path| std::fs::read_to_string(path).expect("a source"))
         .collect();
     let names: Vec<&str> = table
-        .split("setting(\"")
-        .skip(1)
+        .lines()
+        .filter(|line| !line.ends_with("// For ansible-core."))
+        .filter_map(|line| line.strip_prefix("    setting(\""))
         .filter_map(|rest| rest.split('"').next())
         .collect();
     assert!(names.len() > 30, "the table is read: {names:?}");

@@ -121,11 +121,11 @@ impl CommandOutput {
 fn inventories() {
     let case = tasks("    - ping:\n");
     let play = |inventory: &str| case.kopsrun(&["play", "site.yml", "-i", inventory]);
-    // As in Ansible what can't be read is a warning, unless settings say otherwise.
-    play("nowhere.yml").says(0, &["nowhere.yml", "No such file", "Unable to parse"]);
+    // As in Ansible what can't be read is a warning, unless settings say otherwise. A run on no host is an error.
+    play("nowhere.yml").says(4, &["nowhere.yml", "No such file", "Unable to parse"]);
     std::fs::remove_file(case.path().join("inventory.yml")).expect("removed");
     // As in Ansible a play may be for this machine alone; other verbs need to know of hosts.
-    case.play().says(0, &["only implicit localhost"]);
+    case.play().says(4, &["only implicit localhost"]);
     case.kopsrun(&["replace-node", "a"]).refused(&[
         "no inventory",
         "kopsrun init",
@@ -216,6 +216,7 @@ fn modules_and_arguments() {
         ]);
     tasks("    - ping:\n      wehn: true\n").play().refused(&[
         "site.yml:6:7",
+        "error: 'wehn' is not a valid attribute for a Task",
         "`wehn` is not a keyword",
         "`when`",
     ]);

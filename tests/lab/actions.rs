@@ -135,14 +135,14 @@ fn tasks_go_on_without_the_controller() {
     )
     .says(
         2,
-        &["async is not supported for this task", "site.yml:5:14"],
+        &["This action (copy) does not support async", "site.yml:5:14"],
     );
     lab.write(
         "site.yml",
         "- hosts: all\n  gather_facts: false\n  tasks:\n    - command: 'true'\n      async: 5\n",
     );
     lab.kopsrun(&["play", "site.yml", "--check"])
-        .says(2, &["check mode and async cannot be used on same task"]);
+        .says(0, &["ASYNC OK", "skipped=1"]);
 }
 
 #[test]

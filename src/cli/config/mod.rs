@@ -3,15 +3,15 @@
 pub(crate) mod ini;
 pub(crate) mod table;
 mod unsupported;
+mod values;
 
 use super::failure::{CliFailure, ExitKind};
 use super::resource_limits;
-use crate::language::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use table::{SETTINGS, SettingKind as Type};
+use table::{SETTINGS, SettingKind as Type, SettingSpec};
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +46,8 @@ pub(crate) struct IgnoredSetting {
     pub origin: SettingOrigin,
     /// Why it is ignored; none for what is no setting of ansible-core.
     pub reason: Option<&'static str>,
+    /// Its name in `ansible-config list`, where it changes what Ansible does with a playbook.
+    pub meaningful: Option<&'static str>,
 }
 
 /// All settings.
@@ -119,34 +121,20 @@ impl AnsibleConfig {
             )
         })?;
         for entry in ini::parse(&text, path)? {
-            let known = SETTINGS.iter().find(|setting| {
-                let same =
-                    |(section, key): &(&str, &str)| *section == entry.section && *key == entry.key;
-                setting.ini.iter().any(same)
-            });
+            let key = (entry.section.as_str(), entry.key.as_str());
+            let known = table::all().find(|setting| setting.ini.contains(&key));
             let origin = SettingOrigin::File(path.to_owned());
-            match known {
-                Some(setting) => {
-                    let text = entry.value;
-                    self.given.insert(setting.name, GivenValue { text, origin });
-                }
-                None => self.ignored.push(IgnoredSetting {
-                    name: format!("[{}] {}", entry.section, entry.key),
-                    origin,
-                    reason: unsupported::reason(|setting| {
-                        let same = |(section, key): &(&str, &str)| {
-                            *section == entry.section && *key == entry.key
-                        };
-                        setting.ini.iter().any(same)
-                    }),
-                }),
+            self.note_ignored(known, format!("[{}] {}", key.0, key.1), &origin);
+            if let Some(setting) = known {
+                let text = entry.value;
+                self.given.insert(setting.name, GivenValue { text, origin });
             }
         }
         Ok(())
     }
 
     fn take_environment(&mut self, environment: &BTreeMap<String, String>) {
-        for setting in SETTINGS {
+        for setting in table::all() {
             // Of several names the last one that is set wins, as in Ansible.
             for name in setting.env {
                 if let Some(text) = environment.get(*name) {
@@ -156,22 +144,38 @@ impl AnsibleConfig {
                 }
             }
         }
-        let known = |name: &str| SETTINGS.iter().any(|setting| setting.env.contains(&name));
         for name in environment.keys() {
-            if name.starts_with("ANSIBLE_") && name != "ANSIBLE_CONFIG" && !known(name) {
-                self.ignored.push(IgnoredSetting {
-                    name: name.clone(),
-                    origin: SettingOrigin::Environment(name.clone()),
-                    reason: unsupported::reason(|setting| setting.env.contains(&name.as_str())),
-                });
+            if name.trim_start_matches('_').starts_with("ANSIBLE_") && name != "ANSIBLE_CONFIG" {
+                let known = table::all().find(|setting| setting.env.contains(&name.as_str()));
+                let origin = SettingOrigin::Environment(name.clone());
+                self.note_ignored(known, name.clone(), &origin);
             }
         }
+    }
+
+    /// Lists what was set under this name, unless it is followed.
+    fn note_ignored(&mut self, known: Option<&SettingSpec>, name: String, origin: &SettingOrigin) {
+        let unsupported = match known {
+            None => None,
+            Some(known) => match unsupported::all().find(|other| other.spec.name == known.name) {
+                None => return,
+                found => found,
+            },
+        };
+        self.ignored.push(IgnoredSetting {
+            name,
+            origin: origin.clone(),
+            reason: unsupported.as_ref().map(|setting| setting.reason),
+            meaningful: unsupported
+                .filter(|setting| setting.changes_meaning)
+                .map(|setting| setting.spec.name),
+        });
     }
 
     /// Values of a wrong type are told before anything starts.
     fn check(&self) -> Result<(), CliFailure> {
         for (name, given) in &self.given {
-            let Some(setting) = table::find(name) else {
+            let Some(setting) = SETTINGS.iter().find(|setting| setting.name == *name) else {
                 continue;
             };
             // Nothing is what the default says.
@@ -252,33 +256,6 @@ impl AnsibleConfig {
         let text = self.text(name);
         let path = Some(text).filter(|text| !text.is_empty())?;
         Some(self.resolve(&path, &self.base(name)))
-    }
-
-    /// Every setting under its name, as `lookup('config')` gives it.
-    pub(crate) fn values(&self) -> BTreeMap<String, Value> {
-        let texts =
-            |texts: Vec<String>| Value::list(texts.into_iter().map(Value::untrusted).collect());
-        let path = |path: PathBuf| path.to_string_lossy().into_owned();
-        let values = SETTINGS.iter().map(|setting| {
-            let name = setting.name;
-            let value = match setting.kind {
-                Type::Bool => Value::Bool(self.flag(name)),
-                Type::Integer => self.integer(name).map_or(Value::None, Value::Int),
-                Type::List => texts(self.list(name)),
-                Type::PathSpec | Type::PathList => {
-                    texts(self.paths(name).into_iter().map(path).collect())
-                }
-                Type::Path => self
-                    .path(name)
-                    .map_or(Value::None, |found| Value::untrusted(path(found))),
-                Type::Text | Type::OneOf(_) => match self.text(name) {
-                    text if text.is_empty() => Value::None,
-                    text => Value::untrusted(text),
-                },
-            };
-            (name.to_owned(), value)
-        });
-        values.collect()
     }
 
     /// Paths, or their default, between colons (`pathspec`) or commas (`pathlist`).

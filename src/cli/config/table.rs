@@ -13,6 +13,8 @@ pub(crate) enum SettingKind {
     PathSpec,
     /// Paths between commas.
     PathList,
+    /// A number with a fraction, or a mapping.
+    Json,
     OneOf(&'static [&'static str]),
 }
 
@@ -26,7 +28,7 @@ pub(crate) struct SettingSpec {
     pub default: &'static str,
 }
 
-const fn setting(
+pub(super) const fn setting(
     name: &'static str,
     ini: &'static [(&'static str, &'static str)],
     env: &'static [&'static str],
@@ -75,12 +77,14 @@ const CACHES: SettingKind = SettingKind::OneOf(&[
     super::super::run_playbooks::ETCD,
 ]);
 
-/// In order of name.
+/// In order of name. Those marked "For ansible-core" are read by the ansible-core in which Python plugins run.
 #[rustfmt::skip]
 pub(crate) const SETTINGS: &[SettingSpec] = &[
+    setting("ALLOW_BROKEN_CONDITIONALS", &[("defaults", "allow_broken_conditionals")], &["ANSIBLE_ALLOW_BROKEN_CONDITIONALS"], SettingKind::Bool, "True"),
     setting("ANSIBLE_FORCE_COLOR", &[("defaults", "force_color")], &["ANSIBLE_FORCE_COLOR"], SettingKind::Bool, "False"),
     setting("ANSIBLE_HOME", &[("defaults", "home")], &["ANSIBLE_HOME"], SettingKind::Path, "~/.ansible"),
     setting("ANSIBLE_NOCOLOR", &[("defaults", "nocolor")], &["ANSIBLE_NOCOLOR", "NO_COLOR"], SettingKind::Bool, "False"),
+    setting("ANSIBLE_SEMANTICS", &[("defaults", "ansible_semantics")], &["KOPSRUN_ANSIBLE_SEMANTICS"], SettingKind::OneOf(&["auto", "2.18", "2.19"]), "auto"),
     setting("ANY_ERRORS_FATAL", &[("defaults", "any_errors_fatal")], &["ANSIBLE_ANY_ERRORS_FATAL"], SettingKind::Bool, "False"),
     setting("BECOME_PASSWORD_FILE", &[("defaults", "become_password_file")], &["ANSIBLE_BECOME_PASSWORD_FILE"], SettingKind::Path, ""),
     setting("CACHE_PLUGIN", &[("defaults", "fact_caching")], &["ANSIBLE_CACHE_PLUGIN"], CACHES, "memory"),
@@ -88,9 +92,11 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("CACHE_PLUGIN_PREFIX", &[("defaults", "fact_caching_prefix")], &["ANSIBLE_CACHE_PLUGIN_PREFIX"], SettingKind::Text, ""),
     setting("CACHE_PLUGIN_TIMEOUT", &[("defaults", "fact_caching_timeout")], &["ANSIBLE_CACHE_PLUGIN_TIMEOUT"], SettingKind::Integer, "86400"),
     setting("CALLBACKS_ENABLED", &[("defaults", "callback_whitelist"), ("defaults", "callbacks_enabled")], &["ANSIBLE_CALLBACK_WHITELIST", "ANSIBLE_CALLBACKS_ENABLED"], SettingKind::List, ""),
+    setting("COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH", &[("defaults", "collections_on_ansible_version_mismatch")], &["ANSIBLE_COLLECTIONS_ON_ANSIBLE_VERSION_MISMATCH"], SettingKind::OneOf(&["error", "warning", "ignore"]), "warning"),
     setting("COLLECTIONS_PATHS", &[("defaults", "collections_paths"), ("defaults", "collections_path")], &["ANSIBLE_COLLECTIONS_PATHS", "ANSIBLE_COLLECTIONS_PATH"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/collections:/usr/share/ansible/collections"),
     setting("COLLECTIONS_SCAN_SYS_PATH", &[("defaults", "collections_scan_sys_path")], &["ANSIBLE_COLLECTIONS_SCAN_SYS_PATH"], SettingKind::Bool, "True"),
     setting("CONNECTION_PASSWORD_FILE", &[("defaults", "connection_password_file")], &["ANSIBLE_CONNECTION_PASSWORD_FILE"], SettingKind::Path, ""),
+    setting("DEFAULT_ACTION_PLUGIN_PATH", &[("defaults", "action_plugins")], &["ANSIBLE_ACTION_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/action:/usr/share/ansible/plugins/action"), // For ansible-core.
     setting("DEFAULT_ALLOW_UNSAFE_LOOKUPS", &[("defaults", "allow_unsafe_lookups")], &[], SettingKind::Bool, "False"),
     setting("DEFAULT_ASK_PASS", &[("defaults", "ask_pass")], &["ANSIBLE_ASK_PASS"], SettingKind::Bool, "False"),
     setting("DEFAULT_ASK_VAULT_PASS", &[("defaults", "ask_vault_pass")], &["ANSIBLE_ASK_VAULT_PASS"], SettingKind::Bool, "False"),
@@ -100,25 +106,35 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("DEFAULT_BECOME_FLAGS", &[("privilege_escalation", "become_flags")], &["ANSIBLE_BECOME_FLAGS"], SettingKind::Text, ""),
     setting("DEFAULT_BECOME_METHOD", &[("privilege_escalation", "become_method")], &["ANSIBLE_BECOME_METHOD"], SettingKind::Text, "sudo"),
     setting("DEFAULT_BECOME_USER", &[("privilege_escalation", "become_user")], &["ANSIBLE_BECOME_USER"], SettingKind::Text, "root"),
+    setting("DEFAULT_CALLBACK_PLUGIN_PATH", &[("defaults", "callback_plugins")], &["ANSIBLE_CALLBACK_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/callback:/usr/share/ansible/plugins/callback"), // For ansible-core.
     setting("DEFAULT_EXECUTABLE", &[("defaults", "executable")], &["ANSIBLE_EXECUTABLE"], SettingKind::Path, "/bin/sh"),
+    setting("DEFAULT_FILTER_PLUGIN_PATH", &[("defaults", "filter_plugins")], &["ANSIBLE_FILTER_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/filter:/usr/share/ansible/plugins/filter"), // For ansible-core.
     setting("DEFAULT_FORCE_HANDLERS", &[("defaults", "force_handlers")], &["ANSIBLE_FORCE_HANDLERS"], SettingKind::Bool, "False"),
     setting("DEFAULT_FORKS", &[("defaults", "forks")], &["ANSIBLE_FORKS"], SettingKind::Integer, "64"),
     setting("DEFAULT_GATHERING", &[("defaults", "gathering")], &["ANSIBLE_GATHERING"], GATHERING, "implicit"),
     setting("DEFAULT_HASH_BEHAVIOUR", &[("defaults", "hash_behaviour")], &["ANSIBLE_HASH_BEHAVIOUR"], SettingKind::OneOf(&["replace", "merge"]), "replace"),
     setting("DEFAULT_HOST_LIST", &[("defaults", "inventory")], &["ANSIBLE_INVENTORY"], SettingKind::PathList, "/etc/ansible/hosts"),
+    setting("DEFAULT_INVENTORY_PLUGIN_PATH", &[("defaults", "inventory_plugins")], &["ANSIBLE_INVENTORY_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/inventory:/usr/share/ansible/plugins/inventory"), // For ansible-core.
     setting("DEFAULT_JINJA2_EXTENSIONS", &[("defaults", "jinja2_extensions")], &["ANSIBLE_JINJA2_EXTENSIONS"], SettingKind::List, ""),
     setting("DEFAULT_JINJA2_NATIVE", &[("defaults", "jinja2_native")], &["ANSIBLE_JINJA2_NATIVE"], SettingKind::Bool, "False"),
+    setting("DEFAULT_LOG_PATH", &[("defaults", "log_path")], &["ANSIBLE_LOG_PATH"], SettingKind::Path, ""),
+    setting("DEFAULT_LOOKUP_PLUGIN_PATH", &[("defaults", "lookup_plugins")], &["ANSIBLE_LOOKUP_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/lookup:/usr/share/ansible/plugins/lookup"), // For ansible-core.
     setting("DEFAULT_MANAGED_STR", &[("defaults", "ansible_managed")], &[], SettingKind::Text, "Ansible managed"),
     setting("DEFAULT_MODULE_PATH", &[("defaults", "library")], &["ANSIBLE_LIBRARY"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/modules:/usr/share/ansible/plugins/modules"),
     setting("DEFAULT_NO_LOG", &[("defaults", "no_log")], &["ANSIBLE_NO_LOG"], SettingKind::Bool, "False"),
+    setting("DEFAULT_NULL_REPRESENTATION", &[("defaults", "null_representation")], &["ANSIBLE_NULL_REPRESENTATION"], SettingKind::Text, ""),
+    setting("DEFAULT_POLL_INTERVAL", &[("defaults", "poll_interval")], &["ANSIBLE_POLL_INTERVAL"], SettingKind::Integer, "15"),
     setting("DEFAULT_PRIVATE_KEY_FILE", &[("defaults", "private_key_file")], &["ANSIBLE_PRIVATE_KEY_FILE"], SettingKind::Path, ""),
-    setting("DEFAULT_REMOTE_PORT", &[("defaults", "remote_port")], &["ANSIBLE_REMOTE_PORT"], SettingKind::Text, ""),
+    setting("DEFAULT_PRIVATE_ROLE_VARS", &[("defaults", "private_role_vars")], &["ANSIBLE_PRIVATE_ROLE_VARS"], SettingKind::Bool, "False"),
+    setting("DEFAULT_REMOTE_PORT", &[("defaults", "remote_port")], &["ANSIBLE_REMOTE_PORT"], SettingKind::Integer, ""),
     setting("DEFAULT_REMOTE_USER", &[("defaults", "remote_user")], &["ANSIBLE_REMOTE_USER"], SettingKind::Text, ""),
     setting("DEFAULT_ROLES_PATH", &[("defaults", "roles_path")], &["ANSIBLE_ROLES_PATH"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/roles:/usr/share/ansible/roles:/etc/ansible/roles"),
     setting("DEFAULT_STDOUT_CALLBACK", &[("defaults", "stdout_callback")], &["ANSIBLE_STDOUT_CALLBACK"], SettingKind::Text, "default"),
     setting("DEFAULT_STRATEGY", &[("defaults", "strategy")], &["ANSIBLE_STRATEGY"], SettingKind::OneOf(STRATEGIES), "linear"),
+    setting("DEFAULT_TEST_PLUGIN_PATH", &[("defaults", "test_plugins")], &["ANSIBLE_TEST_PLUGINS"], SettingKind::PathSpec, "{{ANSIBLE_HOME}}/plugins/test:/usr/share/ansible/plugins/test"), // For ansible-core.
     setting("DEFAULT_TIMEOUT", &[("defaults", "timeout")], &["ANSIBLE_TIMEOUT"], SettingKind::Integer, "10"),
     setting("DEFAULT_TRANSPORT", &[("defaults", "transport")], &["ANSIBLE_TRANSPORT"], SettingKind::Text, "ssh"),
+    setting("DEFAULT_UNDEFINED_VAR_BEHAVIOR", &[("defaults", "error_on_undefined_vars")], &["ANSIBLE_ERROR_ON_UNDEFINED_VARS"], SettingKind::Bool, "True"),
     setting("DEFAULT_VAULT_ENCRYPT_IDENTITY", &[("defaults", "vault_encrypt_identity")], &["ANSIBLE_VAULT_ENCRYPT_IDENTITY"], SettingKind::Text, ""),
     setting("DEFAULT_VAULT_IDENTITY", &[("defaults", "vault_identity")], &["ANSIBLE_VAULT_IDENTITY"], SettingKind::Text, "default"),
     setting("DEFAULT_VAULT_IDENTITY_LIST", &[("defaults", "vault_identity_list")], &["ANSIBLE_VAULT_IDENTITY_LIST"], SettingKind::List, ""),
@@ -127,12 +143,17 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("DEFAULT_VERBOSITY", &[("defaults", "verbosity")], &["ANSIBLE_VERBOSITY"], SettingKind::Integer, "0"),
     setting("DIFF_ALWAYS", &[("diff", "always")], &["ANSIBLE_DIFF_ALWAYS"], SettingKind::Bool, "False"),
     setting("DISPLAY_ARGS_TO_STDOUT", &[("defaults", "display_args_to_stdout")], &["ANSIBLE_DISPLAY_ARGS_TO_STDOUT"], SettingKind::Bool, "False"),
+    setting("DUPLICATE_YAML_DICT_KEY", &[("defaults", "duplicate_dict_key")], &["ANSIBLE_DUPLICATE_YAML_DICT_KEY"], SettingKind::OneOf(&["warn", "error", "ignore"]), "warn"),
     setting("EDITOR", &[("defaults", "editor")], &["EDITOR", "ANSIBLE_EDITOR"], SettingKind::Text, "vi"),
     setting("ERROR_ON_MISSING_HANDLER", &[("defaults", "error_on_missing_handler")], &["ANSIBLE_ERROR_ON_MISSING_HANDLER"], SettingKind::Bool, "True"),
+    setting("FACTS_MODULES", &[("defaults", "facts_modules")], &["ANSIBLE_FACTS_MODULES"], SettingKind::List, "smart"),
     setting("HOST_KEY_CHECKING", &[("defaults", "host_key_checking")], &["ANSIBLE_HOST_KEY_CHECKING"], SettingKind::Bool, "True"),
     setting("HOST_PATTERN_MISMATCH", &[("inventory", "host_pattern_mismatch")], &["ANSIBLE_HOST_PATTERN_MISMATCH"], SettingKind::OneOf(&["warning", "error", "ignore"]), "warning"),
     setting("INJECT_FACTS_AS_VARS", &[("defaults", "inject_facts_as_vars")], &["ANSIBLE_INJECT_FACT_VARS"], SettingKind::Bool, "True"),
+    setting("INTERPRETER_PYTHON", &[("defaults", "interpreter_python")], &["ANSIBLE_PYTHON_INTERPRETER"], SettingKind::Text, "auto"),
     setting("INVENTORY_ANY_UNPARSED_IS_FAILED", &[("inventory", "any_unparsed_is_failed")], &["ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED"], SettingKind::Bool, "False"),
+    setting("INVENTORY_ENABLED", &[("inventory", "enable_plugins")], &["ANSIBLE_INVENTORY_ENABLED"], SettingKind::List, "host_list, script, auto, yaml, ini, toml"), // For ansible-core.
+    setting("INVENTORY_EXPORT", &[("inventory", "export")], &["ANSIBLE_INVENTORY_EXPORT"], SettingKind::Bool, "False"),
     setting("INVENTORY_IGNORE_EXTS", &[("defaults", "inventory_ignore_extensions"), ("inventory", "ignore_extensions")], &["ANSIBLE_INVENTORY_IGNORE"], SettingKind::List, ".pyc, .pyo, .swp, .bak, ~, .rpm, .md, .txt, .rst, .orig, .ini, .cfg, .retry"),
     setting("INVENTORY_IGNORE_PATTERNS", &[("defaults", "inventory_ignore_patterns"), ("inventory", "ignore_patterns")], &["ANSIBLE_INVENTORY_IGNORE_REGEX"], SettingKind::List, ""),
     setting("INVENTORY_UNPARSED_IS_FAILED", &[("inventory", "unparsed_is_failed")], &["ANSIBLE_INVENTORY_UNPARSED_FAILED"], SettingKind::Bool, "False"),
@@ -147,6 +168,8 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("TAGS_RUN", &[("tags", "run")], &["ANSIBLE_RUN_TAGS"], SettingKind::List, ""),
     setting("TAGS_SKIP", &[("tags", "skip")], &["ANSIBLE_SKIP_TAGS"], SettingKind::List, ""),
     setting("TASK_TIMEOUT", &[("defaults", "task_timeout")], &["ANSIBLE_TASK_TIMEOUT"], SettingKind::Integer, "0"),
+    setting("VARIABLE_PRECEDENCE", &[("defaults", "precedence")], &["ANSIBLE_PRECEDENCE"], SettingKind::List, "all_inventory, groups_inventory, all_plugins_inventory, all_plugins_play, groups_plugins_inventory, groups_plugins_play"),
+    setting("YAML_FILENAME_EXTENSIONS", &[("defaults", "yaml_valid_extensions")], &["ANSIBLE_YAML_FILENAME_EXT"], SettingKind::List, ".yml, .yaml, .json"),
     setting("check_mode_markers", &[("defaults", "check_mode_markers")], &["ANSIBLE_CHECK_MODE_MARKERS"], SettingKind::Bool, "False"),
     setting("display_failed_stderr", &[("defaults", "display_failed_stderr")], &["ANSIBLE_DISPLAY_FAILED_STDERR"], SettingKind::Bool, "False"),
     setting("display_ok_hosts", &[("defaults", "display_ok_hosts")], &["ANSIBLE_DISPLAY_OK_HOSTS"], SettingKind::Bool, "True"),
@@ -169,6 +192,12 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("show_task_path_on_failure", &[("defaults", "show_task_path_on_failure")], &["ANSIBLE_SHOW_TASK_PATH_ON_FAILURE"], SettingKind::Bool, "False"),
 ];
 
+/// These, and those that aren't followed.
+pub(super) fn all() -> impl Iterator<Item = &'static SettingSpec> {
+    let unsupported = super::unsupported::all().map(|setting| setting.spec);
+    SETTINGS.iter().chain(unsupported)
+}
+
 pub(crate) fn find(name: &str) -> Option<&'static SettingSpec> {
-    SETTINGS.iter().find(|setting| setting.name == name)
+    all().find(|setting| setting.name == name)
 }

@@ -164,10 +164,8 @@ fn names_of_settings_are_in_order_and_once() {
 
 #[test]
 fn no_setting_is_both_honoured_and_ignored() {
-    let settings = super::unsupported::MEANINGLESS
-        .iter()
-        .flat_map(|(_, settings)| *settings);
-    for ignored in settings {
-        assert!(table::find(ignored.name).is_none(), "{}", ignored.name);
+    let mut names = std::collections::BTreeSet::new();
+    for setting in table::all() {
+        assert!(names.insert(setting.name), "{}", setting.name);
     }
 }

@@ -145,7 +145,19 @@ pub(super) fn run(args: &VaultArgs, context: &CommandContext) -> Result<u8, CliF
 }
 
 /// Files that were named; without any, standard input.
-fn sources(files: &[PathBuf], output: Option<&Path>) -> Result<Vec<PathBuf>, CliFailure> {
+fn sources(args: &ManyFilesArgs, context: &CommandContext) -> Result<Vec<PathBuf>, CliFailure> {
+    let (files, output) = (args.files.as_slice(), &args.writing.output_file);
+    // In ansible-vault, `--output yaml` names a file. Taken as a format, it would let the input be overwritten.
+    let mut options = context.typed.iter().take_while(|word| *word != "--");
+    let has_format = options.any(|word| word.starts_with("-o") || word.starts_with("--output"));
+    if has_format && output.is_none() && files.iter().any(|file| file != Path::new("-")) {
+        return Err(CliFailure::new(
+            ExitKind::Usage,
+            "--output text, json or yaml chooses a format and names no file",
+        )
+        .hint("to change the file in place, leave out --output")
+        .hint("to write another file, name it: --output-file FILE"));
+    }
     if files.len() > 1 && output.is_some() {
         return Err(CliFailure::new(
             ExitKind::Usage,
@@ -159,7 +171,7 @@ fn sources(files: &[PathBuf], output: Option<&Path>) -> Result<Vec<PathBuf>, Cli
 }
 
 fn encrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFailure> {
-    let files = sources(&args.files, args.writing.output_file.as_deref())?;
+    let files = sources(args, context)?;
     let ring = secrets::for_encryption(&args.writing.secrets, context)?;
     let (key, id) = choose(
         &ring,
@@ -182,7 +194,7 @@ fn encrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFail
 }
 
 fn decrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFailure> {
-    let files = sources(&args.files, args.writing.output_file.as_deref())?;
+    let files = sources(args, context)?;
     let ring = secrets::load(
         &args.writing.secrets,
         secrets::WhenNoSecret::IfNone,
@@ -258,8 +270,7 @@ fn choose<'a>(
 ) -> Result<(&'a VaultSecret, Option<String>), CliFailure> {
     let configured = context.config.given_value("DEFAULT_VAULT_ENCRYPT_IDENTITY");
     let wanted = wanted.map(str::to_owned).or(configured);
-    let mut ids: Vec<&str> = ring.keys().iter().map(|key| key.id.as_str()).collect();
-    ids.dedup();
+    let ids: Vec<&str> = ring.keys().iter().map(|key| key.id.as_str()).collect();
     let key = match (&wanted, ring.keys()) {
         (Some(id), keys) => keys.iter().find(|key| key.id == *id).ok_or_else(|| {
             error(format!(

@@ -410,6 +410,9 @@ fn stderr_lines<W: Write>(
             screen.line(LineTone::Debug, &line)
         }
         RunEvent::Asked { question } => screen.banner(question),
+        RunEvent::MetaResult { message } if settings.format.verbosity > 1 => {
+            screen.line(LineTone::Verbose, &format!("META: {message}"))
+        }
         RunEvent::Notified { handler, host } if settings.format.verbosity > 1 => screen.line(
             LineTone::Verbose,
             &format!("NOTIFIED HANDLER {handler} for {host}"),

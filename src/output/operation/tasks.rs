@@ -81,7 +81,9 @@ impl StepTasks {
             lines.push(head);
             lines.extend(message.cloned().map(below));
             lines.extend(field_lines(result).into_iter().map(below));
-            let hints = self.hints.new_lines(place.as_deref(), hints);
+            let mut hints = hints.clone();
+            hints.retain(|hint| Some(hint) != message);
+            let hints = self.hints.new_lines(place.as_deref(), &hints);
             lines.extend(hints.into_iter().map(below));
         } else if is_debug && !quiet {
             lines.push((LineTone::Plain, format!("{who}: {what}")));

@@ -23,6 +23,7 @@ pub struct LocalTransport {
 fn lost(name: &str) -> TransportError {
     TransportError {
         message: format!("{name} doesn't answer"),
+        words: None,
         hints: Vec::new(),
         reachable: false,
     }

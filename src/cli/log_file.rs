@@ -1,0 +1,121 @@
+//! Ansible's `log_path`: what a run of playbooks shows is also appended to a file, in the lines of Ansible's log.
+
+use super::context::CommandContext;
+use super::failure::CliFailure;
+use super::{run_record, warnings};
+use crate::journal::EventObserver;
+use crate::output::text::TextRenderer;
+use std::fmt::Write as _;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::{Arc, Mutex};
+
+/// The open log. Clones write to the same file.
+#[derive(Clone)]
+pub(crate) struct LogFile {
+    file: Arc<File>,
+    user: String,
+}
+
+/// Opens the log, if one is configured. Only commands that run tasks do: `lint` must not write where a repository says.
+pub(crate) fn open(context: &CommandContext) {
+    let Some(path) = context.config.path("DEFAULT_LOG_PATH") else {
+        return;
+    };
+    // Results may hold secrets.
+    let mut options = OpenOptions::new();
+    match options.append(true).create(true).mode(0o600).open(&path) {
+        Ok(file) => {
+            context.log.get_or_init(|| LogFile {
+                file: Arc::new(file),
+                user: run_record::login(context),
+            });
+        }
+        Err(error) => {
+            let path = path.display();
+            let text = format!(
+                "log file at '{path}' is not writeable and we cannot create it, aborting ({error})"
+            );
+            warnings::show(&text, context);
+        }
+    }
+}
+
+/// Appends a message, if there is a log. `level` is one of Python's `logging`.
+pub(crate) fn append(level: &str, text: &str, context: &CommandContext) {
+    if let Some(log) = context.log.get() {
+        log.append(level, text);
+    }
+}
+
+/// The observer, followed by one that draws the same events into the log, without colours.
+pub(super) fn with_log(
+    observer: EventObserver,
+    plays: bool,
+    context: &CommandContext,
+) -> Result<EventObserver, CliFailure> {
+    let Some(log) = context.log.get() else {
+        return Ok(observer);
+    };
+    let mut style = context.style(plays)?;
+    (style.color, style.terminal, style.quiet) = (false, false, false);
+    style.callbacks.junit = None;
+    // Whole lines only: each begins with the time.
+    let writer = || LineBuffer {
+        log: log.clone(),
+        pending: Vec::new(),
+    };
+    let renderer = Mutex::new(TextRenderer::new(writer(), Box::new(writer()), style));
+    Ok(Box::new(move |record| {
+        observer(record);
+        if let Ok(mut renderer) = renderer.lock() {
+            let _unwritable = renderer.draw(record);
+        }
+    }))
+}
+
+impl LogFile {
+    /// Lines that continue a result get no time of their own. A full disk must not end a run half-way.
+    fn append(&self, level: &str, text: &str) {
+        // People read the log on a terminal, wherever the run's own output went.
+        let text = crate::output::result_text::escape_for_terminal(text);
+        let now = jiff::Zoned::now();
+        let time = now.strftime("%Y-%m-%d %H:%M:%S,%3f");
+        let (process, user) = (std::process::id(), &self.user);
+        let mut lines = String::new();
+        for line in text.lines().filter(|line| !line.is_empty()) {
+            let _infallible = match line.starts_with([' ', '}']) {
+                true => writeln!(lines, "{line}"),
+                false => writeln!(
+                    lines,
+                    "{time} p={process} u={user} n=ansible {level}| {line}"
+                ),
+            };
+        }
+        let _unwritable = (&*self.file).write_all(lines.as_bytes());
+    }
+}
+
+struct LineBuffer {
+    log: LogFile,
+    pending: Vec<u8>,
+}
+
+impl Write for LineBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.pending.extend(bytes);
+        if self.pending.ends_with(b"\n") {
+            let text = String::from_utf8_lossy(&self.pending);
+            let is_warning = text.starts_with("[WARNING]");
+            self.log
+                .append(if is_warning { "WARNING" } else { "INFO" }, &text);
+            self.pending.clear();
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
