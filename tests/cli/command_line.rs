@@ -49,7 +49,8 @@ fn options_may_come_before_the_command() {
     let words: Vec<&str> = words.chain(["it's one"]).collect();
     case.kopsrun(&words)
         .says(0, &["<chdir=/none><-o><it's one>"]);
-    run(&case, "ansible a -o -a pwd").says(0, &["a | CHANGED | rc=0 | (stdout) /"]);
+    run(&case, "ansible a -i inventory.yml -o -a pwd")
+        .says(0, &["a | CHANGED | rc=0 | (stdout) /"]);
     run(&case, "-i other.ini runs -o json").says(0, &["other.ini"]);
 }
 

@@ -91,3 +91,26 @@ fn open_sections_run_before_too_many_failures_end_the_play() {
         assert_eq!((code, counts), (Some(2), [2, 2, 0]), "{text}");
     }
 }
+
+// The exit code is that of ansible-core 2.18.19.
+#[test]
+fn open_sections_do_not_turn_too_many_failures_into_success() {
+    for section in [
+        "rescue: [meta: end_host]",
+        "always: [meta: clear_host_errors]",
+    ] {
+        let playbook = format!(
+            "
+- hosts: all
+  gather_facts: false
+  max_fail_percentage: 0
+  tasks:
+    - block: [{{fail: {{}}, when: inventory_hostname == 'a', any_errors_fatal: true}}]
+      {section}
+    - debug: {{msg: went on}}
+"
+        );
+        let (code, text) = run_play(&playbook, &[]);
+        assert!(code == Some(2) && !text.contains("went on"), "{text}");
+    }
+}

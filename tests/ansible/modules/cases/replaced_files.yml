@@ -74,5 +74,5 @@
   files: {s: {content: new, mode: "4755"}, a: old}
   task: {copy: {src: DIR/s, dest: DIR/a, remote_src: true, owner: "12"}}
 - name: a private file in a copied tree stays private
-  files: {s/k: {content: new, mode: "0644"}, d/k: {content: old, mode: "0600"}}
-  task: {copy: {src: DIR/s/, dest: DIR/d, remote_src: true}}
+  files: {s/k: {content: longer, mode: "0644"}, d/k: {content: old, mode: "0600"}}
+  task: {copy: {src: DIR/s/, dest: DIR/d/, remote_src: true}}

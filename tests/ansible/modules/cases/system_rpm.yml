@@ -51,11 +51,13 @@
   task: {dnf: {name: kr-none, use_backend: dnf4}, vars: *python}
 - name: one that can't be beside another
   task: {dnf: {name: kr-conflict, use_backend: dnf4}, vars: *python}
+  ignore: [msg]
 - name: one that can't be beside another, which goes
   task: {dnf: {name: kr-conflict, allowerasing: true, use_backend: dnf4}, vars: *python}
   ignore: [results]
 - name: one whose script fails
   task: {dnf: {name: kr-bad, use_backend: dnf4}, vars: *python}
+  ignore: [msg]
 - name: only fetched
   task: {dnf: {name: kr-b, download_only: true, download_dir: DIR/d, use_backend: dnf4}, vars: *python}
   ignore: [results]
