@@ -194,11 +194,10 @@ impl TreeWalk<'_> {
                 src.display()
             )));
         }
-        let mut wanted: ResolvedOwnership = self.copy.requested_ownership(self.cx, Some(&meta))?;
-        // A file that is there keeps its mode: it may be a private one.
-        if !fs::symlink_metadata(dest).is_ok_and(|old| old.is_file()) {
-            wanted = wanted.or_mode(meta.mode() & 0o7777);
-        }
+        let wanted: ResolvedOwnership = self
+            .copy
+            .requested_ownership(self.cx, Some(&meta))?
+            .or_mode(meta.mode() & 0o7777);
         let outcome = self
             .copy
             .file(self.cx, &mut CopySource::file(src)?, dest, &wanted)?;
