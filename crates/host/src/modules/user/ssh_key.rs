@@ -87,10 +87,6 @@ impl UserArgs {
             "-C",
             &comment,
         ]);
-        if file.exists() {
-            // It asks before it overwrites. The old key stays if no new one can be made.
-            process = process.stdin(b"y\n".to_vec());
-        }
         if let Some(bits) = self.ssh_key_bits.filter(|bits| *bits > 0) {
             process = process.args(["-b", &bits.to_string()]);
         }
