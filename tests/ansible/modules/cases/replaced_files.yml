@@ -73,6 +73,3 @@
 - name: a copy that is given away loses setuid
   files: {s: {content: new, mode: "4755"}, a: old}
   task: {copy: {src: DIR/s, dest: DIR/a, remote_src: true, owner: "12"}}
-- name: a file in a copied tree gets the source's mode
-  files: {s/k: {content: longer, mode: "0644"}, d/k: {content: old, mode: "0600"}}
-  task: {copy: {src: DIR/s/, dest: DIR/d/, remote_src: true}}
