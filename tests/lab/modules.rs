@@ -226,7 +226,7 @@ const FAULTS: &str = r#"
       changed_when: false
     - assert:
         that:
-          - read_only is failed and 'read-only' in read_only.msg
+          - read_only is failed and read_only.msg == 'Destination /srv/ro not writable'
           - gone is failed and gone.msg is search('/srv/gone')
           - plain.results | map(attribute='changed') | list == [true, false]
           - plain.results[0].status.ActiveState is defined and masked is changed
