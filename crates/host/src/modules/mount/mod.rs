@@ -188,20 +188,20 @@ impl MountJob<'_> {
         Ok(now::mount_at(&self.point)?.is_some())
     }
 
+    fn create_point(&self) -> Result<(), ModuleFailure> {
+        let point = &self.point;
+        fs::create_dir_all(point).map_err(|error| {
+            ModuleFailure::io("cannot create the directory", point, &error).os_words(|cause| {
+                let said = cause.at_text(point);
+                format!("Error making dir {}: {said}", point.display())
+            })
+        })
+    }
+
     fn ensure_mounted(&self) -> Result<ModuleOutcome, ModuleFailure> {
         let is_new = !self.point.exists();
         if is_new && !self.cx.check() {
-            fs::create_dir_all(&self.point).map_err(|error| {
-                ModuleFailure::io("cannot create the directory", &self.point, &error).os_words(
-                    |cause| {
-                        format!(
-                            "Error making dir {}: {}",
-                            self.point.display(),
-                            cause.at_text(&self.point)
-                        )
-                    },
-                )
-            })?;
+            self.create_point()?;
         }
         let before = replace_file::read(&self.fstab)?;
         let mut outcome = match self.edit(true) {
@@ -309,17 +309,7 @@ impl MountJob<'_> {
             return Ok(ModuleOutcome::changed(true));
         }
         let is_new = !self.point.exists();
-        fs::create_dir_all(&self.point).map_err(|error| {
-            ModuleFailure::io("cannot create the directory", &self.point, &error).os_words(
-                |cause| {
-                    format!(
-                        "Error making dir {}: {}",
-                        self.point.display(),
-                        cause.at_text(&self.point)
-                    )
-                },
-            )
-        })?;
+        self.create_point()?;
         let mut process = self.cx.process("mount").system();
         if let Some(fstype) = &self.mount.fstype {
             process = process.args(["-t", fstype]);
