@@ -8,6 +8,7 @@ COLOURS = {
     "copy": "#bbbbbb",
     "kopsrun": "#0b7a75",
     "kopsrun-cold": "#69b8b3",
+    "kopsrun-before": "#064a47",
     "ansible": "#c0392b",
     "mitogen": "#d98e04",
     "pyinfra": "#5b5ea6",

@@ -207,7 +207,7 @@ class Bench:
         for row in rows:
             shown = lambda value, text: format(value, text) if value is not None else "-"  # noqa: E731
             print(
-                f"{row['tool']:14} {row['wall_s']:9.3f} {shown(row['to_floor'], '.2f'):>7} {shown(row['to_kopsrun'], '.1f'):>9} "
+                f"{row['tool']:14} {row['wall_s']:9.3f} {shown(row['to_floor'], '.2f'):>7} {shown(row['to_kopsrun'], '.2f'):>9} "
                 f"{row['cpu_s']:8.3f} {row['memory_kib'] / 1024:7.1f} {row['wire_bytes'] / 1024:10.0f} "
                 f"{shown(row['round_trips_per_host'], '.0f'):>6}  {row['rounds']}{'  WRONG: ' + row['wrong'] if row['wrong'] else ''}",
                 flush=True,

@@ -183,6 +183,12 @@ class Cold(Kopsrun):
         return step.key == "a"
 
 
+class Before(Kopsrun):
+    """Another build of kopsrun, to see what a change costs."""
+
+    name = "kopsrun-before"
+
+
 class Ansible(Tool):
     name = "ansible"
 
@@ -242,4 +248,4 @@ class Pyinfra(Tool):
         return self.rig.count
 
 
-TOOLS = {tool.name: tool for tool in (Floor, Bare, Copy, Kopsrun, Cold, Ansible, Mitogen, Pyinfra)}
+TOOLS = {tool.name: tool for tool in (Floor, Bare, Copy, Kopsrun, Cold, Before, Ansible, Mitogen, Pyinfra)}
