@@ -87,6 +87,13 @@ pub(crate) fn local_user(name: &str) -> Option<PasswdEntry> {
     users.find(|user| user.name == name)
 }
 
+/// A group of /etc/group; the name service isn't asked.
+pub(crate) fn local_group(name: &str) -> Option<GroupEntry> {
+    let lines = lines("/etc/group");
+    let mut groups = lines.iter().filter_map(|line| GroupEntry::parse(line));
+    groups.find(|group| group.name == name)
+}
+
 /// All users of /etc/passwd.
 pub fn local_users() -> Vec<PasswdEntry> {
     lines("/etc/passwd")

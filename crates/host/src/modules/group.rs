@@ -67,7 +67,11 @@ impl Module for GroupArgs {
     ]);
 
     fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
-        let old = users::group_by_name(&self.name);
+        self.check_arguments()?;
+        let old = match self.local {
+            true => users::local_group(&self.name),
+            false => users::group_by_name(&self.name),
+        };
         let mut arguments: Vec<String> = Vec::new();
         let program = match (&old, self.state.as_str()) {
             (None, "absent") => return Ok(self.outcome(false)),
@@ -99,13 +103,25 @@ impl Module for GroupArgs {
                 arguments.push("--non-unique".to_owned());
             }
         }
-        arguments.extend(["--".to_owned(), self.name.clone()]);
         change(cx, program, self.local, &self.name, &arguments)?;
         Ok(self.outcome(true))
     }
 }
 
 impl GroupArgs {
+    /// Refuses what libuser can't do, in the words of Ansible's module.
+    fn check_arguments(&self) -> Result<(), ModuleFailure> {
+        let message = match self.local {
+            true if self.force => {
+                "force is not a valid option for local, force=True and local=True are mutually exclusive"
+            }
+            true if self.gid_min.is_some() => "'gid_min' can not be used with 'local'",
+            true if self.gid_max.is_some() => "'gid_max' can not be used with 'local'",
+            _ => return Ok(()),
+        };
+        Err(ModuleFailure::new(message))
+    }
+
     fn outcome(&self, changed: bool) -> ModuleOutcome {
         let outcome = ModuleOutcome::changed(changed)
             .with("name", self.name.clone())

@@ -2,10 +2,10 @@
 
 mod aging;
 mod home;
+mod libuser;
 mod password;
 mod ssh_key;
 
-use crate::process::missing_program_words;
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     users,
@@ -160,14 +160,14 @@ impl Module for UserArgs {
             *path = cx.expand(path).to_string_lossy().into_owned();
         }
         self.check_arguments(cx)?;
-        let old = users::user_by_name(&self.name);
+        let old = self.find_user();
         let mut changed = match (&old, self.state.as_str()) {
             (None, "absent") => false,
             (Some(_), "absent") => self.delete(cx)?,
             (None, _) => self.add(cx)?,
             (Some(old), _) => self.modify(cx, old)?,
         };
-        let now = users::user_by_name(&self.name);
+        let now = self.find_user();
         if let Some(user) = now.as_ref().filter(|_| self.state == "present") {
             changed |= self.create_home && self.make_home(cx, user)?;
             changed |= self.generate_ssh_key && self.make_key(cx, user)?;
@@ -177,6 +177,14 @@ impl Module for UserArgs {
 }
 
 impl UserArgs {
+    /// With `local`, a user of a directory service doesn't count.
+    fn find_user(&self) -> Option<users::PasswdEntry> {
+        match self.local {
+            true => users::local_user(&self.name),
+            false => users::user_by_name(&self.name),
+        }
+    }
+
     /// Refuses and warns in the words of Ansible's module.
     fn check_arguments(&self, cx: &ModuleContext) -> Result<(), ModuleFailure> {
         for (name, is_given) in [
@@ -239,7 +247,7 @@ impl UserArgs {
         );
         if self.group.is_none() && users::group_by_name(&self.name).is_some() {
             // useradd refuses to make a group that is there already. As in Ansible, the user gets the host's default group.
-            arguments.push(if self.local { "-n" } else { "-N" }.to_owned());
+            arguments.push("-N".to_owned());
         }
         if self.system {
             arguments.push("--system".to_owned());
@@ -260,7 +268,7 @@ impl UserArgs {
         if self.uid.is_some() && self.non_unique {
             arguments.push("--non-unique".to_owned());
         }
-        self.call(cx, "useradd", arguments)?;
+        self.call(cx, "useradd", &arguments)?;
         if let Some(password) = &self.password {
             self.set_password(cx, password)?;
         }
@@ -313,7 +321,7 @@ impl UserArgs {
         }
         let mut changed = !arguments.is_empty();
         if changed {
-            self.call(cx, "usermod", arguments)?;
+            self.call(cx, "usermod", &arguments)?;
         }
         if let Some(password) = password {
             self.set_password(cx, password)?;
@@ -365,13 +373,13 @@ impl UserArgs {
 
     fn delete(&self, cx: &ModuleContext) -> Result<bool, ModuleFailure> {
         let mut arguments = Vec::new();
-        if self.force {
+        if self.force && !self.local {
             arguments.push("--force".to_owned());
         }
         if self.remove {
             arguments.push("--remove".to_owned());
         }
-        self.call(cx, "userdel", arguments)?;
+        self.call(cx, "userdel", &arguments)?;
         Ok(true)
     }
 
@@ -379,10 +387,9 @@ impl UserArgs {
         &self,
         cx: &ModuleContext,
         program: &str,
-        mut arguments: Vec<String>,
+        arguments: &[String],
     ) -> Result<(), ModuleFailure> {
-        arguments.extend(["--".to_owned(), self.name.clone()]);
-        change(cx, program, self.local, &self.name, &arguments)
+        change(cx, program, self.local, &self.name, arguments)
     }
 
     fn outcome(
@@ -446,15 +453,26 @@ pub(super) fn change(
     name: &str,
     arguments: &[String],
 ) -> Result<(), ModuleFailure> {
-    if !cx.check() {
-        let program = local_program(cx, program, local)?;
-        cx.process(&program)
-            .args(arguments)
-            .system()
-            .run()?
-            .check(&format!("{program} {name}"))
-            .map_err(|failure| failure.stderr_words(refusal_words).with("name", name))?;
+    match local {
+        _ if cx.check() => Ok(()),
+        true => libuser::change(cx, program, name, arguments),
+        false => run_program(cx, program, name, arguments),
     }
+}
+
+fn run_program(
+    cx: &ModuleContext,
+    program: &str,
+    name: &str,
+    arguments: &[String],
+) -> Result<(), ModuleFailure> {
+    cx.process(program)
+        .args(arguments)
+        .args(["--", name])
+        .system()
+        .run()?
+        .check(&format!("{program} {name}"))
+        .map_err(|failure| failure.stderr_words(refusal_words).with("name", name))?;
     Ok(())
 }
 
@@ -465,21 +483,6 @@ fn refusal_words(said: &str) -> String {
         Some(group) => format!("Group {group} does not exist"),
         None => said.to_owned(),
     }
-}
-
-/// `useradd`, or what does the same in the host's files alone: `luseradd` (libuser).
-fn local_program(cx: &ModuleContext, program: &str, local: bool) -> Result<String, ModuleFailure> {
-    if !local {
-        return Ok(program.to_owned());
-    }
-    let name = format!("l{program}");
-    if cx.find_program(&name).is_none() {
-        return Err(ModuleFailure::new(format!(
-            "local: true needs {name} from libuser, which is not installed on this host"
-        ))
-        .words(missing_program_words(cx, &name)));
-    }
-    Ok(name)
 }
 
 #[cfg(test)]
