@@ -1,6 +1,7 @@
-//! `script`, `reboot` and tasks in the background on real machines. Needs root and the lab; required, never skipped.
+//! `script`, `reboot`, action plugins and tasks in the background on real machines. Needs root and the lab; required, never skipped.
 
-use crate::machines::TestLab;
+use crate::machines::{TestLab, finish};
+use crate::oracle;
 use std::time::{Duration, Instant};
 
 fn play(lab: &TestLab, tasks: &str) -> crate::machines::FinishedCommand {
@@ -168,4 +169,40 @@ fn scripts_run_as_whom_they_should_and_leave_nothing() {
     assert!(lab.sh(&host, "cat /tmp/place").starts_with("/tmp/"));
     play(&lab, "    - script: nowhere.sh\n")
         .says(2, &["`nowhere.sh` was not found", "files/nowhere.sh"]);
+}
+
+/// Needs no Python on the host, so Ansible can run it there too.
+const ACTION_PLUGIN: &str = "
+from ansible.plugins.action import ActionBase
+
+class ActionModule(ActionBase):
+    def run(self, tmp=None, task_vars=None):
+        remote = self._transfer_data(self._make_tmp_path() + '/word', 'sent')
+        said = self._low_level_execute_command('id -un; cat ' + remote)['stdout']
+        return {'words': said.split() + [self._remote_expand_user('~/a')]}
+";
+
+#[test]
+fn an_action_plugin_runs_over_ssh_and_its_run_in_ansible_is_replayed() {
+    let lab = TestLab::hosts(1);
+    lab.write("action_plugins/send.py", ACTION_PLUGIN);
+    let site = "- hosts: all
+  gather_facts: false
+  vars: {ansible_user: ops, ansible_python_interpreter: /bin/false}
+  tasks:
+    - {send: {}, become: true, register: r}
+    - assert: {that: \"r.words == ['root', 'sent', '/root/a']\"}
+";
+    lab.write("site.yml", site);
+    let path = format!("{}/bin:/usr/bin:/bin", oracle::home().display());
+    for (command, words) in [
+        ("play site.yml", "ok=2"),
+        ("shadow record run -- ansible-playbook site.yml", "ok=2"),
+        ("shadow replay run site.yml", "results replayed: 2"),
+    ] {
+        let mut command = lab.command(&command.split(' ').collect::<Vec<_>>());
+        // Ansible's default would leave an ssh behind for a minute.
+        command.env("ANSIBLE_SSH_ARGS", "-o ControlMaster=no");
+        finish(command.env("PATH", &path).env("LC_ALL", "C.UTF-8")).says(0, &[words]);
+    }
 }

@@ -104,10 +104,20 @@ def fixup_perms(self, remote_paths, remote_user=None, execute=True):
     return remote_paths
 
 
+def expand_user(self, path, sudoable=True, pathsep=None):
+    """Ansible would ask the become plugin whose home `~` is."""
+    user = self._play_context.become_user
+    if sudoable and user and path.split("/")[0] == "~":
+        path = "~" + user + path[1:]
+    return expand_for_login(self, path, sudoable, pathsep)
+
+
 def configure_module(self, *args, **named):
     raise UnsupportedCall("`_configure_module`")
 
 
+expand_for_login = ActionBase._remote_expand_user
+ActionBase._remote_expand_user = expand_user
 ActionBase._execute_module = execute_module
 ActionBase._make_tmp_path = make_tmp_path
 ActionBase._remove_tmp_path = remove_tmp_path
