@@ -29,7 +29,7 @@ pub use modules::Module;
 pub use platform::keep_memory_private;
 pub use process::{HostProcess, ProcessOutput};
 pub use serve::{FIRST, MAX_TASKS, serve, serve_as};
-pub use spec::{normalise, spec, specs, validate};
+pub use spec::{normalise, parse_boolean, spec, specs, validate};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

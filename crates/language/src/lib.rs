@@ -5,6 +5,7 @@ pub mod configparser;
 pub mod inventory;
 pub mod lint;
 pub mod path;
+mod pep440;
 pub mod playbook;
 pub mod python_modules;
 pub mod python_plugins;

@@ -1,7 +1,7 @@
 //! Which release of ansible-core gives templates and conditions their meaning, and which releases a collection accepts.
 
+use crate::pep440::Pep440Version;
 use crate::yaml::{self, YamlNode};
-use std::cmp::Ordering;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -33,14 +33,15 @@ impl AnsibleSemantics {
     /// fits, as in Ansible.
     pub fn satisfies(self, requirement: &str) -> bool {
         let mut clauses = requirement.split(',');
-        clauses.all(|clause| fits_clause(self.release(), clause.trim()).unwrap_or(true))
+        clauses.all(|clause| fits_clause(&self.version(), clause.trim()).unwrap_or(true))
     }
 
     /// What a `requires_ansible` asks for: 2.19 only where 2.18 is too old.
     pub fn from_requirement(requirement: &str) -> Self {
         let is_too_old = |clause: &str| {
-            let version = numbers(clause.trim_start_matches(['>', '=', '~', ' ']));
-            version.as_slice() >= [2, 19].as_slice()
+            let version = clause.trim_start_matches(['>', '=', '~', ' ']);
+            let version = version.trim_end_matches(['.', '*', ' ']);
+            Pep440Version::parse(version) >= Pep440Version::parse("2.19.dev0")
         };
         match requirement.split(',').any(is_too_old) {
             true => Self::Core219,
@@ -62,30 +63,20 @@ pub fn requires_ansible(collection: &Path) -> Option<String> {
     requirement.map(str::to_owned)
 }
 
-/// The numbers that a version begins with: `2.19.0b1` is 2, 19, 0.
-fn numbers(version: &str) -> Vec<i64> {
-    let digits = version.split(|c: char| !c.is_ascii_digit() && c != '.');
-    let parts = digits.take(1).flat_map(|digits| digits.split('.'));
-    parts.map_while(|part| part.parse().ok()).collect()
-}
-
-fn fits_clause(release: [i64; 3], clause: &str) -> Option<bool> {
-    let (operator, version) = clause.split_at(clause.find(|c: char| c.is_ascii_digit())?);
-    let mut bound = numbers(version);
-    let is_equal = |bound: &[i64]| release.starts_with(bound);
-    let series = bound[..bound.len().saturating_sub(1)].to_vec();
-    if !version.ends_with('*') {
-        bound.resize(3, 0);
-    }
-    let order = release.as_slice().cmp(&bound);
+fn fits_clause(release: &str, clause: &str) -> Option<bool> {
+    let (operator, bound) = clause.split_at(clause.find(|c: char| c.is_ascii_digit())?);
+    let series = bound.strip_suffix(".*");
+    let order = Pep440Version::parse(release)?.cmp(&Pep440Version::parse(series.unwrap_or(bound))?);
+    let is_in = |series: &str| release.starts_with(&format!("{series}."));
+    let is_equal = order.is_eq() || series.is_some_and(is_in);
     Some(match operator.trim() {
-        ">=" => order != Ordering::Less,
-        ">" => order == Ordering::Greater,
-        "<=" => order != Ordering::Greater,
-        "<" => order == Ordering::Less,
-        "==" => is_equal(&bound),
-        "!=" => !is_equal(&bound),
-        "~=" => order != Ordering::Less && is_equal(&series),
+        ">=" => order.is_ge(),
+        ">" => order.is_gt(),
+        "<=" => order.is_le(),
+        "<" => order.is_lt(),
+        "==" => is_equal,
+        "!=" => !is_equal,
+        "~=" => order.is_ge() && is_in(bound.rsplit_once('.')?.0),
         _ => return None,
     })
 }

@@ -72,7 +72,7 @@ impl ModuleCall<'_> {
             &self.attempt.task,
             &self.attempt.batch.run.request.extra_vars,
         );
-        let Ok(unrendered) = self.templar.expr("vars") else {
+        let Some(unrendered) = self.templar.raw_variable("vars") else {
             return 0;
         };
         let argument = task.args.get(arg).or(task.args.free_form.as_ref());

@@ -140,11 +140,8 @@ pub(super) fn boolean(value: &Value) -> Option<bool> {
         Value::Int(1) => Some(true),
         Value::Int(0) => Some(false),
         Value::None => Some(false),
-        Value::Str(text) => match text.text.trim().to_lowercase().as_str() {
-            "yes" | "on" | "1" | "true" | "y" | "t" | "1.0" => Some(true),
-            "no" | "off" | "0" | "false" | "n" | "f" | "0.0" | "" => Some(false),
-            _ => None,
-        },
+        Value::Str(text) if text.text.trim().is_empty() => Some(false),
+        Value::Str(text) => host::parse_boolean(&text.text),
         _ => None,
     }
 }

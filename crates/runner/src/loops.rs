@@ -259,7 +259,7 @@ impl HostTask {
             };
         };
         let short = lookup.rsplit('.').next().unwrap_or(lookup);
-        let terms = if short == "first_found" {
+        let mut terms = if short == "first_found" {
             render_defined(templar, &looping.terms.value).unwrap_or_else(|| Value::list(Vec::new()))
         } else {
             render(
@@ -267,6 +267,9 @@ impl HostTask {
                 &trim_terms(&looping.terms),
             )?
         };
+        if templar.settings().is_219() {
+            terms = crate::omitted::without_omitted(terms);
+        }
         let terms = match (list_of(&terms), &terms) {
             (Some(items), _) => items,
             (None, _) if terms.is_mapping() => {

@@ -351,10 +351,7 @@ fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
 
 /// Ansible's words for true.
 pub(crate) fn is_true(text: &str) -> bool {
-    matches!(
-        text.trim().to_ascii_lowercase().as_str(),
-        "y" | "yes" | "on" | "1" | "true" | "t" | "1.0"
-    )
+    host::parse_boolean(text) == Some(true)
 }
 
 #[cfg(test)]

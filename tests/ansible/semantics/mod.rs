@@ -1,7 +1,8 @@
 //! `ansible_semantics = 2.19` beside the real ansible-core 2.19.
 //!
 //! Each line of `probes.jsonl` has a task and Ansible's outcome of it, with the variables and files of this directory. `differs`
-//! marks what docs/language.md lists. `KOPSRUN_ANSIBLE=ask` installs ansible-core 2.19 and checks the recorded outcomes too.
+//! marks what docs/language.md lists: one of the two programs must fail then.
+//! `KOPSRUN_ANSIBLE=ask` installs ansible-core 2.19 and checks the recorded outcomes too.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests read the environment of the machine that they run on"
@@ -105,7 +106,10 @@ fn templates_and_conditions_mean_what_they_do_in_2_19() {
     let wrong: Vec<String> = probes
         .iter()
         .zip(ours)
-        .filter(|(probe, ours)| (probe.outcome != *ours) != probe.differs)
+        .filter(|(probe, ours)| match probe.differs {
+            true => (probe.outcome == "FAILS") == (*ours == "FAILS"),
+            false => probe.outcome != *ours,
+        })
         .map(|(probe, ours)| format!("{}: {ours}, in 2.19 {}", probe.task, probe.outcome))
         .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

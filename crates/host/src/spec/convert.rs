@@ -197,22 +197,24 @@ fn text_of(value: &Value) -> String {
     }
 }
 
+/// What a text says, if it is one of Ansible's words for true and false.
+pub fn parse_boolean(text: &str) -> Option<bool> {
+    match text.trim().to_lowercase().as_str() {
+        "y" | "yes" | "on" | "1" | "true" | "t" => Some(true),
+        "n" | "no" | "off" | "0" | "false" | "f" => Some(false),
+        _ => None,
+    }
+}
+
 fn to_bool(value: &Value) -> Option<bool> {
-    let text = match value {
-        Value::Bool(known) => return Some(*known),
-        Value::Number(number) => {
-            return match number.as_f64()? {
-                0.0 => Some(false),
-                1.0 => Some(true),
-                _ => None,
-            };
-        }
-        Value::String(text) => text.trim().to_lowercase(),
-        _ => return None,
-    };
-    match text.as_str() {
-        "y" | "yes" | "on" | "1" | "true" | "t" | "1.0" => Some(true),
-        "n" | "no" | "off" | "0" | "false" | "f" | "0.0" => Some(false),
+    match value {
+        Value::Bool(known) => Some(*known),
+        Value::Number(number) => match number.as_f64()? {
+            0.0 => Some(false),
+            1.0 => Some(true),
+            _ => None,
+        },
+        Value::String(text) => parse_boolean(text),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ mod tests;
 
 pub(crate) use build::join;
 pub use check::{normalise, validate};
+pub use convert::parse_boolean;
 
 use crate::ModuleSpec;
 use crate::modules::TABLE;

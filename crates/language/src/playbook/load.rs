@@ -338,10 +338,7 @@ impl<'a> LoadContext<'a> {
         };
         match &value {
             Value::Bool(flag) => Some(*flag),
-            Value::Str(text) => match &*text.text.to_lowercase() {
-                "yes" | "true" | "on" | "1" | "y" | "t" => Some(true),
-                _ => Some(false),
-            },
+            Value::Str(text) => Some(host::parse_boolean(&text.text) == Some(true)),
             other => Some(other.truthy()),
         }
     }

@@ -1,9 +1,11 @@
-//! What ansible-core 2.19 does differently with lists and dictionaries.
+//! What ansible-core 2.19 does differently with lists and dictionaries, and what is refused because it would differ.
 
 use super::eval::output::ValueSurvey;
-use super::templar::RenderTrail;
+use super::syntax::ast::{Expr, ExprKind};
+use super::templar::{RenderTrail, needs_rendering};
 use super::{Templar, TemplateError};
-use crate::value::{Value, ValueError, read};
+use crate::value::{DynamicObject, Value, ValueError, read};
+use std::sync::Arc;
 
 /// Renders a variable. An entry that uses something undefined is undefined itself, and the others can be used.
 pub(super) fn render_entries(
@@ -63,5 +65,76 @@ pub(super) fn finalize(value: &Value) -> Value {
             Value::dict(entries)
         }
         other => other.clone(),
+    }
+}
+
+/// `vars`, without the variables that 2.19 would render.
+pub(super) fn guard_vars(raw: &Value) -> Value {
+    match raw {
+        Value::Object(all) => Value::object(GuardedVars(Arc::clone(all))),
+        other => other.clone(),
+    }
+}
+
+#[derive(Debug)]
+struct GuardedVars(Arc<dyn DynamicObject>);
+
+impl DynamicObject for GuardedVars {
+    fn type_name(&self) -> &'static str {
+        self.0.type_name()
+    }
+
+    fn get(&self, key: &Value) -> Option<Value> {
+        let raw = self.0.get(key)?;
+        if !needs_rendering(&raw) {
+            return Some(raw);
+        }
+        let name = key.to_text();
+        Some(Value::unreadable(format!(
+            "`vars.{name}` holds a template, which isn't supported with `ansible_semantics = 2.19`: use `lookup('vars', '{name}')`"
+        )))
+    }
+
+    fn keys(&self) -> Option<Vec<Value>> {
+        self.0.keys()
+    }
+
+    fn holds_variables(&self) -> bool {
+        true
+    }
+}
+
+/// Of a lookup's terms, 2.19 renders only text that is written in the call. Here all would be rendered.
+pub(super) fn check_terms(written: &[Expr], terms: &[Value]) -> Result<(), TemplateError> {
+    for (expr, term) in written.iter().zip(terms) {
+        check_term(expr, term)?;
+    }
+    Ok(())
+}
+
+fn check_term(expr: &Expr, term: &Value) -> Result<(), TemplateError> {
+    let check_each = |items: &[Value]| items.iter().try_for_each(|item| check_term(expr, item));
+    match (&expr.kind, term) {
+        (ExprKind::Const(_), _) => Ok(()),
+        (ExprKind::List(written) | ExprKind::Tuple(written), _) => {
+            check_terms(written, &term.iterate()?)
+        }
+        (ExprKind::Dict(written), Value::Dict(entries)) => {
+            let entries = read(entries);
+            let mut pairs = written.iter().zip(entries.values());
+            pairs.try_for_each(|((_, expr), entry)| check_term(expr, entry))
+        }
+        (_, Value::List(items)) => check_each(&read(items)),
+        (_, Value::Tuple(items)) => check_each(items),
+        (_, Value::Dict(entries)) => {
+            let entries = read(entries);
+            let mut values = entries.values();
+            values.try_for_each(|entry| check_term(expr, entry))
+        }
+        (_, Value::Str(_)) if needs_rendering(term) => Err(TemplateError::new(
+            "a computed term of a lookup holds a template, which isn't supported with `ansible_semantics = 2.19`",
+        )
+        .hint("Write the variable without braces: `'prefix' ~ name`.")),
+        _ => Ok(()),
     }
 }

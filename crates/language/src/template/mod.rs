@@ -8,6 +8,7 @@
 //! A container that is passed on whole keeps the trust of each of its texts.
 
 mod check;
+mod conditions;
 mod core_219;
 #[cfg(test)]
 mod engine_tests;

@@ -207,85 +207,6 @@ impl Templar {
         })
     }
 
-    /// The truth of a condition: a boolean, a bare expression, or a list of them that must all be true.
-    /// Nothing and empty text hold.
-    pub fn condition(&self, condition: &Value) -> Result<bool, TemplateError> {
-        match condition {
-            Value::List(items) => {
-                let items = read(items).clone();
-                for item in &items {
-                    if !self.condition(item)? {
-                        return Ok(false);
-                    }
-                }
-                Ok(true)
-            }
-            Value::None => Ok(true),
-            Value::Str(text) if text.text.is_empty() => match self.settings.is_219() {
-                true => self.check_boolean(condition).map(|()| true),
-                false => Ok(true),
-            },
-            Value::Str(text) => self.public(|trail| self.condition_text(text, trail)),
-            other => self.check_boolean(other).map(|()| other.truthy()),
-        }
-    }
-
-    /// Ansible's setting `allow_broken_conditionals`.
-    fn check_boolean(&self, result: &Value) -> Result<(), TemplateError> {
-        if !self.settings.strict_conditions || matches!(result, Value::Bool(_)) {
-            return Ok(());
-        }
-        let kind = result.type_name();
-        let message = match self.settings.is_219() {
-            true => format!(
-                "Conditional result ({}) was derived from value of type '{kind}'. Conditionals must have a boolean result.",
-                Value::Bool(result.truthy()).to_text()
-            ),
-            false => format!(
-                "Conditional result was of type '{kind}'. Conditional results must be True or False when \
-                 `ALLOW_BROKEN_CONDITIONALS` is disabled, which is the default in Ansible Core >= 2.19."
-            ),
-        };
-        Err(TemplateError::new(message).hint("Add `| bool`, `| length > 0` or `is truthy`."))
-    }
-
-    fn condition_text(
-        &self,
-        condition: &OperatorText,
-        trail: &mut RenderTrail,
-    ) -> Result<bool, TemplateError> {
-        let mut expression = Arc::clone(&condition.text);
-        if !condition.trusted {
-            return Err(TemplateError::new(
-                "a condition that came from a host is never evaluated",
-            ));
-        }
-        if may_be_template(&expression) {
-            match self.text(&expression, trail)? {
-                Some(Value::Bool(value)) => return Ok(value),
-                Some(empty)
-                    if self.settings.is_219()
-                        && (matches!(empty, Value::None) || empty.as_str() == Some("")) =>
-                {
-                    return self.check_boolean(&empty).map(|()| true);
-                }
-                Some(Value::Str(text)) if text.text.is_empty() => return Ok(false),
-                Some(value) if value.holds_untrusted() => {
-                    return Err(TemplateError::new(
-                        "a condition built from text that came from a host is never evaluated",
-                    )
-                    .hint("Write the condition without `{{ }}`."));
-                }
-                Some(value) => expression = value.to_text().into(),
-                None => {}
-            }
-        }
-        let template = syntax::expression(&expression)?;
-        let value = TemplateInterpreter::new(self, trail, &template, true).value()?;
-        let holds = super::eval::args::truth(&value)?;
-        self.check_boolean(&value).map(|()| holds)
-    }
-
     /// A variable, rendered; None when there is none of the name.
     pub fn variable(&self, name: &str) -> Result<Option<Value>, TemplateError> {
         self.public(|trail| match self.resolve(&name.into(), trail)? {
@@ -392,7 +313,7 @@ impl Templar {
     }
 
     /// Runs from outside: with a trail of its own, and errors that say what may have been meant.
-    fn public<T>(
+    pub(super) fn public<T>(
         &self,
         run: impl FnOnce(&mut RenderTrail) -> Result<T, TemplateError>,
     ) -> Result<T, TemplateError> {
@@ -534,7 +455,11 @@ impl Templar {
     }
 
     /// Renders a text; None when it holds no template.
-    fn text(&self, text: &str, trail: &mut RenderTrail) -> Result<Option<Value>, TemplateError> {
+    pub(super) fn text(
+        &self,
+        text: &str,
+        trail: &mut RenderTrail,
+    ) -> Result<Option<Value>, TemplateError> {
         let Some((template, text)) = syntax::inline_template(text)? else {
             return Ok(None);
         };
@@ -561,7 +486,7 @@ impl Templar {
     }
 
     /// A variable as it was written.
-    pub(crate) fn raw_variable(&self, name: &str) -> Option<Value> {
+    pub fn raw_variable(&self, name: &str) -> Option<Value> {
         self.level
             .local(name)
             .cloned()
@@ -615,6 +540,7 @@ impl Templar {
         trail: &mut RenderTrail,
     ) -> Result<RenderedSlot, TemplateError> {
         let rendered = match self.settings.is_219() {
+            true if &**name == "vars" => Ok(Some(super::core_219::guard_vars(raw))),
             true => super::core_219::render_entries(self, raw, trail),
             false => self.render_value(raw, trail),
         };
@@ -679,7 +605,7 @@ fn with_inner_position(found: Vec<TemplateError>) -> Vec<Diagnostic> {
 }
 
 /// True when there may be a template in it.
-fn needs_rendering(value: &Value) -> bool {
+pub(super) fn needs_rendering(value: &Value) -> bool {
     match value {
         Value::Str(text) => text.trusted && may_be_template(&text.text),
         Value::List(items) => read(items).iter().any(needs_rendering),

@@ -9,7 +9,7 @@ use super::objects::{
 use super::scope::BlockScope;
 use super::{EvalResult, TemplateInterpreter, methods, recursion_limit};
 use crate::template::syntax::ast::{Arguments, Expr, ExprKind, TemplateName, TemplateSpan};
-use crate::template::{TemplateError, globals};
+use crate::template::{TemplateError, core_219, globals};
 use crate::value::{Key, TextOrigin, Value, ValueError};
 use std::sync::Arc;
 
@@ -34,6 +34,12 @@ impl TemplateInterpreter<'_> {
         }
         let value = self.eval(function)?;
         let args = self.arguments(arguments)?;
+        if self.templar.settings().is_219()
+            && let Some(GlobalFunction("lookup" | "query" | "q")) = downcast(&value)
+        {
+            core_219::check_terms(&arguments.positional, &args.positional)
+                .map_err(|error| with_span(error, span))?;
+        }
         self.call_value(&value, args, span)
     }
 

@@ -272,6 +272,10 @@ impl<'a> TemplateInterpreter<'a> {
     fn print(&mut self, expr: &Expr) -> EvalResult<()> {
         let value = match self.eval(expr)? {
             Value::None if self.templar.settings().is_219() => return Ok(()),
+            value if self.templar.settings().is_219() && Templar::is_omit(&value) => {
+                self.out.omit(value);
+                return Ok(());
+            }
             value if self.templar.settings().is_219() => super::core_219::finalize(&value),
             value => value,
         };

@@ -13,6 +13,8 @@ pub struct TemplateOutput {
     untrusted: bool,
     /// None was printed, and is told apart from nothing.
     none: bool,
+    /// See [`Self::omit`].
+    omit: Option<Value>,
 }
 
 impl TemplateOutput {
@@ -44,6 +46,15 @@ impl TemplateOutput {
             self.only = Some(value);
         }
         Ok(())
+    }
+
+    /// `omit` as ansible-core 2.19 prints it: alone it is itself, and beside anything else it is empty text.
+    pub fn omit(&mut self, omit: Value) {
+        self.join();
+        if !self.joined {
+            self.only = Some(Value::from(""));
+            self.omit = Some(omit);
+        }
     }
 
     /// What was printed alone is joined by more.
@@ -80,7 +91,7 @@ impl TemplateOutput {
     /// The value that ansible-core 2.19 makes of it: what was printed alone is itself, and nothing is None.
     pub fn into_exact(self, untrusted: bool) -> Value {
         let value = match self.only {
-            Some(value) => value,
+            Some(value) => self.omit.unwrap_or(value),
             None if self.joined => Value::from(self.text),
             None => Value::None,
         };

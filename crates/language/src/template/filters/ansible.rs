@@ -2,9 +2,9 @@
 
 use super::text::with_trust_of;
 use super::{FilterEntry, filter};
-use crate::template::TemplateError;
 use crate::template::eval::args::{CallArgs, flag, require_argument, text_of, truth};
 use crate::template::eval::{EvalResult, TemplateInterpreter};
+use crate::template::{Templar, TemplateError};
 use crate::value::Value;
 
 pub(super) const FILTERS: &[FilterEntry] = &[
@@ -64,10 +64,14 @@ fn mandatory(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
     Err(TemplateError::new(message))
 }
 
-fn type_debug(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
+fn type_debug(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("type_debug")?;
+    let is_219 = interp.templar.settings().is_219();
     Ok(Value::from(match value {
         Value::Undefined(missing) if missing.lenient => "Undefined",
+        Value::Undefined(_) if is_219 => "UndefinedMarker",
+        Value::Str(_) if is_219 => "str",
+        _ if is_219 && Templar::is_omit(value) => "_OmitType",
         Value::Undefined(_) => "AnsibleUndefined",
         Value::Str(text) if text.stays_text && text.trusted => "NativeJinjaText",
         Value::Str(text) if text.stays_text => "NativeJinjaUnsafeText",

@@ -137,8 +137,11 @@ fn from_yaml(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> Eval
     }
 }
 
-fn from_yaml_all(_: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
+fn from_yaml_all(interp: &mut TemplateInterpreter, value: &Value, args: CallArgs) -> EvalResult {
     args.none("from_yaml_all")?;
+    if matches!(value, Value::None) && interp.templar.settings().is_219() {
+        return Ok(Value::list(Vec::new()));
+    }
     if !matches!(value, Value::Str(_)) {
         return Ok(value.clone());
     }

@@ -168,9 +168,9 @@ pub(super) fn subelements(
         ));
     }
     let skip = flags.and_then(|flags| flags.get("skip_missing"));
-    let skip = skip.is_some_and(|skip| {
-        let word = skip.to_text().trim().to_lowercase();
-        matches!(&*word, "y" | "yes" | "on" | "1" | "1.0" | "true" | "t")
+    let skip = skip.is_some_and(|skip| match skip.as_str() {
+        Some(text) => host::parse_boolean(text) == Some(true),
+        None => skip.to_float() == Some(1.0),
     });
     let skipped = |of: &Value| {
         of.get("skipped")

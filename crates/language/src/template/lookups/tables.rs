@@ -52,10 +52,7 @@ impl LookupOptions {
     fn flag(&self, name: &str, default: bool) -> bool {
         match self.given.get(name) {
             None => default,
-            Some(Value::Str(text)) => matches!(
-                text.text.to_lowercase().as_str(),
-                "yes" | "on" | "1" | "true" | "y" | "t"
-            ),
+            Some(Value::Str(text)) => host::parse_boolean(&text.text) == Some(true),
             Some(other) => other.truthy(),
         }
     }

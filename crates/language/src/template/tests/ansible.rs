@@ -192,15 +192,8 @@ fn convertible(name: &str, value: &Value, args: CallArgs, wanted: bool) -> EvalR
     if !flag(convert.as_ref(), false)? {
         return Ok(holds == wanted);
     }
-    let said = match value {
-        Value::Str(text) => match text.text.to_lowercase().as_str() {
-            "yes" | "on" | "1" | "true" | "t" | "y" => true,
-            "no" | "off" | "0" | "false" | "f" | "n" => false,
-            _ => holds,
-        },
-        _ => holds,
-    };
-    Ok(said == wanted)
+    let said = value.as_str().and_then(host::parse_boolean);
+    Ok(said.unwrap_or(holds) == wanted)
 }
 
 fn path(name: &str, value: &Value, args: CallArgs, is: fn(&Path) -> bool) -> EvalResult<bool> {

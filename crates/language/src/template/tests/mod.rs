@@ -2,7 +2,6 @@
 
 mod ansible;
 mod networks;
-mod pep440;
 mod version;
 
 pub use version::order as loose_order;
@@ -244,6 +243,13 @@ pub fn apply(
     value: &Value,
     args: CallArgs,
 ) -> EvalResult<bool> {
+    if let Value::Undefined(missing) = value
+        && interp.templar.settings().is_219()
+        && !missing.lenient
+        && !matches!(short_name(name), "defined" | "undefined")
+    {
+        return Err(ValueError::undefined(missing).into());
+    }
     let built_in = find(name);
     if plugins::is_plugin(interp, PluginKind::Test, name, built_in.is_some())? {
         let result = plugins::apply(interp, PluginKind::Test, name, value.clone(), args)?;

@@ -1,6 +1,6 @@
 //! Versions: `is version('1.2', '>=')`, loose as Python's `LooseVersion`, or strict, or by the rules of semver or PEP 440.
 
-use super::pep440::Pep440Version;
+use crate::pep440::Pep440Version;
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
 use crate::template::eval::args::{CallArgs, flag, require_argument, text_of};

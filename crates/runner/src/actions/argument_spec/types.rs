@@ -54,9 +54,10 @@ fn to_float(value: &Json) -> Option<f64> {
 
 fn to_bool(value: &Json) -> Result<Json, String> {
     let text = python_text(value);
-    match (text.trim().to_lowercase().as_str(), value.is_number()) {
-        ("y" | "yes" | "on" | "1" | "true" | "t", _) | ("1.0", true) => Ok(true.into()),
-        ("n" | "no" | "off" | "0" | "false" | "f", _) | ("0.0", true) => Ok(false.into()),
+    match (host::parse_boolean(&text), value.as_f64()) {
+        (Some(said), _) => Ok(said.into()),
+        (_, Some(1.0)) => Ok(true.into()),
+        (_, Some(0.0)) => Ok(false.into()),
         _ => Err(format!(
             "The value '{text}' is not a valid boolean.  Valid booleans include: 'yes', 'on', '1', 'true', 't', 'y', 1, \
              'no', 'off', '0', 'false', 'f', 'n', 0"

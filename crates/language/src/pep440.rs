@@ -33,7 +33,7 @@ enum LocalSegment {
 
 /// A version. Its fields stand in the order in which they count.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pep440Version {
+pub(crate) struct Pep440Version {
     epoch: BigUint,
     /// Without zeros at its end.
     release: Vec<BigUint>,
@@ -45,7 +45,7 @@ pub(super) struct Pep440Version {
 }
 
 impl Pep440Version {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim().to_ascii_lowercase();
         let found = VERSION.captures(text.as_str()).ok()??;
         let part = |name: &str| found.name(name).map(|part| part.as_str());
