@@ -73,9 +73,8 @@ pub(crate) fn fill_for_reading(
     request.roles_path = roles_path(context);
     request.collections_path = collections_path(context);
     let ansible = context.ansible();
-    match &request.source {
-        PlaySource::Playbooks(playbooks) => context.add_playbook_dirs(playbooks),
-        _ => ansible.plugins.add_collections(&context.directory),
+    if !matches!(request.source, PlaySource::Playbooks(_)) {
+        ansible.plugins.add_collections(&context.directory);
     }
     request.ansible = Some(Arc::clone(ansible));
     request.semantics = super::ansible_release::semantics(request, context);

@@ -74,6 +74,7 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
         true => Arc::default(),
         false => context.whole_inventory(&args.hosts)?,
     };
+    context.add_playbook_dirs(&args.playbooks);
     let mut request = PlaybookRequest::new(source, inventory);
     run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;
     let mut findings = lint(&request);

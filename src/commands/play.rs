@@ -98,9 +98,8 @@ struct OnlyArgs {
 }
 
 impl PlaybookArgs {
-    /// Reads the inventory, the extra variables and the settings.
+    /// Reads the inventory, the extra variables and the settings. [`CommandContext::add_playbook_dirs`] comes first.
     pub(super) fn request(&self, context: &CommandContext) -> Result<PlaybookRequest, CliFailure> {
-        context.add_playbook_dirs(&self.playbooks);
         let inventory = context.inventory_or_none(&self.hosts)?;
         for path in &self.playbooks {
             exists(&context.path(path))?;

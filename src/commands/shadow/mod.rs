@@ -49,3 +49,14 @@ pub(super) fn run(args: &ShadowArgs, context: &CommandContext) -> Result<u8, Cli
         ShadowCommand::Plugin => context.print(PLUGIN).map(|()| 0),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::runner::shadow::LIVE_LOOKUPS;
+
+    #[test]
+    fn the_plugin_records_all_lookups_that_a_replay_does_not_run() {
+        let list = format!(r#"LIVE_LOOKUPS = """{LIVE_LOOKUPS}""".split()"#);
+        assert!(super::PLUGIN.contains(&list), "the plugin lacks {list}");
+    }
+}

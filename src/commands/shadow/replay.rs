@@ -58,6 +58,7 @@ pub(super) fn run(args: &ReplayShadowArgs, context: &CommandContext) -> Result<u
         let hint = format!("it was recorded with: {options}");
         return Err(CliFailure::new(ExitKind::Input, message).hint(hint));
     }
+    context.add_playbook_dirs(playbooks);
     let request = args.play.request(context)?;
     let port = context.config.given_value("DEFAULT_REMOTE_PORT");
     let port = port.filter(|port| !port.is_empty());

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use std::sync::Arc;
 
 /// Lookups that only read variables and files. The plugin has the same list, and records all others.
-const LIVE_LOOKUPS: &str = "
+pub const LIVE_LOOKUPS: &str = "
 cartesian config csvfile dependent dict env file fileglob filetree first_found flattened indexed_items ini inventory_hostnames items
 list merge_variables nested sequence subelements template together unvault varnames vars
 ";

@@ -12,6 +12,7 @@ mod transport;
 mod volatile;
 
 pub use findings::{FindingKind, PlaybookComparison, ShadowFinding, ShadowReport, ShadowVerdict};
+pub use lookups::LIVE_LOOKUPS;
 pub use recording::{AnsibleRecording, RecordingHeader};
 
 use crate::request::{PlayError, PlaybookRequest, RetryFiles};
