@@ -44,6 +44,8 @@ pub(super) struct HostKeyInspector {
     pub(super) known: Arc<KnownHosts>,
     /// Look only: nothing is accepted or written.
     scan: bool,
+    /// The fingerprint of the only key that is accepted, whatever the policy says.
+    pub(super) pinned: Option<String>,
     questions: Arc<HostKeyQuestions>,
 }
 
@@ -73,6 +75,7 @@ impl HostKeyInspector {
             rules,
             known,
             scan: false,
+            pinned: None,
             questions: Arc::clone(questions),
         })
     }
@@ -116,6 +119,20 @@ impl HostKeyInspector {
         let host = self.host.clone();
         let name = self.names.written.clone();
         let fingerprint = fingerprint(key);
+        if let Some(pinned) = self
+            .pinned
+            .as_ref()
+            .filter(|pinned| **pinned != fingerprint)
+        {
+            return Err(LinkError::Config {
+                host,
+                message: "it now presents a different host key than the confirmed one".to_owned(),
+                hints: vec![
+                    format!("confirmed host key: {pinned}"),
+                    format!("presented host key: {fingerprint}"),
+                ],
+            });
+        }
         let algorithm = key.algorithm().to_string();
         match finding {
             KnownHostsMatch::Known => Ok(false),

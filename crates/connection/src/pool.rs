@@ -32,6 +32,8 @@ pub(super) struct SharedPool {
     keys: Arc<KeyRing>,
     questions: Arc<HostKeyQuestions>,
     known_hosts: KnownHostsCache,
+    /// Fingerprints, by [`pin_name`].
+    pinned_keys: Mutex<HashMap<String, String>>,
     /// Hosts that are being connected to.
     connects: Semaphore,
     /// By address or bastion.
@@ -88,6 +90,7 @@ impl ConnectionPool {
             settings,
             keys: Arc::default(),
             known_hosts: KnownHostsCache::default(),
+            pinned_keys: Mutex::default(),
             handshakes: Mutex::default(),
             bastions: Mutex::default(),
             behind: Mutex::default(),
@@ -126,6 +129,22 @@ impl ConnectionPool {
         links.entry(key).or_insert_with(new).clone()
     }
 
+    /// From now on the host may present only the key with this fingerprint, also where host keys aren't checked.
+    pub async fn pin_host_key(&self, target: &ConnectionTarget, fingerprint: &str) {
+        if let ConnectionMethod::Ssh(hops) = &target.connection
+            && let Some(last) = hops.last()
+        {
+            lock(&self.0.pinned_keys).insert(pin_name(&target.name, last), fingerprint.to_owned());
+        }
+        // An earlier connection may lead to another machine.
+        let links: Vec<HostLink> = lock(&self.0.links).values().cloned().collect();
+        for link in links {
+            if link.name() == target.name {
+                link.close().await;
+            }
+        }
+    }
+
     pub(super) fn inspector(
         &self,
         host: &str,
@@ -142,6 +161,11 @@ impl ConnectionPool {
     ) -> Result<Option<Arc<SshSession>>, LinkError> {
         self.0.bastion(host, hops).await
     }
+}
+
+/// The bastions on the way to a host are connected under its name too, and have other keys.
+fn pin_name(host: &str, hop: &SshHop) -> String {
+    format!("{host} {} {}", hop.address, hop.port)
 }
 
 impl SharedPool {
@@ -200,7 +224,9 @@ impl SharedPool {
     }
 
     fn inspector(&self, host: &str, hop: &SshHop) -> Result<HostKeyInspector, LinkError> {
-        HostKeyInspector::new(host, hop, &self.questions, &self.known_hosts)
+        let mut inspector = HostKeyInspector::new(host, hop, &self.questions, &self.known_hosts)?;
+        inspector.pinned = lock(&self.pinned_keys).get(&pin_name(host, hop)).cloned();
+        Ok(inspector)
     }
 
     /// Connects and logs in. `label` names the server in the question about its unknown key.

@@ -151,6 +151,24 @@ async fn a_changed_key_is_refused_with_both_fingerprints_under_every_policy_but_
 }
 
 #[tokio::test]
+async fn a_pinned_key_is_the_only_one_also_where_keys_are_not_checked() {
+    let (sshd, other) = (TestSshd::usual(), TestSshd::usual());
+    let mut settings = sshd.settings();
+    settings.host_key_policy = Some(HostKeyPolicy::Off);
+    let vars = [("ansible_ssh_common_args", "-o UserKnownHostsFile=/dev/null")];
+    let target = sshd.target(&vars, &settings).unwrap();
+    let pool = ConnectionPool::new(settings);
+    let link = pool.link(&target).await.unwrap();
+    pool.pin_host_key(&target, &fingerprint(&other, "ed25519"))
+        .await;
+    let error = link.connect().await.unwrap_err();
+    assert!(error.to_string().contains("different host key"), "{error}");
+    pool.pin_host_key(&target, &fingerprint(&sshd, "ed25519"))
+        .await;
+    assert_eq!(stdout(&link, "echo in").await, "in");
+}
+
+#[tokio::test]
 async fn revoked_keys_are_refused_whatever_else_holds() {
     let sshd = TestSshd::usual();
     let key = sshd.host_key("ed25519");

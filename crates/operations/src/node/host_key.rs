@@ -9,6 +9,8 @@ use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEven
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
+/// Of the inventory: the fingerprint that the new machine must have.
+const VARIABLE: &str = "kopsrun_host_key";
 const COMPARE: &str =
     "compare it on the machine's console: ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub";
 
@@ -103,9 +105,16 @@ pub(crate) async fn enter(
     host: &str,
     consent: &KeyConsent,
 ) -> Result<(Result<RemoteHost, LinkFailure>, Option<UnconfirmedKey>), StepFailure> {
-    // Before any connection: neither a key that is known nor a lax policy may let another machine in.
-    if let KeyConsent::Fingerprint(_) = consent {
+    let listed = (site.variable)(host, VARIABLE).map(KeyConsent::Fingerprint);
+    let consent = match (consent, &listed) {
+        (KeyConsent::None, Some(listed)) => listed,
+        _ => consent,
+    };
+    // Neither a key that is known nor a lax policy may let another machine in, now or when a connection is made again.
+    if let KeyConsent::Fingerprint(fingerprint) = consent {
         confirm(site, run, host, consent).await?;
+        let target = (site.target)(host)?;
+        site.pool.pin_host_key(&target, fingerprint).await;
     }
     let entered = site.host(host).await;
     let is_about_key = |error: &LinkError| {
@@ -160,13 +169,12 @@ async fn confirm(
         presented: format!("{} {}", scanned.fingerprint, scanned.algorithm),
         known,
     };
-    let pinned = (site.variable)(host, "kopsrun_host_key");
-    let by = if let KeyConsent::Fingerprint(_) = consent {
+    let by = if (site.variable)(host, VARIABLE).as_ref() == Some(&scanned.fingerprint) {
+        "the inventory (kopsrun_host_key)"
+    } else if let KeyConsent::Fingerprint(_) = consent {
         "--host-key"
     } else if let KeyConsent::AnyKey = consent {
         "--accept-new-host-key"
-    } else if pinned.as_deref() == Some(scanned.fingerprint.as_str()) {
-        "the inventory (kopsrun_host_key)"
     } else if run.meta().only_plans() {
         // For the web page, which must not pick a fingerprint out of sentences.
         let text = serde_json::to_vec(&key).unwrap_or_default();
