@@ -12,15 +12,18 @@ use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
-use crate::language::template::TemplateSettings;
+use crate::language::template::{Templar, TemplateSettings};
 use crate::language::value::Value;
-use crate::operations::engine::cluster_site::{ClusterSite, ConfirmPlan, NoConfirmation};
+use crate::operations::engine::cluster_site::{
+    ClusterSite, ConfirmPlan, NoConfirmation, PendingHosts,
+};
 use crate::operations::engine::report::{OperationReport, OperationStop};
 use crate::operations::{self, engine};
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
 use clap::Args;
 use serde::Serialize;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
@@ -68,6 +71,9 @@ pub(crate) struct OperationArgs {
         env = "KOPSRUN_BACKUP_PASSPHRASE_FILE"
     )]
     pub passphrase_file: Option<PathBuf>,
+    /// Refuse if the steps differ from the plan of this run (for `kopsrun serve`)
+    #[arg(long = "shown-plan", value_name = "RUN", hide = true)]
+    pub shown_plan: Option<String>,
 }
 
 impl OperationArgs {
@@ -165,8 +171,7 @@ impl OperationArgs {
         let sources = context.sources(&self.hosts)?;
         let mut meta = RunMeta::new(command, &context.typed, run_record::absolute(&sources));
         meta.user = run_record::user(context);
-        meta.options = serde_json::to_value(options)
-            .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
+        meta.options = serde_json::to_value(options).map_err(CliFailure::internal)?;
         let observer = run_record::observer(&meta, context)?;
         Ok(Arc::new(RecordedRun::create(
             &site.runs,
@@ -242,11 +247,13 @@ impl OperationArgs {
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,
             cluster,
+            shown_plan: self.shown_plan.clone(),
             consent: if context.interactive {
                 Arc::new(TerminalConfirm)
             } else {
                 Arc::new(NoConfirmation)
             },
+            pending: PendingHosts::default(),
             inventory,
             pool,
         })
@@ -383,38 +390,25 @@ impl RenderedVariables {
     ) -> Option<host::BecomeUser> {
         let login = self
             .text(host, "ansible_user")
+            .or_else(|| self.text(host, "ansible_ssh_user"))
             .or_else(|| user.map(str::to_owned));
         if login.as_deref() == Some("root") {
             return None;
         }
-        let wanted = self
-            .text(host, "ansible_become")
-            .is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        let wanted = self.value(host, "ansible_become").ok().flatten();
+        let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
         if !typed.enabled && !wanted && login.is_none() {
             return None;
         }
-        let password = self
-            .text(host, "ansible_become_password")
-            .or_else(|| self.text(host, "ansible_become_pass"));
+        let variable = |name: &str| {
+            let value = self.value(host, name).ok().flatten();
+            let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
+            Ok::<_, Infallible>(value.filter(is_set).map(|value| value.to_text()))
+        };
+        let Ok(found) = typed.resolve_user(variable, |_| Ok(None));
         Some(host::BecomeUser {
             user: "root".to_owned(),
-            method: typed
-                .method
-                .clone()
-                .or_else(|| self.text(host, "ansible_become_method"))
-                .unwrap_or_else(|| "sudo".to_owned()),
-            password: password.or_else(|| {
-                typed
-                    .password
-                    .as_ref()
-                    .map(|secret| secret.expose().clone())
-            }),
-            exe: self
-                .text(host, "ansible_become_exe")
-                .or_else(|| typed.exe.clone()),
-            flags: self
-                .text(host, "ansible_become_flags")
-                .or_else(|| typed.flags.clone()),
+            ..found
         })
     }
 }

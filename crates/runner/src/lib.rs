@@ -7,6 +7,7 @@ mod argv_safety;
 mod background;
 mod batch;
 mod batch_failures;
+mod become_user;
 mod block;
 mod carried_vars;
 mod confirm_task;

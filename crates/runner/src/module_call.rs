@@ -4,6 +4,7 @@ use super::distrust::is_fact_of;
 use super::host_task::HostTask;
 use super::keywords::{RenderedKeywords, as_text, boolean, names, render};
 use super::omitted::without_omitted;
+use super::request::BecomeSettings;
 use super::task_result::{TaskProblem, TaskResult};
 use super::task_variables::fault;
 use super::transport::{BlobContent, BlobsByName, HostTarget};
@@ -414,9 +415,8 @@ impl<'a> ModuleCall<'a> {
             templar: &templar.for_settings(),
         };
         let defaults = &self.attempt.batch.run.request.escalate;
-        let variable = |name: &str| setting(&templar, name);
-        let wanted = match variable("ansible_become")? {
-            Some(value) => boolean(&value).unwrap_or(false),
+        let wanted = match setting(&templar, "ansible_become")? {
+            Some(value) => BecomeSettings::is_enabled_by(&value),
             None => keep
                 .flag(InheritedKeyword::Become)?
                 .unwrap_or(defaults.enabled),
@@ -424,79 +424,17 @@ impl<'a> ModuleCall<'a> {
         if !wanted {
             return Ok(None);
         }
-        let pick = |name: &str,
-                    keyword: InheritedKeyword,
-                    default: &Option<String>,
-                    last: &str|
-         -> Result<String, Diagnostic> {
-            Ok(match variable(name)? {
-                Some(value) => as_text(&value),
-                None => keep
-                    .text(keyword)?
-                    .or_else(|| default.clone())
-                    .unwrap_or_else(|| last.to_owned()),
-            })
-        };
-        let user = pick(
-            "ansible_become_user",
-            InheritedKeyword::BecomeUser,
-            &defaults.user,
-            "root",
+        let user = defaults.resolve_user(
+            |name| Ok(setting(&templar, name)?.map(|value| as_text(&value))),
+            |keyword| keep.text(keyword),
         )?;
-        let method = pick(
-            "ansible_become_method",
-            InheritedKeyword::BecomeMethod,
-            &defaults.method,
-            "sudo",
-        )?;
-        let method = method.rsplit('.').next().unwrap_or_default().to_owned();
-        if !matches!(method.as_str(), "sudo" | "su") {
+        let method = user.method.as_str();
+        if !matches!(method, "sudo" | "su") {
             return Err(self
                 .fault(format!("the become method `{method}` is not supported"))
                 .hint("Supported: `sudo` and `su`."));
         }
-        let mut password = None;
-        for name in [
-            "ansible_become_password",
-            "ansible_become_pass",
-            if method == "su" {
-                "ansible_su_pass"
-            } else {
-                "ansible_sudo_pass"
-            },
-        ] {
-            if let Some(value) = variable(name)? {
-                password = Some(as_text(&value));
-                break;
-            }
-        }
-        let password = password.or_else(|| {
-            defaults
-                .password
-                .as_ref()
-                .map(|secret| secret.expose().clone())
-        });
-        let detail = |what: &str, keyword: InheritedKeyword, default: &Option<String>| {
-            for name in [
-                format!("ansible_become_{what}"),
-                format!("ansible_{method}_{what}"),
-            ] {
-                if let Some(value) = variable(&name)? {
-                    return Ok(Some(as_text(&value)));
-                }
-            }
-            let written = keep.text(keyword)?.or_else(|| default.clone());
-            Ok::<_, Diagnostic>(written.filter(|text| !text.is_empty()))
-        };
-        let exe = detail("exe", InheritedKeyword::BecomeExe, &defaults.exe)?;
-        let flags = detail("flags", InheritedKeyword::BecomeFlags, &defaults.flags)?;
-        Ok(Some(BecomeUser {
-            user,
-            method,
-            password,
-            exe,
-            flags,
-        }))
+        Ok(Some(user))
     }
 
     fn gathers_facts(&self) -> bool {
@@ -670,10 +608,10 @@ impl<'a> ModuleCall<'a> {
 
     /// Facts that modules return become facts of the host.
     pub(super) fn store_facts(&self, module: &str, mut done: TaskResult) -> TaskResult {
-        let is_gathering = [&self.does, &self.attempt.task.action]
-            .iter()
-            .any(|name| &***name == "gather_facts");
         if let Some(Json::Object(facts)) = done.result.get("ansible_facts") {
+            let is_gathering = [&self.does, &self.attempt.task.action]
+                .iter()
+                .any(|name| &***name == "gather_facts");
             let facts = facts
                 .iter()
                 .filter(|(name, _)| is_fact_of(module, name))

@@ -70,7 +70,15 @@ impl StepFileRun<'_> {
             .map_err(|e| {
                 StepFailure::new(format!("the built-in step files can't be written: {e}"))
             })?;
+        let is_built_in = file.playbook.starts_with(self.run.dir());
         let mut request = request(self.site, file.playbook, host, vars);
+        // The checks ran as root. Variables of the inventory would win over the play's `become`, in the middle of the operation.
+        if is_built_in {
+            request.extra_vars.extend(self::vars([
+                ("ansible_become", Json::from(true)),
+                ("ansible_become_user", Json::from("root")),
+            ]));
+        }
         request.roles_path.splice(0..0, file.roles);
         request.tags = vec![part.to_owned()];
         Ok(request)
