@@ -136,10 +136,8 @@ fn pods_that_never_end(cluster: &KubeCluster) {
     cluster.all_available();
 }
 
-fn a_volume_that_never_comes_off(cluster: &KubeCluster) {
-    let (lab, workers) = (&cluster.0, ["node4", "node5", "node6"]);
-    let node = workers.into_iter().min_by_key(|node| cluster.pods_on(node));
-    let node = node.expect("a worker");
+/// No attacher takes it off again.
+fn attach_volume(cluster: &KubeCluster, node: &str) {
     cluster.apply(&format!(
         r#"
 apiVersion: storage.k8s.io/v1
@@ -148,6 +146,13 @@ metadata: {{name: stuck}}
 spec: {{attacher: none, nodeName: {node}, source: {{persistentVolumeName: data-of-web}}}}
 "#
     ));
+}
+
+fn a_volume_that_never_comes_off(cluster: &KubeCluster) {
+    let (lab, workers) = (&cluster.0, ["node4", "node5", "node6"]);
+    let node = workers.into_iter().min_by_key(|node| cluster.pods_on(node));
+    let node = node.expect("a worker");
+    attach_volume(cluster, node);
     let remove = ["remove-node", node, "--yes", "--drain-timeout", "3"];
     lab.kopsrun(&remove).says(
         2,
@@ -175,11 +180,18 @@ fn a_deletion_that_a_finalizer_holds(cluster: &KubeCluster) {
     finalizers(r#"["example.com/keep"]"#);
     cluster.0.succeed(&["node", "drain", "node6", "--yes"]);
     cluster.0.succeed(&["node", "uncordon", "node6"]);
-    let stuck = cluster
-        .0
-        .kopsrun(&["remove-node", "node6", "--yes", "--drain-timeout", "2"]);
+    let remove = ["remove-node", "node6", "--yes", "--drain-timeout", "2"];
+    let stuck = cluster.0.kopsrun(&remove);
     stuck.says(3, &["can't be undone and is waiting", "example.com/keep"]);
     assert!(cluster.cordoned("node6"));
+    // A later run that fails at an earlier step must not let pods in either.
+    cluster.0.sh("node6", "systemctl start kubelet");
+    attach_volume(cluster, "node6");
+    let again = cluster.0.kopsrun(&remove);
+    again.says(3, &["can't be undone", "example.com/keep"]);
+    assert!(cluster.cordoned("node6"));
+    cluster.kubectl(&["delete", "volumeattachment", "stuck", "--wait=false"]);
+    cluster.0.sh("node6", "systemctl stop kubelet");
     finalizers("null");
     cluster.0.follow_hint(&stuck, "resume");
 }

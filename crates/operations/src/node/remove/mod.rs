@@ -72,7 +72,9 @@ pub(crate) struct RemoveContext {
     site: ClusterSite,
     run: Arc<RecordedRun>,
     kube: KubeClient,
-    options: RemoveOptions,
+    drain: drain::DrainSettings,
+    /// The inventory's name of the host.
+    host: String,
     /// Kubernetes' name of the node.
     node: String,
     /// The machine; none where it can't be entered.
@@ -195,7 +197,8 @@ pub(crate) async fn build_steps(
         remote: remote.filter(|_| !facts.machine_is_gone()),
         plane: facts.plane || facts.member,
         membership,
-        options,
+        drain: options.drain,
+        host: options.node,
         node: facts.node,
         mark: maintenance_cordon::mark(run),
         stop: stop.clone(),
@@ -204,27 +207,27 @@ pub(crate) async fn build_steps(
     let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
         site: site.clone(),
         etcd: Arc::clone(&membership.etcd),
-        without: Some(work.options.node.clone()),
+        without: Some(work.host.clone()),
         with: None,
         stop: stop.clone(),
     });
     // Before its address leaves nobody may go there any more.
-    let leaves = work.plane && work.options.goal == RemoveGoal::Remove && !work.options.replaced;
+    let leaves = work.plane && options.goal == RemoveGoal::Remove && !options.replaced;
     let balancers = leaves.then(|| UpdateBalancers {
         site: site.clone(),
         run: Arc::clone(run),
-        without: Some(work.options.node.clone()),
+        without: Some(work.host.clone()),
         with: None,
         later: None,
         former: BTreeSet::new(),
     });
-    let (hooks, of) = (&work.options.hooks, (REMOVE, work.options.node.as_str()));
+    let (hooks, of) = (&options.hooks, (REMOVE, work.host.as_str()));
     let hook = |moment| hooks::step(hooks, moment, site, run, of);
     let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook(HookMoment::Before)?);
-    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.options.node), None);
+    let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.host), None);
     if leaves {
         peers = keepalived_peers::step(site, leaving, None).await;
         part = part.followed_by(

@@ -1,7 +1,6 @@
 //! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
 
-use super::steps::{cordon, delete_node, evict_pods, forget_pods, reset, stop_kubelet, volumes};
-use super::{RemoveContext, RemoveOptions};
+use super::{RemoveContext, RemoveOptions, steps};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
@@ -112,17 +111,17 @@ pub(super) fn plan(
     let (is_gone, leaves) = (facts.machine_is_gone(), options.goal == RemoveGoal::Remove);
     let leaves_machine = leaves && facts.in_inventory && !is_gone;
     let steps = [
-        (true, cordon::step(node)),
-        (!is_gone, evict_pods::step(node)),
-        (is_gone, forget_pods::step(node)),
-        (leaves, volumes::step(node)),
+        (true, steps::cordon::step(node)),
+        (!is_gone, steps::evict_pods::step(node)),
+        (is_gone, steps::forget_pods::step(node)),
+        (leaves, steps::volumes::step(node)),
         (
             leaves && facts.membership.is_some(),
             remove_member::step(node),
         ),
-        (leaves_machine, stop_kubelet::step(node)),
-        (leaves, delete_node::step(node)),
-        (leaves_machine, reset::step(node)),
+        (leaves_machine, steps::stop_kubelet::step(node)),
+        (leaves, steps::delete_node::step(node)),
+        (leaves_machine, steps::reset::step(node)),
     ];
     let steps = steps
         .into_iter()

@@ -1,8 +1,9 @@
 //! What several steps need.
 
-use super::{RemoveContext, RemoveGoal};
+use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
+use crate::node;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{Node, is_unreachable};
@@ -32,13 +33,12 @@ impl RemoveContext {
 
     /// Run one part of the step file on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
-        let host = &self.options.node;
         let services = self.services();
         let told = vars([
             ("node_leaves", json!(services)),
             ("node_leaves_pods", json!(services[1..])),
         ]);
-        self.parts().run(host, part, told).await
+        self.parts().run(&self.host, part, told).await
     }
 
     /// What ends with the node.
@@ -51,10 +51,9 @@ impl RemoveContext {
 
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
-        if self.options.goal == RemoveGoal::Remove && self.remote.is_some() {
+        if self.remote.is_some() {
             for part in ["stop", "start", "end", "reset"] {
-                self.parts()
-                    .check(&self.options.node, part, IndexMap::new())?;
+                self.parts().check(&self.host, part, IndexMap::new())?;
             }
         }
         Ok(())
@@ -68,6 +67,29 @@ impl RemoveContext {
         let gone = || StepFailure::new(format!("there is no SSH connection to {}", self.node));
         self.remote.as_ref().ok_or_else(gone)
     }
+}
+
+/// Before an undo. An earlier run, or somebody else, may have requested the deletion: the node would take pods and vanish with them.
+pub(super) fn require_no_deletion(node: &Node) -> Result<(), StepFailure> {
+    match node.metadata.deletion_timestamp {
+        Some(_) => Err(finalizer_failure(node::name(node), &finalizers(node))),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn finalizers(node: &Node) -> String {
+    let all = node.metadata.finalizers.as_deref();
+    all.unwrap_or_default().join(", ")
+}
+
+pub(super) fn finalizer_failure(node: &str, finalizers: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "the deletion of {node} can't be undone and is waiting for finalizers: {finalizers}"
+    ))
+    .hint("check the log of the Kubernetes controller that owns them")
+    .hint(format!(
+        r#"if that controller no longer exists: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#
+    ))
 }
 
 pub(super) fn already_gone() -> StepCheck {

@@ -4,7 +4,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::maintenance_cordon;
 use crate::node::remove::RemoveContext;
-use crate::node::remove::remove_context::already_gone;
+use crate::node::remove::remove_context::{already_gone, require_no_deletion};
 use kopsrun_cluster::kube::cordoned_by;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
@@ -34,6 +34,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
 
 async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
     let node = work.node().await?;
+    node.as_ref().map_or(Ok(()), require_no_deletion)?;
     match node.as_ref().and_then(cordoned_by) {
         Some(cordon) if cordon.by == work.mark => {
             work.kube.uncordon(&work.node).await?;

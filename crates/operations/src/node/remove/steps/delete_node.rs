@@ -4,7 +4,9 @@ use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
-use crate::node::remove::remove_context::{PAUSE, already_gone, require_unreachable};
+use crate::node::remove::remove_context::{
+    PAUSE, already_gone, finalizer_failure, finalizers, require_no_deletion, require_unreachable,
+};
 use std::time::Duration;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
@@ -19,13 +21,9 @@ async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(match work.node().await? {
         None => already_gone(),
         // From the request on it can go at any moment, so it must never take pods again.
-        Some(node) if node.metadata.deletion_timestamp.is_some() => {
-            StepCheck::Blocked(finalizer_failure(
-                work,
-                &node.metadata.finalizers.unwrap_or_default().join(", "),
-            ))
+        Some(node) => {
+            require_no_deletion(&node).map_or_else(StepCheck::Blocked, |()| StepCheck::Needed)
         }
-        Some(_) => StepCheck::Needed,
     })
 }
 
@@ -44,20 +42,12 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     }
     work.kube.delete_node(&work.node).await?;
     let look = async || {
-        Ok(work.node().await?.map_or(Ok(()), |node| {
-            Err(node.metadata.finalizers.unwrap_or_default().join(", "))
-        }))
+        Ok(work
+            .node()
+            .await?
+            .map_or(Ok(()), |node| Err(finalizers(&node))))
     };
-    let limit = Duration::from_secs(work.options.drain.timeout);
-    poll_until(look, (PAUSE, limit), &work.stop, |finalizers| {
-        finalizer_failure(work, &finalizers)
-    })
-    .await
-}
-
-fn finalizer_failure(work: &RemoveContext, finalizers: &str) -> StepFailure {
-    let node = &work.node;
-    StepFailure::new(format!("the deletion of {node} can't be undone and is waiting for finalizers: {finalizers}"))
-.hint("check the log of the Kubernetes controller that owns them")
-.hint(format!(r#"if that controller no longer exists: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#))
+    let late = |left: String| finalizer_failure(&work.node, &left);
+    let limit = Duration::from_secs(work.drain.timeout);
+    poll_until(look, (PAUSE, limit), &work.stop, late).await
 }

@@ -16,7 +16,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let settings = &work.options.drain;
+    let settings = &work.drain;
     Ok(
         match drain::count_remaining_pods(&work.kube, &work.node, settings).await? {
             0 => StepCheck::Done("no pods left to evict".to_owned()),
@@ -26,7 +26,7 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    let (settings, run) = (&work.options.drain, work.run.as_ref());
+    let (settings, run) = (&work.drain, work.run.as_ref());
     for _ in 0..FLAPS {
         drain::drain(&work.kube, &work.node, settings, run, &work.stop).await?;
         if drain::count_remaining_pods(&work.kube, &work.node, settings).await? == 0 {

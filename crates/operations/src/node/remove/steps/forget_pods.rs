@@ -16,7 +16,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     require_unreachable(work).await?;
-    let survey = work.options.drain.survey(&work.kube, &work.node).await?;
+    let survey = work.drain.survey(&work.kube, &work.node).await?;
     for pod in &survey.evict {
         work.kube.forget(pod).await?;
     }

@@ -3,6 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
+use crate::node::remove::remove_context::require_no_deletion;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
@@ -35,6 +36,17 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
 }
 
 async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {
+    match work.node().await {
+        Ok(Some(node)) => require_no_deletion(&node)?,
+        Ok(None) => {
+            return Err(StepFailure::new(format!(
+                "the node {} no longer exists, and its kubelet would register it again",
+                work.node
+            )));
+        }
+        // The API server may be among the services that were stopped.
+        Err(_) => {}
+    }
     work.run_playbook_tag("start").await?;
     Ok("the kubelet is running again".to_owned())
 }

@@ -45,6 +45,6 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         ))
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
-    let limit = Duration::from_secs(work.options.drain.timeout);
+    let limit = Duration::from_secs(work.drain.timeout);
     poll_until(look, (PAUSE, limit), &work.stop, late).await
 }
