@@ -55,6 +55,9 @@ fn nothing_is_done_that_the_cluster_cannot_bear() {
 /// before the old member is gone.
 fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     let before = cluster.members("node1");
+    cluster
+        .lab
+        .sh("node3", "cp -a /etc/ssl/etcd /root/outdated");
     cluster.lose("node3");
     let inventory = cluster.lab.inventory();
     let text = std::fs::read_to_string(&inventory).expect("an inventory");
@@ -87,4 +90,20 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
             .etcdctl("node1", &["endpoint", "status", "--cluster"])
             .contains("10.99.0.99")
     );
+    outdated_certificates_on_the_machine_count_as_none(cluster);
+}
+
+/// The machine has its certificates for the old address again, and the CA's key is on the last member alone.
+fn outdated_certificates_on_the_machine_count_as_none(cluster: &MemberCluster) {
+    let (lab, path) = (&cluster.lab, "/etc/ssl/etcd/ssl/ca-key.pem");
+    cluster.lose("node3");
+    lab.sh("node3", "cp -a /root/outdated /etc/ssl/etcd");
+    let key = lab.sh("node1", &format!("base64 -w0 {path} && rm {path}"));
+    lab.sh(
+        "node2",
+        &format!("umask 077; echo {key} | base64 -d >{path}"),
+    );
+    cluster
+        .replace("node3", &[])
+        .says(0, &["node2 issues new ones", "3 voters, all healthy"]);
 }

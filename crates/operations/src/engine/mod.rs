@@ -79,6 +79,14 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
     }
 }
 
+/// An error once the operator has stopped the run; for places where nothing is half changed.
+pub(crate) fn check_cancelled(stop: &CancellationToken) -> Result<(), StepFailure> {
+    match stop.is_cancelled() {
+        true => Err(StepFailure::stopped_by_operator()),
+        false => Ok(()),
+    }
+}
+
 /// What a step finds when it looks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepCheck {

@@ -1,6 +1,6 @@
 //! Waiting until something is so in the cluster.
 
-use crate::engine::StepFailure;
+use crate::engine::{StepFailure, check_cancelled};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -23,9 +23,7 @@ where
             Ok(found) => return Ok(found),
             Err(why) => why,
         };
-        if stop.is_cancelled() {
-            return Err(StepFailure::stopped_by_operator());
-        }
+        check_cancelled(stop)?;
         if begin.elapsed() > limit {
             return Err(late(why));
         }

@@ -1,6 +1,5 @@
 //! Facts, read now from hosts and cluster. Nothing is changed here, except that a confirmed host key is written down.
 
-use super::MembershipRequest;
 use super::facts::{
     CertificateSource, HostsByMember, MachineState, MemberHost, MembershipFacts, MembershipIntent,
 };
@@ -14,12 +13,12 @@ use crate::checks::cluster_identity;
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
 use crate::etcd::etcd_service::{EtcdService, no_kubelet};
-use crate::etcd::stored_data;
+use crate::etcd::{GROUP, is_member, stored_data};
 use crate::node;
-use crate::node::host_key::{self, UnconfirmedKey};
-use crate::node::{add, replace};
+use crate::node::api_route::url_host;
+use crate::node::host_key::{self, KeyConsent, UnconfirmedKey};
+use crate::node::{add, add::credentials, replace};
 use futures::future::{join, join_all};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{ArchivedHost, BackupSet};
@@ -39,20 +38,24 @@ const ELECTION: Duration = Duration::from_secs(15);
 
 /// The way into the cluster, and what came of connecting to each host.
 pub(super) struct ClusterAccess {
+    /// The host whose member is added or replaced, and the host that gets the new member.
+    node: String,
+    home: String,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     /// Hosts that couldn't be entered.
     pub(super) closed: BTreeMap<String, StepFailure>,
     /// The new machine shows a key that nobody has confirmed.
     pub(super) new_key: Option<UnconfirmedKey>,
-    /// The host, if the machine of the new member has settings of etcd for an address that it has no more.
-    pub(super) moved: Option<String>,
+    /// The machine of the new member has settings of etcd for an address that it has no more.
+    pub(super) has_moved: bool,
 }
 
 /// Connect to all hosts of the group and to the new machine.
 pub(super) async fn connect(
     site: &ClusterSite,
-    options: &MembershipRequest,
+    (node, home): (&str, &str),
+    consent: &KeyConsent,
     run: &RecordedRun,
 ) -> Result<ClusterAccess, StepFailure> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
@@ -62,7 +65,7 @@ pub(super) async fn connect(
         ))
         .hint("list the etcd hosts in this group, as in a kubespray inventory"));
     }
-    for name in [options.node.as_str(), options.target_host()] {
+    for name in [node, home] {
         if !site.inventory.has_host(name) {
             let known: Vec<&str> = group.iter().map(AsRef::as_ref).collect();
             return Err(StepFailure::new(format!("{name} is not in the inventory"))
@@ -73,17 +76,11 @@ pub(super) async fn connect(
                 )));
         }
     }
-    let mut names: Vec<String> = group.iter().map(ToString::to_string).collect();
-    for name in [options.node.clone(), options.target_host().to_owned()] {
-        if !names.contains(&name) {
-            names.push(name);
-        }
-    }
+    let names: BTreeSet<&str> = group.iter().map(AsRef::as_ref).chain([node]).collect();
     let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
     // Side by side: a host that is down costs its timeout once.
-    let (home, consent) = (options.target_host(), &options.key_consent);
-    let others = names.iter().filter(|name| *name != home);
-    let others = join_all(others.map(async |name| (name.clone(), site.host(name).await)));
+    let others = names.iter().filter(|name| **name != home);
+    let others = join_all(others.map(async |name| ((*name).to_owned(), site.host(name).await)));
     let (entered, others) = join(host_key::enter(site, run, home, consent), others).await;
     let (entered, new_key) = entered?;
     for (name, result) in others.into_iter().chain([(home.to_owned(), entered)]) {
@@ -99,17 +96,15 @@ pub(super) async fn connect(
     let etcd = EtcdCluster::open(accesses)
         .await
         .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
-    let mut moved = None;
-    if let Some((gate, remote)) = etcd
-        .gates()
-        .find(|gate| gate.host_access.host() == home)
-        .zip(remotes.get(home))
-        && stored_data::has_moved(site, remote, &gate.settings).await
-    {
-        moved = Some(home.to_owned());
-    }
+    let own = etcd.gates().find(|gate| gate.host_access.host() == home);
+    let has_moved = match own.zip(remotes.get(home)) {
+        Some((gate, remote)) => stored_data::has_moved(site, remote, &gate.settings).await,
+        None => false,
+    };
     Ok(ClusterAccess {
-        moved,
+        node: node.to_owned(),
+        home: home.to_owned(),
+        has_moved,
         etcd: Arc::new(etcd),
         remotes,
         closed,
@@ -138,7 +133,7 @@ pub(super) async fn majority(
 }
 
 /// Two looks at the cluster, a moment apart.
-pub(super) async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
+async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
     let first = etcd.cluster_view().await?;
     tokio::time::sleep(Duration::from_millis(150)).await;
     let second = etcd.cluster_view().await?;
@@ -154,12 +149,12 @@ pub(super) async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), Step
 }
 
 impl ClusterAccess {
-    /// A healthy member's settings, other than those of the node in question.
-    pub(super) async fn template_member(
+    /// A healthy member's settings, from a host that isn't `excluded`.
+    async fn template_member(
         &self,
         view: &ClusterView,
-        options: &MembershipRequest,
-    ) -> Result<(TemplateMember, RemoteHost), StepFailure> {
+        excluded: &[String],
+    ) -> Result<TemplateMember, StepFailure> {
         let healthy = |settings: &EtcdSettings| {
             let urls = settings.client_urls();
             view.members
@@ -169,10 +164,7 @@ impl ClusterAccess {
         let gate = self
             .etcd
             .gates()
-            .filter(|g| {
-                g.host_access.host() != options.node
-                    && g.host_access.host() != options.target_host()
-            })
+            .filter(|g| !excluded.iter().any(|host| host == g.host_access.host()))
             .find(|g| healthy(&g.settings))
             .ok_or_else(|| {
                 StepFailure::new("no other host with a healthy etcd member is reachable")
@@ -190,31 +182,27 @@ impl ClusterAccess {
             false => service.program().unwrap_or("/usr/bin/etcd"),
         }
         .to_owned();
-        let data_dir = gate
-            .settings
-            .data_dir()
-            .unwrap_or("/var/lib/etcd")
-            .to_owned();
-        let look = inspect_machine::inspect_machine(&remote, &data_dir, &program).await?;
-        let template_member = TemplateMember {
+        let data_dir = gate.settings.data_dir().unwrap_or("/var/lib/etcd");
+        let look = inspect_machine::inspect_machine(&remote, data_dir, &program).await?;
+        Ok(TemplateMember {
             host,
+            remote,
             settings: gate.settings.clone(),
             service,
             program,
             version: look.program,
-        };
-        Ok((template_member, remote))
+        })
     }
 
     /// Where a host's member lives, from its own settings, from those of the others, or from the inventory.
-    pub(super) fn place(
+    fn place(
         &self,
         site: &ClusterSite,
         host: &str,
         members: &[EtcdMember],
     ) -> Result<MemberHost, StepFailure> {
         let own = self.etcd.gates().find(|g| g.host_access.host() == host);
-        if let Some(gate) = own.filter(|_| self.moved.as_deref() != Some(host)) {
+        if let Some(gate) = own.filter(|_| !(self.has_moved && host == self.home)) {
             let s = &gate.settings;
             if let (Some(name), Some(peer), Some(client)) =
                 (s.name(), s.peer_urls().first(), s.client_urls().first())
@@ -295,17 +283,12 @@ impl ClusterAccess {
         HostsByMember(known.collect())
     }
 
-    pub(super) async fn machine(
-        &self,
-        site: &ClusterSite,
-        options: &MembershipRequest,
-        template_member: &TemplateMember,
-    ) -> MachineState {
+    async fn machine(&self, site: &ClusterSite, template_member: &TemplateMember) -> MachineState {
         if self.new_key.is_some() {
             return MachineState::NewKey;
         }
-        let Some(remote) = self.remotes.get(options.target_host()) else {
-            let why = self.closed.get(options.target_host()).cloned();
+        let Some(remote) = self.remotes.get(&self.home) else {
+            let why = self.closed.get(&self.home).cloned();
             return MachineState::Unreachable(
                 why.unwrap_or_else(|| StepFailure::new("not connected")),
             );
@@ -323,7 +306,7 @@ impl ClusterAccess {
                     && !look.kubelet
                     && !matches!(node::open_if_there(site).await, Ok(Some(_))) =>
             {
-                MachineState::Unreachable(no_kubelet(options.target_host()))
+                MachineState::Unreachable(no_kubelet(&self.home))
             }
             Ok(look) => look.machine(),
             Err(error) => MachineState::Unreachable(error.into()),
@@ -331,19 +314,18 @@ impl ClusterAccess {
     }
 
     /// Where usable certificates of the new member are.
-    pub(super) async fn certificates(
+    async fn certificates(
         &self,
         site: &ClusterSite,
         home: &MemberHost,
         template_member: &TemplateMember,
-        template_remote: &RemoteHost,
         was_begun: bool,
     ) -> Result<(CertificateSource, Option<BackupSet>), StepFailure> {
         let ca_path = template_member
             .settings
             .get("TRUSTED_CA_FILE")
             .unwrap_or("/etc/ssl/etcd/ssl/ca.pem");
-        let authority = information(template_remote, ca_path)
+        let authority = information(&template_member.remote, ca_path)
             .await?
             .ok_or_else(|| {
                 StepFailure::new(format!(
@@ -390,14 +372,22 @@ impl ClusterAccess {
             },
             Err(why) => why,
         };
-        // A backup that doesn't fit counts as none. What somebody has put on the machine isn't overwritten, but for those of its
-        // old address, which an earlier run may have found.
-        if (self.moved.is_some() || was_begun || there.as_ref().is_none_or(|wrong| wrong.absent))
-            && issue_certificates::issue(site, template_member, template_remote, home)
-                .await
-                .is_ok()
-        {
-            return Ok((CertificateSource::New(template_member.host.clone()), None));
+        // Certificates that don't fit count as none: those of a backup, of the machine's old address (which an earlier run may have
+        // found), and outdated ones of this cluster. Those of another CA are not ours to overwrite.
+        if let Ok((files, names)) = issue_certificates::issue(site, template_member, home).await {
+            let may_write = match there.as_ref().zip(self.remotes.get(&home.host)) {
+                Some((wrong, remote)) if !(self.has_moved || was_begun || wrong.absent) => {
+                    let own_ca = information(remote, ca_path).await?;
+                    let written = credentials::missing_files(&files, remote, &names).await?;
+                    let is_written = |path: &String| written.iter().any(|file| file.path() == path);
+                    own_ca.is_some_and(|ca| ca.spki_sha256 == gate.authority.spki_sha256)
+                        && wrong.paths.iter().all(is_written)
+                }
+                _ => true,
+            };
+            if may_write {
+                return Ok((CertificateSource::New(template_member.host.clone()), None));
+            }
         }
         Ok((
             CertificateSource::Missing(missing_certificates(&home.host, why, there)),
@@ -417,6 +407,7 @@ struct MemberAddresses {
 /// Why certificates can't be used.
 struct CertificateProblem {
     why: String,
+    paths: Vec<String>,
     /// Some aren't there: an earlier run may have been stopped while it brought them.
     absent: bool,
 }
@@ -441,6 +432,7 @@ impl MemberAddresses {
             .collect();
         Ok((!each.is_empty()).then(|| CertificateProblem {
             why: each.join("; "),
+            paths: wrong().map(|verdict| verdict.path.clone()).collect(),
             absent: wrong().any(|verdict| verdict.absent),
         }))
     }
@@ -449,14 +441,7 @@ impl MemberAddresses {
 /// The same URL with another host.
 fn with_host(url: &str, host: &str) -> String {
     let old = address(url).unwrap_or_default();
-    let bracket = |a: &str| {
-        if a.contains(':') {
-            format!("[{a}]")
-        } else {
-            a.to_owned()
-        }
-    };
-    url.replacen(&bracket(&old), &bracket(host), 1)
+    url.replacen(&url_host(&old), &url_host(host), 1)
 }
 
 async fn information(
@@ -501,11 +486,7 @@ fn missing_certificates(
 }
 
 /// What the latest run on this node set out to do, if it didn't get to its end.
-fn find_earlier_intent(
-    root: &Path,
-    me: &RecordedRun,
-    options: &MembershipRequest,
-) -> Option<MembershipIntent> {
+fn find_earlier_intent(root: &Path, me: &RecordedRun, node: &str) -> Option<MembershipIntent> {
     let runs = kopsrun_journal::list(root).ok()?;
     let intents = runs
         .iter()
@@ -515,7 +496,7 @@ fn find_earlier_intent(
             let text = std::fs::read(root.entry(&r.meta.id).join(super::INTENT)).ok()?;
             Some((r, serde_json::from_slice::<MembershipIntent>(&text).ok()?))
         })
-        .find(|(_, intent)| intent.node == options.node);
+        .find(|(_, intent)| intent.node == node);
     let (run, intent) = intents?;
     (run.meta.id == me.id() || run.state != RunState::Ended(RunEnd::Done)).then_some(intent)
 }
@@ -523,25 +504,14 @@ fn find_earlier_intent(
 /// All facts, with what the steps need besides.
 pub(super) async fn facts(
     site: &ClusterSite,
-    options: &MembershipRequest,
     run: &RecordedRun,
     ground: &ClusterAccess,
-) -> Result<
-    (
-        MembershipFacts,
-        TemplateMember,
-        RemoteHost,
-        Option<BackupSet>,
-    ),
-    StepFailure,
-> {
+) -> Result<(MembershipFacts, TemplateMember, Option<BackupSet>), StepFailure> {
     let (view, term_stable) = view(&ground.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-    let node = ground.place(site, &options.node, &members)?;
-    let earlier = find_earlier_intent(&site.runs, run, options);
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    let listed = group.iter().any(|host| host.as_ref() == options.node);
-    if !listed && earlier.is_none() && node.find(&members).is_none() {
+    let node = ground.place(site, &ground.node, &members)?;
+    let earlier = find_earlier_intent(&site.runs, run, &ground.node);
+    if !is_member(site, &ground.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",
             node.host
@@ -552,13 +522,28 @@ pub(super) async fn facts(
         ))
         .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)"));
     }
-    let home = ground.place(site, options.target_host(), &members)?;
-    let (template_member, remote) = ground.template_member(&view, options).await?;
-    let machine = ground.machine(site, options, &template_member).await;
-    let hosts = ground.hosts(site, &members);
-    let (certificates, set) = ground
-        .certificates(site, &home, &template_member, &remote, earlier.is_some())
+    let home = ground.place(site, &ground.home, &members)?;
+    let (mut tried, was_begun) = (
+        vec![node.host.clone(), home.host.clone()],
+        earlier.is_some(),
+    );
+    let mut template_member = ground.template_member(&view, &tried).await?;
+    let (mut certificates, mut set) = ground
+        .certificates(site, &home, &template_member, was_begun)
         .await?;
+    // Any one of the members may be the only one with the CA's key.
+    tried.push(template_member.host.clone());
+    while matches!(certificates, CertificateSource::Missing(_))
+        && let Ok(other) = ground.template_member(&view, &tried).await
+    {
+        tried.push(other.host.clone());
+        let found = ground.certificates(site, &home, &other, was_begun).await;
+        if let Ok(found @ (CertificateSource::New(_), _)) = found {
+            ((certificates, set), template_member) = (found, other);
+        }
+    }
+    let machine = ground.machine(site, &template_member).await;
+    let hosts = ground.hosts(site, &members);
     let facts = MembershipFacts {
         static_pod: template_member.service.pod,
         earlier,
@@ -570,5 +555,5 @@ pub(super) async fn facts(
         machine,
         certificates,
     };
-    Ok((facts, template_member, remote, set))
+    Ok((facts, template_member, set))
 }

@@ -8,7 +8,6 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::node::add::node_files::{NodeFile, files_to_copy};
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
-use kopsrun_cluster::RemoteHost;
 use std::collections::BTreeSet;
 
 /// What the machine of the new member gets, and how names of the healthy one become its own.
@@ -18,7 +17,6 @@ use std::collections::BTreeSet;
 pub(super) async fn issue(
     site: &ClusterSite,
     template_member: &TemplateMember,
-    remote: &RemoteHost,
     home: &MemberHost,
 ) -> Result<(Vec<NodeFile>, HostSubstitution), StepFailure> {
     let who = |name: &str, url: Option<&String>| NodeNames {
@@ -39,7 +37,7 @@ pub(super) async fn issue(
         .filter_map(|(_, path)| Some(path.rsplit_once('/')?.0))
         .collect();
     let directories: Vec<&str> = directories.into_iter().collect();
-    let files = list_certs::files(remote, &directories).await?;
+    let files = list_certs::files(&template_member.remote, &directories).await?;
     let hosts = site.inventory.hosts();
     let others = hosts.iter().map(ToString::to_string);
     let others: Vec<String> = others

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// How a healthy member is set up; the new one becomes the same.
-#[derive(Debug, Clone)]
 pub(super) struct TemplateMember {
     pub(super) host: String,
+    pub(super) remote: RemoteHost,
     pub(super) settings: EtcdSettings,
     /// What runs it. Without a unit file, the step file brings its own.
     pub(super) service: EtcdService,
@@ -48,7 +48,6 @@ pub(super) struct MembershipContext {
     pub(super) remote: RemoteHost,
     /// The old machine, where it is another one and can be reached.
     pub(super) old_remote: Option<RemoteHost>,
-    pub(super) template_remote: RemoteHost,
     pub(super) template_member: TemplateMember,
     pub(super) set: Option<BackupSet>,
     /// Its certificates are signed anew.
@@ -88,14 +87,6 @@ impl MembershipContext {
                 )
             }),
             None => Err(StepFailure::new("this run does not hold the cluster lock")),
-        }
-    }
-
-    /// An error once the operator has stopped the run; for loops that change nothing while they wait.
-    pub(super) fn check_cancelled(&self) -> Result<(), StepFailure> {
-        match self.stop.is_cancelled() {
-            true => Err(StepFailure::stopped_by_operator()),
-            false => Ok(()),
         }
     }
 

@@ -27,14 +27,13 @@ use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::{self, replace};
-use crate::wording::count_of;
 use facts::{CertificateSource, MachineState, MembershipFacts, MembershipOrder};
 use futures::future::BoxFuture;
 use kopsrun_cluster::ClusterLock;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{PlannedStep, RecordedRun, RunEnd};
 use membership_context::MembershipContext;
-use plan::MembershipOverrides;
+use plan::{MembershipOverrides, describe_voters};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +46,7 @@ const INTENT: &str = "intent.json";
 pub(crate) struct MembershipRequest {
     /// The host whose member is added or replaced.
     pub(crate) node: String,
-    /// Another host that gets the new member.
+    /// Another host, never `node` itself, that gets the new member.
     pub(crate) with: Option<String>,
     /// Nobody is replaced.
     pub(crate) adds: bool,
@@ -87,7 +86,8 @@ pub(crate) async fn run(
     plan_node: NodePlanner<'_>,
 ) -> Result<OperationReport, OperationStop> {
     let (run, stop) = course;
-    let ground = collect_facts::connect(site, options, run).await?;
+    let hosts = (options.node.as_str(), options.target_host());
+    let ground = collect_facts::connect(site, hosts, &options.key_consent, run).await?;
     collect_facts::majority(site, &ground).await?;
     let mark = locks::lock_value(run);
     let lease = match options.manner.plan_only {
@@ -133,7 +133,7 @@ async fn node_steps(
         with: options.with.clone(),
         stop: stop.clone(),
     };
-    let is_needed = may_move || options.target_host() != options.node || options.adds;
+    let is_needed = may_move || options.with.is_some() || options.adds;
     let after = steps.after.ends_with(is_needed.then(|| servers.step()));
     Ok((steps.before, after.followed_by(steps.last)))
 }
@@ -147,15 +147,15 @@ async fn run_locked(
     (lock, mark): (&Arc<tokio::sync::Mutex<Option<ClusterLock>>>, String),
     plan_node: NodePlanner<'_>,
 ) -> Result<OperationReport, OperationStop> {
-    let (facts, template_member, template_remote, set) =
-        collect_facts::facts(site, options, run, &ground).await?;
+    let (facts, template_member, set) = collect_facts::facts(site, run, &ground).await?;
     let mut overrides = MembershipOverrides {
         in_place: options.in_place,
         discard_data: options.discard_data,
         adds: options.adds,
     };
     // Its own data are of a member that nobody can reach any more. Other data aren't meant.
-    overrides.discard_data |= ground.moved.as_ref() == Some(&options.node)
+    overrides.discard_data |= ground.has_moved
+        && options.with.is_none()
         && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
             if identity.cluster == facts.view.cluster_id);
     // A healthy member stays where only its node is missing.
@@ -224,9 +224,8 @@ async fn run_locked(
         driver::show_and_confirm(site, run, title, &whole(member), manner).await?;
         return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
     };
-    let old_remote = (options.target_host() != options.node)
-        .then(|| ground.remotes.get(&options.node).cloned())
-        .flatten();
+    let old_remote = ground.remotes.get(&options.node);
+    let old_remote = old_remote.filter(|_| options.with.is_some()).cloned();
     let work = Arc::new(MembershipContext {
         site: site.clone(),
         run: Arc::clone(run),
@@ -239,7 +238,6 @@ async fn run_locked(
         home: facts.home,
         remote,
         old_remote,
-        template_remote,
         template_member,
         set,
         lock: Arc::clone(lock),
@@ -301,19 +299,12 @@ fn title(options: &MembershipRequest) -> String {
 async fn describe_state(work: &MembershipContext) -> String {
     match work.etcd.cluster_view().await {
         Ok(view) => {
-            let voters = view.voters();
             let home = match work.home.find(view.members.iter().map(|s| &s.member)) {
                 None => format!("{} is not an etcd member", work.home.host),
                 Some(m) if m.learner => format!("{} is a learner", work.home.host),
                 Some(_) => format!("{} is a voter", work.home.host),
             };
-            format!(
-                "now: {home}; {}, {} healthy, {} needed, {} more may fail",
-                count_of(voters.total, "voter"),
-                voters.healthy,
-                voters.quorum(),
-                voters.tolerance()
-            )
+            format!("now: {home}; {}", describe_voters(view.voters()))
         }
         Err(error) => format!("the current cluster state can't be read: {error}"),
     }

@@ -7,7 +7,7 @@ use super::facts::{
 use super::steps::{self, MembershipStep, PlanInput, StepForecast};
 use crate::engine::StepFailure;
 use crate::wording::count_of;
-use kopsrun_cluster::etcd::quorum::{UnsafeChange, VoterCount};
+use kopsrun_cluster::etcd::quorum::{VoterCount, may_replace};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
 use kopsrun_journal::QuorumTolerance;
 
@@ -283,16 +283,26 @@ fn others_gate(
         }
         if !seen.healthy() {
             let node = &facts.node.host;
+            // With two unhealthy members, the replacement of the other one would be refused because of this one.
+            let own = old.and_then(|member| facts.view.by_id(member.id));
+            let first = match own.is_some_and(|own| !own.healthy()) {
+                true => format!("remove it first: kopsrun etcd remove {:x}", seen.member.id),
+                false => format!(
+                    "replace it first: kopsrun replace-node {}",
+                    facts.hosts.host(&seen.member)
+                ),
+            };
             return Err(StepFailure::new(format!(
                 "another member is unhealthy: {}; changing {node} now would put quorum at risk",
                 describe(&facts.hosts, seen)
             ))
             .hint(format!(
-                "bring {label} back (power on, start etcd) or replace it first: kopsrun replace-node {}",
-                facts.hosts.host(&seen.member)
+                "bring {label} back (power on, start etcd) or {first}"
             ))
             .hint("if several members have lost their data: kopsrun recover")
-            .hint("etcd itself refuses to add members while a voter is down ('unhealthy cluster')"));
+            .hint(
+                "etcd itself refuses to add members while a voter is down ('unhealthy cluster')",
+            ));
         }
     }
     Ok(())
@@ -313,16 +323,17 @@ fn branch(
         .view
         .by_id(old.id)
         .is_some_and(ObservedMember::healthy);
-    let dead = !healthy;
     let node = &facts.node.host;
-    if dead && new.is_none() {
+    if !healthy && new.is_none() {
         return Ok(MembershipOrder::RemoveFirst);
     }
     if elsewhere {
         return Ok(MembershipOrder::LearnerFirst);
     }
     if overrides.in_place {
-        check_quorum(facts.view.voters(), false)?;
+        may_replace(facts.view.voters(), false, true).map_err(|why| {
+            StepFailure::new(why.to_string()).hint("add a member first, or use --with NEWNODE")
+        })?;
         return Ok(MembershipOrder::InPlace);
     }
     Err(StepFailure::new(format!(
@@ -336,14 +347,6 @@ fn branch(
          kopsrun replace-node {node} --in-place",
         facts.view.voters().tolerance() - 1
     )))
-}
-
-fn check_quorum(voters: VoterCount, dead: bool) -> Result<(), StepFailure> {
-    kopsrun_cluster::etcd::quorum::may_replace(voters, dead, true)
-        .map(drop)
-        .map_err(|why: UnsafeChange| {
-            StepFailure::new(why.to_string()).hint("add a member first, or use --with NEWNODE")
-        })
 }
 
 /// The machine must be there, confirmed, and free of anything that could come back as the old member.
@@ -459,6 +462,16 @@ pub fn tolerance(voters: VoterCount) -> QuorumTolerance {
     }
 }
 
+pub(super) fn describe_voters(voters: VoterCount) -> String {
+    format!(
+        "{}, {} healthy, {} needed, {} more may fail",
+        count_of(voters.total, "voter"),
+        voters.healthy,
+        voters.quorum(),
+        voters.tolerance()
+    )
+}
+
 fn notes(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
@@ -466,16 +479,8 @@ fn notes(
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
 ) -> Vec<String> {
-    let mut notes = Vec::new();
+    let mut notes = vec![format!("now: {}", describe_voters(facts.view.voters()))];
     let node = &facts.node.host;
-    let voters = facts.view.voters();
-    notes.push(format!(
-        "now: {}, {} healthy, {} needed, {} more may fail",
-        count_of(voters.total, "voter"),
-        voters.healthy,
-        voters.quorum(),
-        voters.tolerance()
-    ));
     match (old.and_then(|m| facts.view.by_id(m.id)), new) {
         (Some(seen), _) => notes.push(match &seen.health {
             MemberHealth::Healthy { .. } => {

@@ -177,6 +177,14 @@ fn with_one_dead_a_healthy_one_is_left_alone_whatever_is_wished() {
 }
 
 #[test]
+fn two_dead_members_dont_point_at_each_other() {
+    let facts = facts(&[well(), dead(), dead(), well(), well()]);
+    let text = refusal(&facts, MembershipOverrides::default());
+    assert!(text.contains("kopsrun etcd remove 2"), "{text}");
+    assert!(!text.contains("kopsrun replace-node"), "{text}");
+}
+
+#[test]
 fn a_healthy_member_is_replaced_only_on_request() {
     let mut facts = facts(&[well(), well(), well()]);
     facts.machine = MachineState::Reachable {

@@ -7,8 +7,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::hooks::HookFiles;
 use crate::engine::poll::poll_until;
-use crate::node::{self};
-use crate::{node::add, node::remove};
+use crate::node::{self, add, remove};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use std::collections::BTreeSet;
@@ -34,10 +33,8 @@ pub(super) async fn build_steps(
 ) -> Result<(PlanPart, PlanPart), StepFailure> {
     let (member, is_unconfirmed) = (machine.has_member, machine.is_unconfirmed);
     let with_balancers = |(machine, node): (PlanPart, PlanPart)| {
-        (
-            machine,
-            node.ends_with(api_routes::balancers_step(site, options, run, former)),
-        )
+        let balancers = api_routes::balancers_step(site, options.hosts(), run, former);
+        (machine, node.ends_with(balancers))
     };
     let mut all = kube.nodes().await?;
     let now = node::find(site, &all, &options.node).cloned();
@@ -65,7 +62,7 @@ pub(super) async fn build_steps(
                 .hooks
                 .before
                 .clone()
-                .filter(|_| !api_routes::hook_comes_first(site, options)),
+                .filter(|_| !options.hook_comes_first(site)),
             ..HookFiles::default()
         },
         replaced: true,

@@ -63,6 +63,15 @@ impl ReplaceOptions {
         self.with.as_deref().unwrap_or(&self.node)
     }
 
+    fn hosts(&self) -> (&str, &str) {
+        (&self.node, self.target_host())
+    }
+
+    /// `--before-node` runs before all steps. Else it runs when the old node is about to be drained.
+    fn hook_comes_first(&self, site: &ClusterSite) -> bool {
+        node::planes(site).contains(&self.node)
+    }
+
     fn key_consent(&self) -> host_key::KeyConsent {
         match &self.host_key {
             Some(fingerprint) => host_key::KeyConsent::Fingerprint(fingerprint.clone()),
@@ -134,7 +143,7 @@ async fn attempt(
     }
     let request = MembershipRequest {
         node: options.node.clone(),
-        with: options.with.clone(),
+        with: options.with.clone().filter(|with| *with != options.node),
         adds: false,
         in_place: options.in_place,
         discard_data: options.discard_data,
@@ -188,8 +197,8 @@ async fn node_steps(
     course: (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
 ) -> Result<NodeSteps, StepFailure> {
-    let (run, home) = (course.0, options.target_host());
-    let former = api_routes::former_addresses(site, options, run, kube).await?;
+    let (run, hosts @ (node, home)) = (course.0, options.hosts());
+    let former = api_routes::former_addresses(site, hosts, run, kube).await?;
     let (prepare, after) =
         kubernetes_steps::build_steps(site, options, machine, &former, course, kube).await?;
     let hook = hooks::step(
@@ -199,9 +208,18 @@ async fn node_steps(
         run,
         (COMMAND, home),
     )?;
-    let (routes, peers) = api_routes::build_steps(site, options, &former, kube, course).await?;
+    let mut first = PlanPart::default();
+    if options.hook_comes_first(site) && options.hooks.before.is_some() {
+        let files = HookFiles {
+            machine_is_off: site.host(node).await.is_err(),
+            ..options.hooks.clone()
+        };
+        let of = (COMMAND, node);
+        first = first.ends_with(hooks::step(&files, HookMoment::Before, site, run, of)?);
+    }
+    let (routes, peers) = api_routes::build_steps(site, hosts, &former, kube, course).await?;
     Ok(NodeSteps {
-        before: routes.followed_by(prepare),
+        before: first.followed_by(routes).followed_by(prepare),
         after,
         last: PlanPart::default().ends_with(peers).ends_with(hook),
     })

@@ -2,7 +2,7 @@
 
 use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{StepCheck, StepFailure, check_cancelled};
 use crate::etcd::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
@@ -51,7 +51,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         if matches!(check(work).await?, StepCheck::Done(_)) {
             return Ok(());
         }
-        work.check_cancelled()?;
+        check_cancelled(&work.stop)?;
         let result = entries_behind(work).await;
         if let Ok(Some(lag)) = result {
             let first = *first.get_or_insert(lag);

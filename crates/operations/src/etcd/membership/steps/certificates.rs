@@ -4,7 +4,7 @@ use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::CertificateSource;
-use crate::etcd::membership::issue_certificates;
+use crate::etcd::membership::issue_certificates::issue;
 use crate::etcd::membership::membership_context::MembershipContext;
 use crate::node::add::credentials;
 use kopsrun_backup::RestoreOptions;
@@ -35,13 +35,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 /// Done: all files that the settings name are there, and those of the backup are as they were.
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if work.issues {
-        let (shares, adoption) = issue_certificates::issue(
-            &work.site,
-            &work.template_member,
-            &work.template_remote,
-            &work.home,
-        )
-        .await?;
+        let (shares, adoption) = issue(&work.site, &work.template_member, &work.home).await?;
         let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
         return Ok(match missing.is_empty() {
             true => StepCheck::Done(format!("issued on {}", work.template_member.host)),
@@ -80,15 +74,9 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     if work.issues {
-        let (shares, adoption) = issue_certificates::issue(
-            &work.site,
-            &work.template_member,
-            &work.template_remote,
-            &work.home,
-        )
-        .await?;
-        credentials::place(&shares, &work.remote, &work.template_remote, &adoption).await?;
-        return Ok(());
+        let (shares, adoption) = issue(&work.site, &work.template_member, &work.home).await?;
+        let signer = &work.template_member.remote;
+        return credentials::place(&shares, &work.remote, signer, &adoption).await;
     }
     let Some(set) = &work.set else {
         return Ok(());

@@ -46,13 +46,13 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 
 /// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
 async fn install_binaries(work: &MembershipContext) -> Result<String, StepFailure> {
-    let fits = copy_binary::check_same_architecture(&work.template_remote, &work.remote).await;
+    let (remote, program) = (&work.template_member.remote, &work.template_member.program);
+    let fits = copy_binary::check_same_architecture(remote, &work.remote).await;
     fits.map_err(|why| {
         why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;
     let text = format!("copying etcd from {}", work.template_member.host);
     work.progress("prepare", text, None, None);
-    let (remote, program) = (&work.template_remote, &work.template_member.program);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
     let beside = format!(
         "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",

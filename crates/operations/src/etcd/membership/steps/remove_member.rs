@@ -2,7 +2,7 @@
 
 use super::{BETWEEN, MembershipStep, StepForecast};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{StepCheck, StepFailure, check_cancelled};
 use crate::etcd::members;
 use crate::etcd::membership::facts::MembershipOrder;
 use crate::etcd::membership::membership_context::MembershipContext;
@@ -74,9 +74,7 @@ async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
         })
     })
     .await?;
-    if work.stop_token().is_cancelled() {
-        return Err(StepFailure::stopped_by_operator());
-    }
+    check_cancelled(work.stop_token())?;
     if view.stale {
         return Err(quorum_lost());
     }

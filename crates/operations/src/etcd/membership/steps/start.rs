@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{StepCheck, StepFailure, check_cancelled};
 use crate::etcd::membership::facts::DataDirState;
 use crate::etcd::membership::membership_context::MembershipContext;
 use kopsrun_cluster::EtcdMember;
@@ -71,7 +71,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         if begin.elapsed() > limit {
             return Err(didnt_start(work, limit).await);
         }
-        work.check_cancelled()?;
+        check_cancelled(&work.stop)?;
         let waited = begin.elapsed().as_secs();
         if waited > said {
             said = waited;
