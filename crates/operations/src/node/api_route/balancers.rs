@@ -1,6 +1,7 @@
 //! The local balancers by which nodes reach the API servers (kubespray's nginx or haproxy): they follow the control plane. Otherwise
 //! each control plane that moves takes a way from all workers, until none is left.
 
+use super::{NodeRoute, former_address, is_loopback, url_host};
 use crate::certs::list_certs;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
@@ -8,9 +9,11 @@ use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node;
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -52,8 +55,16 @@ pub(crate) struct UpdateBalancers {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct BackendHost {
     name: String,
-    /// One for each of `KINDS`; empty: it has none of that kind.
-    addresses: [String; KINDS.len()],
+    /// One for each of `KINDS`, then its name; empty: it has none of that kind.
+    addresses: Vec<String>,
+}
+
+/// A balancer's file on a node, and the text that it should have.
+struct OutdatedFile {
+    route: NodeRoute,
+    path: String,
+    file: HostFile,
+    text: String,
 }
 
 /// A line that names a server: `server ADDRESS:PORT …` of nginx, `server NAME ADDRESS:PORT …` of haproxy.
@@ -66,6 +77,10 @@ struct ServerLine<'a> {
     plane: &'a BackendHost,
 }
 
+fn is_api_port(word: &str) -> bool {
+    word.trim_end_matches(';').parse() == Ok(PORT)
+}
+
 impl<'a> ServerLine<'a> {
     fn read(line: &'a str, known: &'a [BackendHost]) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -75,6 +90,10 @@ impl<'a> ServerLine<'a> {
         [1, 2].into_iter().find_map(|at| {
             let (address, port) = words.get(at)?.rsplit_once(':')?;
             let address = address.trim_matches(['[', ']']);
+            // By name, other programs on the same hosts are meant as often.
+            if address.parse::<IpAddr>().is_err() && !is_api_port(port) {
+                return None;
+            }
             let found = known.iter().find_map(|plane| {
                 let kind = plane.addresses.iter().position(|own| own == address)?;
                 Some((plane, kind))
@@ -90,15 +109,13 @@ impl<'a> ServerLine<'a> {
         })
     }
 
-    /// The same line for another control plane, with the same kind of address where it has one.
+    /// The same line for another control plane, with the same kind of address where it has one. Never with a name: a balancer
+    /// doesn't start if it can't resolve one.
     fn line_for_node(&self, plane: &BackendHost) -> Option<String> {
-        let own = &plane.addresses[self.kind];
-        let mut addresses = [own].into_iter().chain(&plane.addresses);
-        let address = addresses.find(|address| !address.is_empty())?;
-        let place = match address.contains(':') {
-            true => format!("[{address}]:{}", self.port),
-            false => format!("{address}:{}", self.port),
-        };
+        let own = plane.addresses.get(self.kind);
+        let mut addresses = own.into_iter().chain(&plane.addresses);
+        let address = addresses.find(|address| address.parse::<IpAddr>().is_ok())?;
+        let place = format!("{}:{}", url_host(address), self.port);
         let mut words = self.words.clone();
         words[self.at] = &place;
         if self.at == 2 {
@@ -115,39 +132,41 @@ fn rewrite_upstreams(
     known: &[BackendHost],
     wanted: &BTreeSet<String>,
 ) -> Option<String> {
-    let lines: Vec<(&str, Option<ServerLine<'_>>)> = text
-        .split_inclusive('\n')
-        .map(|line| (line, ServerLine::read(line, known)))
+    let lines: Vec<&str> = text.split_inclusive('\n').collect();
+    let mut servers: BTreeMap<usize, ServerLine<'_>> = (lines.iter().enumerate())
+        .filter_map(|(index, line)| Some((index, ServerLine::read(line, known)?)))
         .collect();
-    let servers = || lines.iter().filter_map(|(_, server)| server.as_ref());
-    let model = servers().next_back()?;
+    // The same hosts may be behind other ports too, for an ingress.
+    if servers.values().any(|server| is_api_port(server.port)) {
+        servers.retain(|_, server| is_api_port(server.port));
+    }
+    // The line of a host that is gone may be marked `backup` or `down`.
+    let named = (servers.iter()).rfind(|(_, server)| !server.plane.name.is_empty());
+    let (&last, model) = named.or(servers.last_key_value())?;
+    let stays = |server: &ServerLine<'_>| wanted.contains(&server.plane.name);
+    let is_there = |plane: &BackendHost| servers.values().any(|server| server.plane == plane);
+    let new: Vec<String> = known
+        .iter()
+        .filter(|plane| wanted.contains(&plane.name) && !is_there(plane))
+        .filter_map(|plane| model.line_for_node(plane))
+        .collect();
     let mut made = String::new();
-    for (line, server) in &lines {
-        if server
-            .as_ref()
-            .is_none_or(|server| wanted.contains(&server.plane.name))
-        {
+    for (index, line) in lines.iter().enumerate() {
+        if servers.get(&index).is_none_or(stays) {
             made.push_str(line);
         }
-        if !server
-            .as_ref()
-            .is_some_and(|server| std::ptr::eq(server, model))
-        {
-            continue;
-        }
-        let before = &line[..line.len() - line.trim_start().len()];
-        let is_there = |plane: &&BackendHost| servers().any(|server| server.plane == *plane);
-        let new = known
-            .iter()
-            .filter(|plane| wanted.contains(&plane.name) && !is_there(plane));
-        for line in new.filter_map(|plane| model.line_for_node(plane)) {
-            made.push_str(&format!("{before}{line}\n"));
+        if index == last {
+            let indent = &line[..line.len() - line.trim_start().len()];
+            for line in &new {
+                if !made.is_empty() && !made.ends_with('\n') {
+                    made.push('\n');
+                }
+                made.extend([indent, line.as_str(), "\n"]);
+            }
         }
     }
-    let left = made
-        .lines()
-        .any(|line| ServerLine::read(line, known).is_some());
-    (made != text && left).then_some(made)
+    let has_server = !new.is_empty() || servers.values().any(stays);
+    (made != text && has_server).then_some(made)
 }
 
 impl UpdateBalancers {
@@ -188,120 +207,122 @@ impl UpdateBalancers {
         let mut hosts: BTreeSet<String> = node::planes(&self.site).into_iter().collect();
         hosts.extend(self.with.iter().chain(&self.without).cloned());
         hosts.retain(|host| Some(host) != self.later.as_ref());
-        let address = |host: &String, kind: &str| {
-            let told = (self.site.variable)(host, kind);
-            let told = told.filter(|text| text.parse::<std::net::IpAddr>().is_ok());
-            told.unwrap_or_default()
-        };
-        let known = hosts.iter().map(|host| BackendHost {
-            name: host.clone(),
-            addresses: KINDS.map(|kind| address(host, kind)),
+        let known = hosts.iter().map(|host| {
+            let addresses = KINDS.iter().map(|kind| {
+                let address = (self.site.variable)(host, kind);
+                address.filter(|own| !is_loopback(own)).unwrap_or_default()
+            });
+            BackendHost {
+                name: host.clone(),
+                addresses: addresses.chain([host.clone()]).collect(),
+            }
         });
-        let former = self.former.iter().map(|address| BackendHost {
-            name: String::new(),
-            addresses: KINDS.map(|kind| {
-                if kind == "ip" {
-                    address.clone()
-                } else {
-                    String::new()
-                }
-            }),
-        });
-        let known = known.chain(former).collect();
+        let known = known.collect();
         hosts.retain(|host| Some(host) != self.without.as_ref());
         (known, hosts)
     }
 
-    /// Hosts whose balancer is behind, with the file as it should be; and those that can't be asked.
-    async fn outdated_balancers(
-        &self,
-    ) -> (Vec<(RemoteHost, String, HostFile, String)>, Vec<String>) {
-        let (known, wanted) = self.planes();
-        let mut hosts = node::workers(&self.site);
-        hosts.extend(wanted.iter().cloned());
-        hosts.sort();
-        hosts.dedup();
+    /// Balancers that are behind, and warnings.
+    async fn outdated_balancers(&self) -> (Vec<OutdatedFile>, Vec<String>) {
+        let (mut known, wanted) = self.planes();
+        let mut hosts = wanted.clone();
+        hosts.extend(node::workers(&self.site));
         hosts.retain(|host| Some(host) != self.without.as_ref());
         let look = hosts.iter().map(async |host| {
-            let remote = self.site.host(host).await.map_err(StepFailure::from)?;
-            let files = list_certs::files(&remote, FILES).await?;
-            let changed = files.into_iter().filter_map(|(path, content)| {
-                let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
-                let text = rewrite_upstreams(&text, &known, &wanted)?;
-                Some((remote.clone(), path, content, text))
-            });
-            Ok::<_, StepFailure>(changed.collect::<Vec<_>>())
+            let route = NodeRoute::read(self.site.host(host).await?).await?;
+            let files = list_certs::files(&route.remote, FILES).await?;
+            Ok::<_, StepFailure>((route, files))
         });
-        let (mut behind, mut closed) = (Vec::new(), Vec::new());
+        let (mut routes, mut files, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for (host, looked) in hosts.iter().zip(join_all(look).await) {
             match looked {
-                Ok(files) => behind.extend(files),
-                Err(why) => closed.push(format!("{host}: {}", why.message)),
+                Ok((route, own)) => {
+                    routes.push(route);
+                    files.push(own);
+                }
+                Err(why) => warnings.push(format!(
+                    "a local load balancer can't be checked and may be outdated: {host}: {}",
+                    why.message
+                )),
             }
         }
-        (behind, closed)
+        let dead = former_address::dead_backends(&self.site, &routes).await;
+        warnings.extend(dead.difference(&self.former).map(|address| {
+            format!("{address} is removed from the local load balancers: no host or node has it, and nothing answers there")
+        }));
+        known.extend(self.former.union(&dead).map(|address| BackendHost {
+            name: String::new(),
+            // In the place of `ip`.
+            addresses: vec![String::new(), address.clone()],
+        }));
+        let mut behind = Vec::new();
+        for (route, files) in routes.iter().zip(files) {
+            behind.extend(files.into_iter().filter_map(|(path, file)| {
+                let before = String::from_utf8_lossy(file.bytes.expose());
+                let text = rewrite_upstreams(&before, &known, &wanted)?;
+                Some(OutdatedFile {
+                    route: route.clone(),
+                    path,
+                    file,
+                    text,
+                })
+            }));
+        }
+        (behind, warnings)
     }
 
     async fn check_balancers(&self) -> Result<StepCheck, StepFailure> {
         let (behind, _) = self.outdated_balancers().await;
-        Ok(match behind.is_empty() {
-            true => StepCheck::Done("no outdated API server list found".to_owned()),
-            false => StepCheck::Needed,
-        })
+        let done = "no outdated API server list found";
+        Ok(StepCheck::done_if(behind.is_empty(), done))
     }
 
     async fn point(&self) -> Result<(), StepFailure> {
-        let (behind, closed) = self.outdated_balancers().await;
-        for why in closed {
+        let (behind, warnings) = self.outdated_balancers().await;
+        for text in warnings {
             self.run.emit(RunEvent::Note {
                 level: MessageLevel::Warning,
-                text: format!("a local load balancer can't be checked and may be outdated: {why}"),
+                text,
                 host: None,
             });
         }
         // One after the other: a mistake costs one node its way, and the others keep theirs.
-        for (remote, path, content, text) in behind {
-            let before = answers(&remote).await?;
-            put(&remote, &path, &content, text.as_bytes()).await?;
-            let begin = Instant::now();
-            while before && !answers(&remote).await? {
-                if begin.elapsed() > ANSWERS {
-                    put(&remote, &path, &content, content.bytes.expose()).await?;
-                    return Err(StepFailure::new(format!(
-                        "{}: the kubelet can't reach an API server with the new {path}, so the old file was restored",
-                        remote.name
-                    ))
-                    .hint("check the load balancer's log"));
-                }
-                tokio::time::sleep(PAUSE).await;
-            }
+        for outdated in behind {
+            outdated.update().await?;
         }
         Ok(())
     }
 }
 
-/// New settings, which the balancer reads at once.
-async fn put(
-    remote: &RemoteHost,
-    path: &str,
-    like: &HostFile,
-    text: &[u8],
-) -> Result<(), StepFailure> {
-    let new = format!("{path}.kopsrun");
-    let [mode, owner, group] = &like.rights();
-    remote
-        .write(&new, text, [mode, owner, group], false)
-        .await?;
-    let script = format!("file={}; new={}; {RELOAD}", quote(path), quote(&new));
-    Ok(remote.script(&script).await.map(drop)?)
-}
+impl OutdatedFile {
+    async fn update(&self) -> Result<(), StepFailure> {
+        let worked = self.route.answers().await;
+        self.put(self.text.as_bytes()).await?;
+        let begin = Instant::now();
+        while worked && !self.route.answers().await {
+            if begin.elapsed() > ANSWERS {
+                self.put(self.file.bytes.expose()).await?;
+                return Err(StepFailure::new(format!(
+                    "{}: the kubelet can't reach an API server with the new {}, so the old file was restored",
+                    self.route.remote.name, self.path
+                ))
+                .hint("check the load balancer's log"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Ok(())
+    }
 
-/// Whether an API server answers where the kubelet of this host asks.
-async fn answers(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(super::NodeRoute::read(remote.clone())
-        .await?
-        .answers()
-        .await)
+    /// New settings, which the balancer reads at once.
+    async fn put(&self, text: &[u8]) -> Result<(), StepFailure> {
+        let (remote, new) = (&self.route.remote, format!("{}.kopsrun", self.path));
+        let [mode, owner, group] = &self.file.rights();
+        remote
+            .write(&new, text, [mode, owner, group], false)
+            .await?;
+        let script = format!("file={}; new={}; {RELOAD}", quote(&self.path), quote(&new));
+        Ok(remote.script(&script).await.map(drop)?)
+    }
 }
 
 #[cfg(test)]
@@ -311,12 +332,13 @@ mod tests {
     fn planes(all: &[u8]) -> Vec<BackendHost> {
         let plane = |n: &u8| BackendHost {
             name: format!("cp{n}"),
-            addresses: [
+            addresses: vec![
                 String::new(),
                 format!("10.0.0.{n}"),
                 String::new(),
                 format!("fd00::{n}"),
                 format!("1.1.1.{n}"),
+                format!("cp{n}"),
             ],
         };
         all.iter().map(plane).collect()
@@ -324,6 +346,24 @@ mod tests {
 
     fn names(all: &[u8]) -> BTreeSet<String> {
         all.iter().map(|n| format!("cp{n}")).collect()
+    }
+
+    #[test]
+    fn backends_of_other_ports_stay_as_they_are() {
+        let text = "backend api\n server cp1 10.0.0.1:6443\nbackend web\n server cp1 10.0.0.1:80\n";
+        assert_eq!(
+            rewrite_upstreams(text, &planes(&[1, 3]), &names(&[3])),
+            Some(text.replace("cp1 10.0.0.1:6443", "cp3 10.0.0.3:6443"))
+        );
+    }
+
+    #[test]
+    fn a_backend_may_be_a_name_and_may_end_the_file() {
+        let text = " server a cp1:6443\n server b cp2:6443";
+        assert_eq!(
+            rewrite_upstreams(text, &planes(&[1, 2, 3]), &names(&[2, 3])).as_deref(),
+            Some(" server b cp2:6443\n server cp3 10.0.0.3:6443\n")
+        );
     }
 
     #[test]

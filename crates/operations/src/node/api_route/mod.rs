@@ -31,6 +31,7 @@ exit 0"#;
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// What one node knows.
+#[derive(Clone)]
 pub(crate) struct NodeRoute {
     pub(crate) remote: RemoteHost,
     /// Where its kubelet asks; none: the machine is no node.
@@ -82,6 +83,11 @@ fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
         .collect()
 }
 
+/// kubespray's balancers listen at the port of the API servers, whichever that is.
+fn api_ports(kubelet: Option<&(String, u16)>) -> BTreeSet<u16> {
+    [PORT, kubelet.map_or(PORT, |(_, port)| *port)].into()
+}
+
 /// Through TLS: a balancer takes every connection.
 pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
     let status = port_certificate::status(from, host, port, api_server::PATH).await;
@@ -94,12 +100,11 @@ impl NodeRoute {
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
-        // kubespray's balancers listen at the port of the API servers, whichever that is.
-        let ports = [Some(PORT), kubelet.as_ref().map(|(_, port)| *port)];
+        let ports = api_ports(kubelet.as_ref());
         let targets: BTreeSet<String> = match is_local {
             true => all("backend ")
                 .filter_map(host_and_port)
-                .filter(|(_, port)| ports.contains(&Some(*port)))
+                .filter(|(_, port)| ports.contains(port))
                 .map(|(host, _)| host)
                 .collect(),
             false => all("resolves ").map(str::to_owned).collect(),
@@ -165,6 +170,7 @@ impl NodeRoute {
         let behind = behind.collect::<Vec<_>>().join(", ");
         Some(match () {
             () if self.has_balancer => format!("local load balancer → {behind}"),
+            () if self.has_unknown_balancer(site) => "local load balancer → unknown".to_owned(),
             () if is_loopback(host) || behind == self.remote.name => {
                 "on the node itself".to_owned()
             }
@@ -173,6 +179,13 @@ impl NodeRoute {
             }
             () => format!("{host} = {behind}"),
         })
+    }
+
+    /// Its kubelet asks on the node, but that has no API server, and the usual files list none.
+    fn has_unknown_balancer(&self, site: &ClusterSite) -> bool {
+        !self.has_balancer
+            && (self.kubelet.as_ref()).is_some_and(|(host, _)| is_loopback(host))
+            && !node::planes(site).contains(&self.remote.name)
     }
 
     fn is_external(&self, site: &ClusterSite) -> bool {

@@ -159,25 +159,21 @@ pub(crate) async fn build_steps(
     let mut notes = Vec::new();
     let successor = coming.and_then(|host| node::address(site, host));
     let old = leaving.map(|plane| plane.names(site)).unwrap_or_default();
-    if routes
-        .iter()
-        .any(|route| route.is_external(site) && !route.targets.is_subset(&old))
-    {
-        let gone = leaving.and_then(|plane| {
-            plane
-                .former
-                .first()
-                .cloned()
-                .or_else(|| node::address(site, plane.host))
-        });
-        notes.extend(gone.map(|address| {
-            format!(
-                "remove {address} from the external load balancer yourself, or with --before-node"
-            )
-        }));
-        notes.extend(successor.iter().map(|address| {
-            format!("add {address} to the external load balancer yourself, or with --after-node")
-        }));
+    let gone = leaving.and_then(|plane| {
+        let former = plane.former.first().cloned();
+        former.or_else(|| node::address(site, plane.host))
+    });
+    for balancer in foreign_balancers(site, &routes, &old) {
+        if let Some(address) = &gone {
+            notes.push(format!(
+                "remove {address} from {balancer} yourself, or with --before-node"
+            ));
+        }
+        if let Some(address) = &successor {
+            notes.push(format!(
+                "add {address} to {balancer} yourself, or with --after-node"
+            ));
+        }
     }
     let Some(plane) = leaving else {
         return Ok(PlanPart::new(notes, Vec::new()));
@@ -222,6 +218,27 @@ pub(crate) async fn build_steps(
     Ok(PlanPart::new(notes, Vec::new())
         .ends_with(hand_over)
         .ends_with(step))
+}
+
+/// Those that nodes use and kopsrun can't change. An `old` name of the node that leaves is none.
+fn foreign_balancers(
+    site: &ClusterSite,
+    routes: &[NodeRoute],
+    old: &BTreeSet<String>,
+) -> Vec<String> {
+    let mut balancers = Vec::new();
+    if (routes.iter()).any(|route| route.is_external(site) && !route.targets.is_subset(old)) {
+        balancers.push("the external load balancer".to_owned());
+    }
+    let hosts: Vec<&str> = routes
+        .iter()
+        .filter(|route| route.has_unknown_balancer(site))
+        .map(|route| route.remote.name.as_str())
+        .collect();
+    if !hosts.is_empty() {
+        balancers.push(format!("the local load balancer on {}", hosts.join(", ")));
+    }
+    balancers
 }
 
 /// Who would be left without an API server.
@@ -369,12 +386,9 @@ impl EndpointMove {
 }
 
 async fn check(work: &EndpointMove) -> Result<StepCheck, StepFailure> {
-    Ok(
-        match work.stale_map().await?.is_none() && work.stale_nodes().await.is_empty() {
-            true => StepCheck::Done(format!("no reachable client uses {}", work.leaving)),
-            false => StepCheck::Needed,
-        },
-    )
+    let is_done = work.stale_map().await?.is_none() && work.stale_nodes().await.is_empty();
+    let done = format!("no reachable client uses {}", work.leaving);
+    Ok(StepCheck::done_if(is_done, done))
 }
 
 async fn run(work: &EndpointMove) -> Result<(), StepFailure> {
