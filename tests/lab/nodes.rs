@@ -348,11 +348,11 @@ fn a_control_plane_is_added_and_removed() {
     );
 }
 
-/// kubespray's other balancer in the place of nginx, here as a service.
+/// kubespray's other balancer in the place of nginx, here as a service. It still lists a host that is long gone.
 const HAPROXY: &str = r#"set -e; apt-get -q update; apt-get -qy --no-install-recommends install haproxy
 { printf 'global\n stats socket ipv4@127.0.0.1:9999\ndefaults\n mode tcp\n timeout connect 1s\n timeout client 10m\n timeout server 10m\n'
   printf 'listen api\n bind 127.0.0.1:6443\n option redispatch\n'
-  for n in 1 2 3; do echo " server node$n 10.99.0.1$n:6443"; done; } >/etc/haproxy/haproxy.cfg
+  for n in 1 2 3; do echo " server node$n 10.99.0.1$n:6443"; done; echo ' server gone 10.99.0.98:6443 backup'; } >/etc/haproxy/haproxy.cfg
 rm /etc/kubernetes/manifests/nginx-proxy.yml; while pkill -x nginx; do sleep 0.5; done; rm -r /etc/nginx
 systemctl reset-failed haproxy; systemctl restart haproxy"#;
 
@@ -429,6 +429,17 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
     lab.kopsrun(&["add-node", "node8", "--yes", "--ready-timeout", "25s"])
         .says(2, &["node8 is Ready, but a test pod doesn't reach"]);
     lab.sh("node8", "iptables -t mangle -P FORWARD ACCEPT");
+    // Only new kubelets read it.
+    let edit_kubelets = |script: &str| {
+        for worker in &NODES[3..] {
+            let file = "/etc/kubernetes/kubelet-config.yaml";
+            lab.sh(worker, &format!("sed -i '{script}' {file}"));
+        }
+    };
+    edit_kubelets("$a registerWithTaints: [{key: odd, effect: NoSchedule}]");
+    lab.kopsrun(&["add-node", "node8", "--yes", "--ready-timeout", "25s"])
+        .says(2, &["a test pod is not scheduled there", "odd:NoSchedule"]);
+    edit_kubelets("/registerWithTaints/d");
     lab.kopsrun(&["add-node", "node8", "--yes"]).says(
         0,
         &[

@@ -15,7 +15,7 @@ impl KubeClient {
     /// Approves what this node's kubelet has asked for, if it names nothing but `known` names and addresses.
     ///
     /// # Errors
-    /// [`KubeError::Refused`]: it asks for more.
+    /// [`KubeError::Refused`]: a request asks for more. The others are approved all the same.
     pub async fn approve_serving_certificate(
         &self,
         node: &str,
@@ -28,6 +28,7 @@ impl KubeClient {
             format!("system:node:{node}"),
         );
 
+        let mut result = Ok(());
         for request in self.call(&what, || api.list(&serving)).await? {
             if request.spec.username.as_ref() != Some(&user)
                 || request
@@ -37,15 +38,10 @@ impl KubeClient {
                 continue;
             }
             let name = request.metadata.name.unwrap_or_default();
-            let refused =
-                |why: String| KubeError::Refused(format!("the certificate request {name} {why}"));
-            let asked = names(&request.spec.request.0, &user).ok_or_else(|| {
-                refused("is not a standard serving certificate request for this kubelet".to_owned())
-            })?;
-            if let Some(other) = asked.iter().find(|name| !known.contains(name)) {
-                return Err(refused(format!(
-                    "asks for {other}, which is not a name or address of {node} in the inventory"
-                )));
+            if let Some(why) = why_refused(&request.spec.request.0, (node, &user), known) {
+                let why = format!("the certificate request {name} {why}");
+                result = Err(KubeError::Refused(why));
+                continue;
             }
             let approved = Patch::Merge(json!({
                 "metadata": { "resourceVersion": request.metadata.resource_version },
@@ -55,8 +51,18 @@ impl KubeClient {
             self.call(&what, || api.patch_approval(&name, &params, &approved))
                 .await?;
         }
-        Ok(())
+        result
     }
+}
+
+fn why_refused(request: &[u8], (node, user): (&str, &str), known: &[String]) -> Option<String> {
+    let Some(asked) = names(request, user) else {
+        return Some("is not a standard serving certificate request for this kubelet".to_owned());
+    };
+    let other = asked.iter().find(|name| !known.contains(name))?;
+    Some(format!(
+        "asks for {other}, which is not a name or address of {node} in the inventory"
+    ))
 }
 
 /// The names that a request of this user asks for. None also where the cluster might read it otherwise than we do.
@@ -107,6 +113,9 @@ mod tests {
             .serialize_request(&rcgen::KeyPair::generate().expect("a key"))
             .expect("a request");
         let text = encode_pem("CERTIFICATE REQUEST", request.der());
+        let why = |known| why_refused(text.as_bytes(), ("node7", "system:node:node7"), known);
+        assert_eq!(why(&asked), None);
+        assert!(why(&asked[..2]).is_some_and(|why| why.starts_with("asks for kubernetes")));
         assert_eq!(names(text.as_bytes(), "system:node:node7"), Some(asked));
         assert_eq!(names(text.as_bytes(), "system:node:node8"), None);
         assert_eq!(names(text.repeat(2).as_bytes(), "system:node:node7"), None);

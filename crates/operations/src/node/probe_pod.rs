@@ -10,12 +10,11 @@ use crate::node;
 use crate::node::maintenance_cordon;
 use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, is_ready, node_of, pod_is_ready};
+use kopsrun_cluster::kube::{
+    KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
+};
 use kopsrun_cluster::quote;
-use kopsrun_journal::EventSink;
-use kopsrun_journal::MessageLevel;
-use kopsrun_journal::RecordedRun;
-use kopsrun_journal::RunEvent;
+use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::json;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -27,6 +26,12 @@ const SANDBOX_IMAGE: &str = r#"{ containerd config dump || crio config; echo 'sa
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
 const DOUBT: Duration = Duration::from_secs(30);
+/// The taint of a cordon, which lasts until the probe has passed.
+const CORDON: &str = "node.kubernetes.io/unschedulable";
+/// By this label a pod is found among those of its node.
+const LABEL: &str = "kopsrun.io/probe";
+const UNSCHEDULED: &str = "a test pod is not scheduled there";
+const NO_SCHEDULER: &str = "no scheduler has looked at a test pod";
 const PAUSE: Duration = Duration::from_millis(700);
 
 /// Prints what fails. /etc is covered in a mount namespace that ends with the question.
@@ -44,24 +49,62 @@ pub(crate) struct PodProbe<'a> {
     pub(crate) stop: &'a CancellationToken,
 }
 
+/// Where the pod is to run.
+#[derive(Clone, Copy)]
+pub(crate) struct ProbeTarget<'a> {
+    pub(crate) host: &'a str,
+    pub(crate) node: &'a Node,
+    /// The taints that the node is meant to have: the scheduler has to place a pod that tolerates no others. None: the pod is bound to
+    /// the node, whatever its taints, and needs no scheduler.
+    pub(crate) taints: Option<&'a [NodeTaint]>,
+}
+
+impl<'a> ProbeTarget<'a> {
+    fn without_scheduler(host: &'a str, node: &'a Node) -> Self {
+        let taints = None;
+        Self { host, node, taints }
+    }
+}
+
 impl PodProbe<'_> {
-    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
-    ///
-    /// # Errors
-    /// After `limit` the probe still fails on this host, though it can work in this cluster.
+    /// [`Self::verify_target`] for a node that was in service.
     pub(crate) async fn verify_node(
         &self,
         host: &str,
         limit: Duration,
         worked_before: Option<bool>,
     ) -> Result<(), StepFailure> {
-        if self.is_off(host) {
-            return Ok(());
-        }
         let nodes = self.kube.nodes().await?;
         let node = node::require_node(self.site, &nodes, host)?;
-        let (level, text) = match self.probe(host, node, DOUBT.min(limit)).await {
+        let target = ProbeTarget::without_scheduler(host, node);
+        self.verify_target(target, limit, worked_before).await
+    }
+
+    /// Where it can't be told, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
+    ///
+    /// # Errors
+    /// After `limit` the probe still fails on this host, though it can work in this cluster.
+    pub(crate) async fn verify_target(
+        &self,
+        target: ProbeTarget<'_>,
+        limit: Duration,
+        worked_before: Option<bool>,
+    ) -> Result<(), StepFailure> {
+        if self.is_off(target.host) {
+            return Ok(());
+        }
+        let (level, text) = match self.probe(target, DOUBT.min(limit)).await {
             Ok(shown) => (MessageLevel::Info, shown),
+            // That is no fault of this node.
+            Err(why) if why.message.ends_with(NO_SCHEDULER) => {
+                self.run.emit(RunEvent::Note {
+                    level: MessageLevel::Warning,
+                    text: format!("{NO_SCHEDULER}: check kube-scheduler"),
+                    host: Some(target.host.to_owned()),
+                });
+                let bound = ProbeTarget::without_scheduler(target.host, target.node);
+                return Box::pin(self.verify_target(bound, limit, worked_before)).await;
+            }
             Err(why)
                 if worked_before == Some(true)
                     || worked_before.is_none() && self.works_on_other_nodes().await =>
@@ -72,7 +115,7 @@ impl PodProbe<'_> {
                     done: None,
                     total: None,
                 });
-                (MessageLevel::Info, self.probe(host, node, limit).await?)
+                (MessageLevel::Info, self.probe(target, limit).await?)
             }
             Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
             Err(why) => (
@@ -85,7 +128,7 @@ impl PodProbe<'_> {
         self.run.emit(RunEvent::Note {
             level,
             text,
-            host: Some(host.to_owned()),
+            host: Some(target.host.to_owned()),
         });
         Ok(())
     }
@@ -105,40 +148,71 @@ impl PodProbe<'_> {
             .take(2)
             .collect();
         for (host, node) in serving {
-            if !self.is_off(&host) && self.probe(&host, node, DOUBT).await.is_ok() {
+            let target = ProbeTarget::without_scheduler(&host, node);
+            if !self.is_off(&host) && self.probe(target, DOUBT).await.is_ok() {
                 return true;
             }
         }
         false
     }
 
-    async fn probe(&self, host: &str, node: &Node, limit: Duration) -> Result<String, StepFailure> {
-        let (remote, mark) = (
-            self.site.host(host).await?,
-            Timestamp::now().as_nanosecond().to_string(),
-        );
+    async fn probe(&self, target: ProbeTarget<'_>, limit: Duration) -> Result<String, StepFailure> {
+        let (host, name) = (target.host, node::name(target.node));
+        let remote = self.site.host(host).await?;
+        let mark = Timestamp::now().as_nanosecond().to_string();
         let image = match (self.site.variable)(host, IMAGE) {
             Some(image) => image,
             None => remote.script(SANDBOX_IMAGE).await?,
         };
         let pod =
-            manifest(node, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
+            manifest(target, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
         // A run that was killed may have left one.
         self.kube.forget(&pod).await?;
         self.kube.create_pod(&pod).await?;
         let look = || async {
-            Ok(self
-                .probe_from_pod(&remote, node::name(node), &mark)
-                .await
-                .map_err(|why| why.message))
+            let shown = async {
+                if target.taints.is_some() {
+                    self.check_scheduled(name, &mark).await?;
+                }
+                self.probe_from_pod(&remote, name, &mark).await
+            };
+            Ok(shown.await.map_err(|why| why.message))
         };
-        let late = |why| {
-            StepFailure::new(format!("{host} is Ready, but {why}"))
-                .hint("check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system")
+        let late = |why: String| {
+            let hint = match why.starts_with(UNSCHEDULED) {
+                true => {
+                    "list the taints that it should have in `node_taints` in the inventory; check the kubelet's `registerWithTaints`"
+                }
+                false => {
+                    "check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system"
+                }
+            };
+            StepFailure::new(format!("{host} is Ready, but {why}")).hint(hint)
         };
         let shown = poll_until(look, (PAUSE, limit), self.stop, late).await;
         self.kube.forget(&pod).await?;
         shown
+    }
+
+    /// The taints are named now: a node that fails is removed again.
+    async fn check_scheduled(&self, name: &str, mark: &str) -> Result<(), StepFailure> {
+        let pods = self.kube.pods_with(&format!("{LABEL}={mark}")).await?;
+        if pods.iter().any(|pod| node_of(pod) == Some(name)) {
+            return Ok(());
+        }
+        // A scheduler that refuses a pod sets the condition `PodScheduled`.
+        let mut statuses = pods.iter().filter_map(|pod| pod.status.as_ref());
+        if statuses.all(|status| status.conditions.as_ref().is_none_or(Vec::is_empty)) {
+            return Err(StepFailure::new(NO_SCHEDULER));
+        }
+        let node = self.kube.node(name).await?;
+        let taints = node.iter().flat_map(taints);
+        let taints = taints.filter(|taint| taint.key != CORDON);
+        let taints: Vec<String> = taints.map(|taint| taint.to_string()).collect();
+        Err(StepFailure::new(match taints.is_empty() {
+            true => UNSCHEDULED.to_owned(),
+            false => format!("{UNSCHEDULED} (its taints: {})", taints.join(", ")),
+        }))
     }
 
     /// DNS pods are the ones that network policies let everybody reach.
@@ -186,17 +260,28 @@ impl PodProbe<'_> {
 }
 
 /// It passes the Pod Security level `restricted`. The node owns it, so one that is left behind holds up no drain.
-fn manifest(node: &Node, image: &str, mark: &str) -> serde_json::Result<Pod> {
-    let name = node::name(node);
+fn manifest(target: ProbeTarget<'_>, image: &str, mark: &str) -> serde_json::Result<Pod> {
+    let (node, name) = (target.node, node::name(target.node));
+    let tolerations = match target.taints {
+        Some(taints) => (taints.iter().map(|taint| taint.key.as_str()))
+            .chain([CORDON])
+            .map(|key| json!({ "key": key, "operator": "Exists" }))
+            .collect(),
+        None => vec![json!({ "operator": "Exists" })],
+    };
     serde_json::from_value(json!({
         "metadata": {
             "name": format!("kopsrun-probe-{name}"),
             "namespace": "kube-system",
+            "labels": { LABEL: mark },
             "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": node.metadata.uid, "controller": true }],
         },
         "spec": {
-            "nodeName": name,
-            "tolerations": [{ "operator": "Exists" }],
+            "nodeName": target.taints.is_none().then_some(name),
+            "affinity": target.taints.map(|_| json!({ "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": {
+                "nodeSelectorTerms": [{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [name] }] }],
+            } } })),
+            "tolerations": tolerations,
             "automountServiceAccountToken": false,
             "activeDeadlineSeconds": 3600,
             "terminationGracePeriodSeconds": 1,
@@ -209,4 +294,31 @@ fn manifest(node: &Node, image: &str, mark: &str) -> serde_json::Result<Pod> {
             }],
         },
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pod_of_a_new_worker_goes_through_the_scheduler() {
+        let node: Node = serde_json::from_value(json!({ "metadata": { "name": "a", "uid": "1" } }))
+            .expect("a node");
+        let spec = |taints| {
+            let target = ProbeTarget {
+                host: "a",
+                node: &node,
+                taints,
+            };
+            json!(manifest(target, "pause", "7").expect("a pod").spec)
+        };
+        let (bound, placed) = (spec(None), spec(Some(&[])));
+        assert!(bound["nodeName"] == "a" && bound["affinity"].is_null());
+        assert!(placed["nodeName"].is_null());
+        assert!(placed["affinity"].to_string().contains(r#"["a"]"#));
+        assert_eq!(
+            placed["tolerations"],
+            json!([{ "key": CORDON, "operator": "Exists" }])
+        );
+    }
 }

@@ -62,7 +62,7 @@ pub(super) async fn read_machine(
     let marks = marks.clone().with_inventory(site, host);
     let new_node = NewNode {
         host: host.to_owned(),
-        who: node_names::of_new_machine(site, &remote, all, peer).await?,
+        who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,
         id: look.id.clone(),
         // With wrong ones the plan refuses the machine.

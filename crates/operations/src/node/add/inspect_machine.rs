@@ -107,15 +107,13 @@ impl NewMachineInspection {
 
 /// Whether the machine gets to the API server, as it will have to.
 pub(super) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
-    let uri: http::Uri = server
-        .parse()
-        .map_err(|_| format!("'{server}' is not a URL"))?;
-    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    let (host, port) =
+        api_route::host_and_port(server).ok_or_else(|| format!("'{server}' is not a URL"))?;
     // A balancer of the node's own, which isn't there yet.
     if api_route::is_local(server) {
         return Ok(());
     }
-    let dialled = remote.connect_port(host, uri.port_u16().unwrap_or(443));
+    let dialled = remote.connect_port(&host, port);
     match tokio::time::timeout(CONNECT, dialled).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(why)) => Err(format!("it can't reach the API server at {server}: {why}")),

@@ -6,15 +6,13 @@ use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::node::api_route;
-use crate::node::api_route::is_local;
-use crate::node::maintenance_cordon;
+use crate::node::api_route::{is_local, url_host};
 use crate::node::provisioner::NodeProvisioner;
-use crate::node::replace;
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
+use crate::node::{self, maintenance_cordon, replace};
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
+use kopsrun_cluster::kube::{KubeClient, Node, PORT, is_on, is_ready};
 use kopsrun_journal::RecordedRun;
 use serde_json::Value as Json;
 use std::sync::Arc;
@@ -104,10 +102,20 @@ impl JoinContext {
         self.parts().run(&new_node.host, part, vars(told)).await
     }
 
+    /// The node of its name, if that is on this very machine.
+    pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
+        let node = self.kube.node(&new_node.who.name).await?;
+        Ok(node.filter(|node| is_on(node, &new_node.id)))
+    }
+
     /// This very machine is a node that is ready.
     pub(super) async fn is_node(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
-        let node = self.kube.node(&new_node.who.name).await?;
-        Ok(node.is_some_and(|node| is_ready(&node) && is_on(&node, &new_node.id)))
+        Ok(self.node_of(new_node).await?.as_ref().is_some_and(is_ready))
+    }
+
+    pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+        let mark = maintenance_cordon::mark(&self.run);
+        maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
     }
 
     /// A run that makes nodes keeps pods off it, since it appeared: it has never been in service.
@@ -139,7 +147,7 @@ impl JoinContext {
             ))
         })?;
         // On a worker that is its balancer, on a control plane its own API server.
-        let of_plane = crate::node::planes(&self.site).contains(&self.peer.remote.name);
+        let of_plane = node::planes(&self.site).contains(&self.peer.remote.name);
         if of_plane && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
@@ -148,22 +156,15 @@ impl JoinContext {
 
     /// The address of a control plane.
     pub(super) fn any_server(&self) -> Result<String, StepFailure> {
-        let planes = crate::node::planes(&self.site);
+        let planes = node::planes(&self.site);
         let live = self.kube.host();
         let plane = live.as_ref().or(planes.first());
-        let address = plane.and_then(|host| crate::node::address(&self.site, host));
-        address
-            .map(|address| {
-                format!(
-                    "https://{}:{}",
-                    api_route::url_host(&address),
-                    kopsrun_cluster::kube::PORT
-                )
-            })
-            .ok_or_else(|| {
-                StepFailure::new("the IP address of the control-plane node is unknown")
-                    .hint("set `ip` for the control-plane hosts in the inventory")
-            })
+        let address = plane.and_then(|host| node::address(&self.site, host));
+        let address = address.ok_or_else(|| {
+            StepFailure::new("the IP address of the control-plane node is unknown")
+                .hint("set `ip` for the control-plane hosts in the inventory")
+        })?;
+        Ok(format!("https://{}:{PORT}", url_host(&address)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Files that give a machine access to the cluster: a kubelet's own, and the one that kubeadm starts with. Pure.
 
+use crate::node::api_route::host_and_port;
 use base64::Engine as _;
 
 /// Where kubelets keep the certificate that they renew by themselves.
@@ -45,9 +46,8 @@ impl KubeconfigCluster {
 /// The kubeconfig for a worker that is made as a peer is: `adopted`, where the peer's names have become its own. But a control plane may
 /// speak to the API server on itself, or name itself as that of the whole cluster, and a worker has none: it goes where the peer does.
 pub(super) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'a str {
-    let server: Option<http::Uri> = value(adopted, "server").and_then(|url| url.parse().ok());
-    let host = server.as_ref().and_then(http::Uri::host);
-    match host.is_some_and(|host| host.trim_matches(['[', ']']) == own) {
+    let server = value(adopted, "server").and_then(|url| host_and_port(&url));
+    match server.is_some_and(|(host, _)| host == own) {
         true => of_peer,
         false => adopted,
     }

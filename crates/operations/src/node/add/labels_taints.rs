@@ -14,7 +14,13 @@ const OWN_LABELS: &[&str] = &[
     "kubernetes.io/arch",
     "beta.kubernetes.io/",
 ];
-const OWN_TAINTS: &str = "node.kubernetes.io/";
+const OWN_TAINTS: &[&str] = &[
+    "node.kubernetes.io/",
+    "node.cloudprovider.kubernetes.io/",
+    "node.cilium.io/",
+    "ToBeDeletedByClusterAutoscaler",
+    "DeletionCandidateOfClusterAutoscaler",
+];
 /// Labels that say what a node is for.
 const ROLE: &str = "node-role.kubernetes.io/";
 /// The role of the control plane, and its name before Kubernetes 1.24.
@@ -31,6 +37,10 @@ pub(super) struct NodeMarks {
     pub(super) taints: Vec<NodeTaint>,
 }
 
+fn is_temporary(taint: &NodeTaint) -> bool {
+    OWN_TAINTS.iter().any(|own| taint.key.starts_with(own))
+}
+
 impl NodeMarks {
     pub(super) fn from_node(node: &Node) -> Self {
         let labels = node.metadata.labels.iter().flatten();
@@ -39,7 +49,7 @@ impl NodeMarks {
                 || maintenance_cordon::is_maintenance_label((key, value))
         };
         let mut taints = taints(node);
-        taints.retain(|taint| !taint.key.starts_with(OWN_TAINTS));
+        taints.retain(|taint| !is_temporary(taint));
         Self {
             labels: labels
                 .filter(|(key, value)| !own((key, value)))
@@ -117,7 +127,9 @@ impl NodeMarks {
         lacks
             .labels
             .retain(|key, value| there.labels.get(key) != Some(value));
-        lacks.taints.retain(|taint| !there.taints.contains(taint));
+        // The inventory may list a taint that a controller removes.
+        let is_missing = |taint: &NodeTaint| !is_temporary(taint) && !there.taints.contains(taint);
+        lacks.taints.retain(is_missing);
         (!lacks.labels.is_empty() || !lacks.taints.is_empty()).then_some(lacks)
     }
 
@@ -166,6 +178,7 @@ mod tests {
             "spec": { "taints": [
                 { "key": "node.kubernetes.io/unreachable", "effect": "NoExecute" },
                 { "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" },
+                { "key": "node.cloudprovider.kubernetes.io/shutdown", "effect": "NoSchedule" },
                 { "key": "gpu", "value": "1", "effect": "NoSchedule" },
                 { "key": "node-role.kubernetes.io/ingress", "value": "1", "effect": "NoSchedule" },
             ] },
@@ -175,6 +188,11 @@ mod tests {
         assert_eq!(marks.labels.len(), 3);
         assert_eq!(marks.taints.len(), 3);
         assert!(marks.are_on(&node));
+        let listed = NodeMarks {
+            taints: taints(&node),
+            ..NodeMarks::default()
+        };
+        assert!(listed.are_on(&node));
         let role = NodeMarks::role_of(&node);
         assert_eq!((role.labels.len(), role.taints.len()), (1, 1));
         // A first worker, and a control plane that works too.

@@ -79,7 +79,8 @@ pub async fn run(
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let kube = node::open(site).await?;
     let work = async {
-        let steps = node_steps(site, options, false, (run, stop), &kube).await?;
+        let all = kube.nodes().await.map_err(StepFailure::from)?;
+        let steps = node_steps(site, options, false, &all, (run, stop), &kube).await?;
         let steps = add_hooks(site, options, run, steps)?;
         let part = steps
             .before
@@ -140,7 +141,7 @@ async fn with_member(
                     )
                     .await?
                 }
-                false => node_steps(site, options, is_unconfirmed, course, &kube).await?,
+                false => node_steps(site, options, is_unconfirmed, &nodes, course, &kube).await?,
             };
             add_hooks(site, options, run, steps)
         })
@@ -152,16 +153,17 @@ async fn node_steps(
     site: &ClusterSite,
     options: &AddOptions,
     is_unconfirmed: bool,
+    all: &[Node],
     (run, stop): (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
 ) -> Result<NodeSteps, StepFailure> {
-    let (all, mut steps) = (kube.nodes().await?, NodeSteps::default());
+    let mut steps = NodeSteps::default();
     // Of an etcd member, only the member may be missing. A run that was killed may have left the node half.
     let needs_no_node = |host: &String| {
         is_member(site, host)
-            && match node::find(site, &all, host) {
+            && match node::find(site, all, host) {
                 Some(node) => is_ready(node) && !maintenance_cordon::is_held(node),
-                None => !is_meant_as_node(site, &all, host),
+                None => !is_meant_as_node(site, all, host),
             }
     };
     if !options.nodes.iter().all(needs_no_node) {
@@ -171,7 +173,7 @@ async fn node_steps(
             patience: options.ready_timeout,
             is_unconfirmed,
         };
-        let joining = build_steps(site, request, &all, (run, stop), kube).await?;
+        let joining = build_steps(site, request, all, (run, stop), kube).await?;
         steps.before = joining.machine.followed_by(joining.kubelet);
         steps.after = joining.node;
     }

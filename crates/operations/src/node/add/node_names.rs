@@ -5,6 +5,7 @@ use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::node;
+use crate::node::provisioner::NodeProvisioner;
 use crate::node::rewrite_settings::NodeNames;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::Node;
@@ -19,7 +20,9 @@ fn is_of_other_family(address: &str, first: &str) -> bool {
 }
 
 pub(super) fn of_node(node: &Node) -> NodeNames {
-    let address = node::addresses(node).next().unwrap_or_default();
+    // Some cloud providers list the hostname or a public address first.
+    let mut addresses = node::internal_addresses(node).chain(node::addresses(node));
+    let address = addresses.next().unwrap_or_default();
     let second = node::addresses(node).find(|other| is_of_other_family(other, address));
     NodeNames {
         name: node::name(node).to_owned(),
@@ -33,13 +36,17 @@ pub(super) async fn of_new_machine(
     site: &ClusterSite,
     machine: &RemoteHost,
     all: &[Node],
-    peer: &TemplateNode,
+    (peer, provisioner): (&TemplateNode, &NodeProvisioner),
 ) -> Result<NodeNames, StepFailure> {
     let host = &machine.name;
     let address = node::address(site, host).ok_or_else(|| {
         StepFailure::new("its IP address is unknown")
             .hint("set `ip` or `ansible_host` in the inventory")
     })?;
+    // kubespray chooses the address itself.
+    if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+        check_network(&peer.who, address_by_same_rule(site, host, &address, peer))?;
+    }
     let of_peer = &peer.who.second_address;
     let mut second_address = String::new();
     if !of_peer.is_empty()
@@ -75,6 +82,37 @@ pub(super) async fn of_new_machine(
         address,
         second_address,
     })
+}
+
+/// What the variable that gave `host` its address gives the peer. None: the operator has named the address for the cluster.
+fn address_by_same_rule(
+    site: &ClusterSite,
+    host: &str,
+    address: &str,
+    peer: &TemplateNode,
+) -> Option<String> {
+    let gave_it = |name: &&str| (site.variable)(host, name).as_deref() == Some(address);
+    let name = ["ip", "ip6", "access_ip", "ansible_host"]
+        .into_iter()
+        .find(gave_it);
+    if matches!(name, Some("ip" | "ip6")) {
+        return None;
+    }
+    name.and_then(|name| (site.variable)(&peer.remote.name, name))
+        .filter(|text| text.parse::<IpAddr>().is_ok())
+        .or_else(|| node::address(site, &peer.remote.name))
+}
+
+/// A rule that gives the peer a wrong address, `listed`, is wrong for the new machine too.
+fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFailure> {
+    match listed.filter(|listed| *listed != peer.address && *listed != peer.second_address) {
+        Some(listed) => Err(StepFailure::new(format!(
+            "its address in the cluster is unknown: {} has {} there, but {listed} in the inventory",
+            peer.name, peer.address
+        ))
+        .hint("set `ip` in the inventory")),
+        None => Ok(()),
+    }
 }
 
 /// Where kubelets take the name of their node from the hostname, the settings that are copied can't give another.
@@ -121,5 +159,23 @@ async fn hostname(
             "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
         ))
         .hint("on the machine: hostnamectl set-hostname NAME")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_address_is_not_taken_for_that_in_the_cluster() {
+        let node: Node = serde_json::from_value(serde_json::json!({ "status": { "addresses": [
+            { "type": "ExternalIP", "address": "1.1.1.4" },
+            { "type": "InternalIP", "address": "10.0.0.4" },
+        ] } }))
+        .expect("a node");
+        let peer = of_node(&node);
+        assert_eq!(peer.address, "10.0.0.4");
+        assert!(check_network(&peer, Some("10.0.0.4".to_owned())).is_ok());
+        assert!(check_network(&peer, Some("1.1.1.4".to_owned())).is_err());
     }
 }

@@ -24,20 +24,20 @@ impl JoinContext {
             return;
         }
         let (host, who) = (&new_node.host, &new_node.who);
-        let known = ["ip", "ip6", "access_ip", "ansible_host"]
+        let known = ["ip", "ip6", "access_ip", "access_ip6", "ansible_host"]
             .iter()
             .filter_map(|name| (self.site.variable)(host, name));
         let known: Vec<String> = known.chain([host.clone(), who.name.clone()]).collect();
         let look = async || {
-            self.kube
-                .approve_serving_certificate(&who.name, &known)
-                .await?;
+            // A refusal ends nothing: the request may be that of an earlier machine, and this kubelet's may follow.
+            let approved = self.kube.approve_serving_certificate(&who.name, &known);
+            let why = approved.await.err().map(|why| why.to_string());
             let shown =
                 port_certificate::server_certificate(&new_node.remote, &who.address, KUBELET_PORT)
                     .await;
             Ok(shown
                 .map(drop)
-                .ok_or_else(|| "the kubelet has no serving certificate".to_owned()))
+                .ok_or(why.unwrap_or_else(|| "the kubelet has no serving certificate".to_owned())))
         };
         if let Err(why) = poll_until(look, WAIT, &self.stop, StepFailure::new).await {
             self.run.emit(RunEvent::Note { level: MessageLevel::Warning, text: format!("kubectl logs and exec may fail on this node: {why}; find its request with kubectl get csr, then: kubectl certificate approve NAME"), host: Some(host.clone()) });

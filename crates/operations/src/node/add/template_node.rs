@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Services of every node, and those of the control plane, in the order in which they start.
 const NODE: &[&str] = &["kubelet", "kube-proxy"];
-const PLANE: &[&str] = &[
+pub(super) const PLANE: &[&str] = &[
     "kube-apiserver",
     "kube-controller-manager",
     "kube-scheduler",
@@ -138,7 +138,10 @@ impl TemplateNode {
             etcd_pod,
             kubeadm: files.contains_key("/var/lib/kubelet/kubeadm-flags.env"),
             kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
-            services: in_order(&services, &look.services),
+            // Those that run, in the order in which they start.
+            services: (services.iter().map(|&name| name.to_owned()))
+                .filter(|name| look.services.contains(name))
+                .collect(),
             programs: look.programs,
             links: look.links,
             runtime: look.runtime,
@@ -156,12 +159,6 @@ fn is_of_plane(path: &str) -> bool {
     let name = path.rsplit_once("/manifests/").map(|(_, name)| name);
     let name = name.and_then(|name| name.split('.').next());
     name.is_some_and(|name| name == "etcd" || PLANE.contains(&name))
-}
-
-/// Those that run, in the order in which they start.
-fn in_order(all: &[&str], run: &[String]) -> Vec<String> {
-    let all = all.iter().map(|&name| name.to_owned());
-    all.filter(|name| run.contains(name)).collect()
 }
 
 async fn fetch(

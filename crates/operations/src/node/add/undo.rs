@@ -1,20 +1,14 @@
 //! Takes back what was done to make a node.
 
 use super::join_context::{JoinContext, NewNode};
+use super::template_node::PLANE;
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::node::drain;
-use kopsrun_cluster::kube::is_on;
 use serde_json::json;
 
 /// The part of `remove-node.yml` that stops a kubelet.
 const LEAVE: &str = "remove-node.yml";
-/// What runs on a control plane beside its kubelet and etcd.
-const PLANE: &[&str] = &[
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-scheduler",
-];
 
 impl JoinContext {
     /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
@@ -46,8 +40,7 @@ impl JoinContext {
 
     async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
         let (host, name) = (&new_node.host, &new_node.who.name);
-        let node = self.kube.node(name).await?;
-        let node = node.filter(|node| is_on(node, &new_node.id));
+        let node = self.node_of(new_node).await?;
         if let Some(node) = &node {
             if !self.is_being_made(node) {
                 return Ok(format!(

@@ -1,16 +1,14 @@
 //! New nodes show that they work, and then take pods.
 
 use super::names;
-use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE};
-use crate::node::add::kubeconfig::{self};
-use crate::node::probe_pod::PodProbe;
+use crate::node::add::kubeconfig;
+use crate::node::probe_pod::{PodProbe, ProbeTarget};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::{api, maintenance_cordon, readiness};
 use futures::future::join_all;
-use kopsrun_cluster::kube::is_on;
 use kopsrun_cluster::quote;
 use kopsrun_journal::EventSink;
 use std::sync::Arc;
@@ -70,8 +68,7 @@ impl JoinContext {
     /// What is left to do until it takes pods; none: nothing.
     async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
         let name = &new_node.who.name;
-        let node = self.kube.node(name).await?;
-        let Some(node) = node.filter(|node| is_on(node, &new_node.id)) else {
+        let Some(node) = self.node_of(new_node).await? else {
             return Ok(Some(format!(
                 "the machine has not registered as {name} yet"
             )));
@@ -100,35 +97,35 @@ impl JoinContext {
             self.turn_to(new_node, &server).await?;
         }
         let name = &new_node.who.name;
-        let node = self.kube.node(name).await?;
-        let is_new = node.is_some_and(|node| self.is_being_made(&node));
+        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+        let node = self.kube.node(name).await?.ok_or_else(gone)?;
+        let is_new = self.is_being_made(&node);
+        let probe = PodProbe {
+            site: &self.site,
+            run: &self.run,
+            kube: &self.kube,
+            stop: &self.stop,
+        };
+        let target = ProbeTarget {
+            host: &new_node.host,
+            node: &node,
+            // A control-plane node is of use without pods, and may be what brings a scheduler back.
+            taints: (is_new && !self.plane).then_some(new_node.marks.taints.as_slice()),
+        };
         self.approve_serving_certificate(new_node).await;
         let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
         let step = format!("join-{}", new_node.host);
         let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
         loop {
             readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop).await?;
-            let probe = PodProbe {
-                site: &self.site,
-                run: &self.run,
-                kube: &self.kube,
-                stop: &self.stop,
-            };
-            probe
-                .verify_node(&new_node.host, self.patience, None)
-                .await?;
+            probe.verify_target(target, self.patience, None).await?;
             maintenance_cordon::release(&self.kube, name).await?;
             // A pod that every node needs may have come late.
             let Some(why) = self.unmet_condition(new_node).await? else {
                 return Ok(());
             };
             if is_new {
-                maintenance_cordon::cordon_for_run(
-                    &self.kube,
-                    name,
-                    &maintenance_cordon::mark(&self.run),
-                )
-                .await?;
+                self.cordon(name).await?;
             }
             if begin.elapsed() > self.patience {
                 return Err(StepFailure::new(why));

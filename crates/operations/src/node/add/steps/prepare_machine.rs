@@ -1,8 +1,7 @@
 //! Programs and settings come to all new machines at once. The cluster notices nothing.
 
-use crate::engine::OperationStep;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::choose_template::has_packages;
 use crate::node::add::join_context::{JoinContext, NewNode};
 use crate::node::add::node_files::{NodeFile, files_to_copy};
@@ -50,7 +49,7 @@ impl JoinContext {
         let mut all =
             all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
         if self.provisioner == NodeProvisioner::Kubeadm {
-            all.retain(|share| !is_kubeadms(share.path()));
+            all.retain(|share| !share.path().starts_with("/var/lib/kubelet/"));
         }
         // A first worker: kube-proxy of a control-plane node asks the API server beside it, and a worker has none.
         if !self.plane && crate::node::planes(&self.site).contains(&self.peer.remote.name) {
@@ -167,8 +166,12 @@ impl JoinContext {
         let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
         let _one = self.bringing.lock().await;
         if !to.exists() {
-            let text = format!("downloading {path} from {}", self.peer.remote.name);
-            self.progress("prepare", text);
+            self.run.emit(RunEvent::Progress {
+                step: Some("prepare".to_owned()),
+                text: format!("downloading {path} from {}", self.peer.remote.name),
+                done: None,
+                total: None,
+            });
             copy_binary::download_binary(&self.peer.remote, path, &to).await?;
             let (sha256, _) = digest(&to)
                 .map_err(|error| StepFailure::new(format!("{}: {error}", to.display())))?;
@@ -185,18 +188,4 @@ impl JoinContext {
         }
         Ok(to)
     }
-
-    fn progress(&self, step: &str, text: String) {
-        self.run.emit(RunEvent::Progress {
-            step: Some(step.to_owned()),
-            text,
-            done: None,
-            total: None,
-        });
-    }
-}
-
-/// kubeadm writes what is there by itself.
-fn is_kubeadms(path: &str) -> bool {
-    path.starts_with("/var/lib/kubelet/")
 }

@@ -1,18 +1,16 @@
 //! The machine becomes a node that takes no pods yet. A step of its own where its kubelet has to run etcd; else the first half of `join`.
 
-use crate::engine::OperationStep;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
-use crate::node::add::kubeconfig::{self, KubeconfigCluster};
+use crate::node::add::kubeconfig;
 use crate::node::api_route::is_local;
 use crate::node::kubespray;
-use crate::node::maintenance_cordon;
 use crate::node::provisioner::NodeProvisioner;
 use indexmap::IndexMap;
 use jiff::SignedDuration;
-use kopsrun_cluster::kube::{is_on, is_ready};
+use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::quote;
 use serde_json::json;
 use std::sync::Arc;
@@ -45,10 +43,9 @@ pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn Operati
 impl JoinContext {
     async fn check_enlisted(&self) -> Result<StepCheck, StepFailure> {
         for new_node in &self.new_nodes {
-            let node = self.kube.node(&new_node.who.name).await?;
+            let node = self.node_of(new_node).await?;
             // Its marks come last: without them it may get pods that aren't meant for it.
-            let is_done = |node| is_on(node, &new_node.id) && new_node.marks.are_on(node);
-            if !node.as_ref().is_some_and(is_done) {
+            if !node.is_some_and(|node| new_node.marks.are_on(&node)) {
                 return Ok(StepCheck::Needed);
             }
         }
@@ -71,8 +68,7 @@ impl JoinContext {
 
     async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
-        let node = self.kube.node(name).await?;
-        let node = node.filter(|node| is_on(node, &new_node.id));
+        let node = self.node_of(new_node).await?;
         let is_new = node.as_ref().is_none_or(|node| self.is_being_made(node));
         if !node.is_some_and(|node| is_ready(&node)) {
             self.start_kubelet(new_node).await?;
@@ -80,12 +76,7 @@ impl JoinContext {
         self.appears(new_node).await?;
         // Before it is ready and gets pods that aren't meant for it. What is in service stays there.
         if is_new {
-            maintenance_cordon::cordon_for_run(
-                &self.kube,
-                name,
-                &maintenance_cordon::mark(&self.run),
-            )
-            .await?;
+            self.cordon(name).await?;
         }
         new_node.marks.put_on(&self.kube, name).await?;
         // Without it kubeadm doesn't upgrade the node, whoever has made it.
@@ -147,11 +138,7 @@ impl JoinContext {
 
     async fn appears(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let (name, limit) = (&new_node.who.name, APPEAR.min(self.patience));
-        let look = async || {
-            let node = self.kube.node(name).await?;
-            let here = node.is_some_and(|node| is_on(&node, &new_node.id));
-            Ok(here.then_some(()).ok_or(String::new()))
-        };
+        let look = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
         let late = |_| {
             StepFailure::new(format!(
                 "the kubelet on {name} was started, but has not registered after {} s",
@@ -221,29 +208,7 @@ impl JoinContext {
             .kube
             .create_bootstrap_token(&new_node.who.name, INVITED)
             .await?;
-        self.with_token(new_node, &cluster, token.expose()).await
-    }
-
-    /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
-    async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        if self.provisioner != NodeProvisioner::Kubeadm {
-            return Ok(());
-        }
-        let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
-        new_node
-            .remote
-            .script(&format!("rm -f {JOIN} {JOIN_ACCESS}"))
-            .await?;
-        Ok(revoked?)
-    }
-
-    async fn with_token(
-        &self,
-        new_node: &NewNode,
-        cluster: &KubeconfigCluster,
-        token: &str,
-    ) -> Result<(), StepFailure> {
-        let access = cluster.kubeconfig("joining", &[format!("token: {token}")]);
+        let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
         let told = kubeconfig::join_configuration(
             &self.version,
             &new_node.who.name,
@@ -260,5 +225,18 @@ impl JoinContext {
         remote.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
         self.run_part(new_node, "join", [("kubeadm_config", json!(JOIN))])
             .await
+    }
+
+    /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
+    async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        if self.provisioner != NodeProvisioner::Kubeadm {
+            return Ok(());
+        }
+        let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
+        new_node
+            .remote
+            .script(&format!("rm -f {JOIN} {JOIN_ACCESS}"))
+            .await?;
+        Ok(revoked?)
     }
 }
