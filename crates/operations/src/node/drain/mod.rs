@@ -2,6 +2,7 @@
 
 pub mod capacity;
 mod classify_pods;
+mod explain_timeout;
 
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
@@ -181,7 +182,17 @@ pub async fn drain(
             return Ok(());
         }
         if begin.elapsed() > limit {
-            return Err(timeout_failure(kube, node, &left, &asked, limit).await);
+            let budgets = kube.budgets().await.unwrap_or_default();
+            let left: Vec<_> = left
+                .into_iter()
+                .map(|pod| {
+                    (
+                        pod,
+                        asked.get(&uid(pod)).and_then(|(_, why)| why.as_deref()),
+                    )
+                })
+                .collect();
+            return Err(explain_timeout::failure(node, &left, &budgets, limit));
         }
         for pod in left.iter().filter(|pod| !is_terminating(pod)) {
             let due = |(last, why): &(Instant, Option<String>)| {
@@ -254,61 +265,6 @@ async fn remaining_pods<'a>(
         Some(node) if !is_unreachable(&node) => Ok(ending),
         _ => Ok(Vec::new()),
     }
-}
-
-/// What kept the node from being empty in time: which budget of whom, or a pod that doesn't end.
-async fn timeout_failure(
-    kube: &KubeClient,
-    node: &str,
-    left: &[&Pod],
-    asked: &BTreeMap<String, (Instant, Option<String>)>,
-    limit: Duration,
-) -> StepFailure {
-    let budgets = kube.budgets().await.unwrap_or_default();
-    let mut failure = StepFailure::new(format!(
-        "{node} isn't drained after {} s; pods left: {}",
-        limit.as_secs(),
-        left.len()
-    ));
-    let (mut forbidden, mut hangs) = (false, false);
-    for pod in left {
-        let guards = budgets.iter().filter(|budget| budget.guards(pod));
-        let names: Vec<&str> = guards.map(DisruptionBudget::name).collect();
-        let why = asked.get(&uid(pod)).and_then(|(_, why)| why.as_deref());
-        let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
-        let told = match (is_terminating(pod), why) {
-            (false, Some(why)) => {
-                forbidden = true;
-                let budget = format!("PodDisruptionBudget {}", names.join(" and "));
-                format!(
-                    "{} of {} blocks the eviction: {why}",
-                    budget.trim_end(),
-                    owner(pod)
-                )
-            }
-            (false, None) => "not evicted yet".to_owned(),
-            (true, _) if !finalizers.is_empty() => {
-                let finalizers = finalizers.join(", ");
-                format!("waiting for finalizers: {finalizers}")
-            }
-            (true, _) => {
-                hangs = true;
-                "stuck in Terminating".to_owned()
-            }
-        };
-        failure = failure.hint(format!("{}: {told}", label(pod)));
-    }
-    if forbidden {
-        failure = failure
-            .hint("add replicas (kubectl scale), or relax the PodDisruptionBudget")
-            .hint("if the pods never become Ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the PodDisruptionBudget");
-    }
-    if hangs {
-        failure = failure.hint(format!(
-            "if a container can't be killed, reboot the machine; first check the log on {node}: journalctl -u kubelet"
-        ));
-    }
-    failure.hint("to wait longer, raise --drain-timeout")
 }
 
 fn is_terminating(pod: &Pod) -> bool {

@@ -1,0 +1,108 @@
+//! What kept a node from being empty in time, and what helps. Pure.
+
+use super::{is_terminating, label, owner};
+use crate::engine::StepFailure;
+use indexmap::IndexSet;
+use kopsrun_cluster::kube::{DisruptionBudget, Pod, pod_is_ready};
+use std::time::Duration;
+
+/// `left`: each pod, with the reason why its last eviction was refused.
+pub(super) fn failure(
+    node: &str,
+    left: &[(&Pod, Option<&str>)],
+    budgets: &[DisruptionBudget],
+    limit: Duration,
+) -> StepFailure {
+    let mut failure = StepFailure::new(format!(
+        "{node} isn't drained after {} s; pods left: {}",
+        limit.as_secs(),
+        left.len()
+    ));
+    let (mut advice, mut can_time_help) = (IndexSet::new(), true);
+    for &(pod, refusal) in left {
+        let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
+        let state = match (is_terminating(pod), refusal) {
+            (false, Some(why)) => {
+                let guards = budgets.iter().filter(|budget| budget.guards(pod));
+                let names: Vec<&str> = guards.map(DisruptionBudget::name).collect();
+                let remedy = lasting_block_remedy(pod, names.len());
+                can_time_help &= remedy.is_none();
+                advice.insert(remedy.unwrap_or(MORE_REPLICAS).to_owned());
+                let budget = format!("PodDisruptionBudget {}", names.join(" and "));
+                format!(
+                    "{} of {} blocks the eviction: {why}",
+                    budget.trim_end(),
+                    owner(pod)
+                )
+            }
+            (false, None) => "not evicted yet".to_owned(),
+            (true, _) if !finalizers.is_empty() => {
+                format!("waiting for finalizers: {}", finalizers.join(", "))
+            }
+            (true, _) => {
+                advice.insert(format!(
+                    "if a container can't be killed, reboot the machine; first check the log on {node}: journalctl -u kubelet"
+                ));
+                "stuck in Terminating".to_owned()
+            }
+        };
+        failure = failure.hint(format!("{}: {state}", label(pod)));
+    }
+    advice.extend(can_time_help.then(|| "to wait longer, raise --drain-timeout".to_owned()));
+    advice.into_iter().fold(failure, StepFailure::hint)
+}
+
+const MORE_REPLICAS: &str = "add replicas (kubectl scale), repair replicas that aren't Ready, or relax the PodDisruptionBudget";
+
+/// For a pod that neither more replicas nor more time would set free.
+fn lasting_block_remedy(pod: &Pod, budgets: usize) -> Option<&'static str> {
+    if budgets > 1 {
+        return Some(
+            "Kubernetes never evicts a pod that several PodDisruptionBudgets select: delete all but one, or change their selectors",
+        );
+    }
+    (!pod_is_ready(pod)).then_some(
+        "to evict pods that aren't Ready, set `unhealthyPodEvictionPolicy: AlwaysAllow` in the PodDisruptionBudget",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{from_value, json};
+
+    /// All hints for one pod that so many budgets guard.
+    fn hints(ready: &str, budgets: usize) -> String {
+        let pod: Pod = from_value(json!({
+            "metadata": { "name": "web-0", "namespace": "default", "labels": { "app": "web" } },
+            "status": { "conditions": [{ "type": "Ready", "status": ready }] },
+        }))
+        .expect("a pod");
+        let budget = json!({
+            "metadata": { "name": "web", "namespace": "default" },
+            "spec": { "selector": { "matchLabels": { "app": "web" } } },
+        });
+        let budgets: Vec<DisruptionBudget> =
+            from_value(json!(vec![budget; budgets])).expect("budgets");
+        let left = [(&pod, Some("refused"))];
+        failure("node4", &left, &budgets, Duration::ZERO)
+            .hints
+            .join("\n")
+    }
+
+    #[test]
+    fn only_what_can_help_is_advised() {
+        let advised = |hints: String| {
+            [
+                "add replicas",
+                "--drain-timeout",
+                "AlwaysAllow",
+                "selectors",
+            ]
+            .map(|words| hints.contains(words))
+        };
+        assert_eq!(advised(hints("True", 1)), [true, true, false, false]);
+        assert_eq!(advised(hints("False", 1)), [false, false, true, false]);
+        assert_eq!(advised(hints("True", 2)), [false, false, false, true]);
+    }
+}
