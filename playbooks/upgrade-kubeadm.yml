@@ -2,6 +2,7 @@
 # Upgrades a kubeadm cluster (packages, and a control plane in static pods). `kopsrun upgrade` runs one tag at a time:
 #   stage  download the packages without installing them (all hosts at once)
 #   swap   run `kubeadm upgrade` and install the new kubelet; etcd is not upgraded (one node)
+#   stage-back  download the packages of an earlier version, and check that its manifests were saved (all hosts at once)
 #   back   roll back packages and manifests to an earlier version (one node)
 #   follow install and run only kubeadm; the kubelet keeps running (all worker nodes that skip this version, not drained)
 # kopsrun itself drains each node before and checks it afterwards.

@@ -116,6 +116,14 @@ fn a_control_plane_of_kubeadm_is_upgraded() {
         // While the other two wait for their turn.
         .with_known_fault("unsupported version skew: kubelet v1.34.3, API server v1.33.4")
         .assert_healthy("an upgrade");
+    // There is no backup, and the way back needs none.
+    let back = [
+        "upgrade", "--back", "--to", OLD, "--limit", "node2", "--yes", "--soak", "0",
+    ];
+    lab.succeed(&[&back[..], &["--plan"]].concat());
+    if every_step() {
+        lab.kopsrun(&back).says(0, &["v1.33.4 runs on 1 node,"]);
+    }
 }
 
 /// A stand-in for kubeadm's add-on, whose image no registry of packages has: its objects, on no node.

@@ -42,6 +42,9 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
     cluster.serve_web();
     what_would_break_is_refused(&cluster);
     let first = the_leader_of_etcd_comes_last(&cluster);
+    if every_step() {
+        a_node_with_a_dead_proxy_is_not_drained(&cluster);
+    }
 
     let (watch, writer) = (ReplicaWatch::start(&cluster), ObjectWriter::start(&cluster));
     control_planes_whenever_kopsrun_is_killed(&cluster, &first);
@@ -140,6 +143,19 @@ fn the_leader_of_etcd_comes_last(cluster: &KubeCluster) -> String {
     order[0].to_owned()
 }
 
+/// Its test pod is tried for minutes.
+fn a_node_with_a_dead_proxy_is_not_drained(cluster: &KubeCluster) {
+    let lab = &cluster.0;
+    lab.sh(
+        "node3",
+        "systemctl stop kube-proxy; iptables -t nat -F KUBE-SERVICES",
+    );
+    lab.kopsrun(&upgrade(&["--limit", "node3"]))
+        .says(2, &["a test pod doesn't resolve", "node3 was not drained"]);
+    cluster.nobody_is_held();
+    lab.sh("node3", "systemctl start kube-proxy");
+}
+
 /// In the middle of a step, and on request at every boundary between steps. Nobody but the next run has to mend anything.
 fn control_planes_whenever_kopsrun_is_killed(cluster: &KubeCluster, first: &str) {
     let lab = &cluster.0;
@@ -201,5 +217,8 @@ fn a_node_that_never_gets_ready_goes_back(cluster: &KubeCluster) {
         "upgrade", "--back", "--to", OLD, "--limit", "node4", "--yes", "--soak", "0",
     ];
     lab.kopsrun(&back).says(0, &["v1.33.4 runs on 1 node,"]);
+    // A version that it never had is missed before the drain.
+    lab.kopsrun(&back.map(|word| if word == OLD { "v1.33.1" } else { word }))
+        .says(2, &["Check that the host has the target version"]);
     cluster.nobody_is_held();
 }

@@ -1,13 +1,22 @@
 ---
+# A run that was killed during the drain has saved nothing yet.
+- name: Save the current manifests
+  import_tasks: save.yml
+  vars:
+    kubernetes_save_only: "{{ kube_version }}"
+  tags: stage-back
+
 - name: Check for saved manifests of that version
   stat:
     path: "{{ kubernetes_kept }}/{{ kube_version }}/manifests"
   register: kubernetes_manifests
+  tags: stage-back
 
 - name: Fail if the node never ran that version
   fail:
     msg: "{{ kubernetes_kept }}/{{ kube_version }}/manifests is missing: this node didn't run {{ kube_version }} before"
   when: not kubernetes_manifests.stat.exists
+  tags: stage-back
 
 - name: Install the packages of that version
   import_tasks: install.yml

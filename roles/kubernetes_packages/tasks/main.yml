@@ -2,17 +2,18 @@
 - name: Detect the package manager
   setup:
     filter: [ansible_pkg_mgr]
-  tags: [stage, swap, back, follow]
+  tags: [stage, swap, stage-back, back, follow]
 
 - name: Format the version for the package manager
   set_fact:
     kubernetes_of: "{{ ('=' if ansible_pkg_mgr == 'apt' else '-') ~ kubernetes_package_version ~ ('-*' if ansible_pkg_mgr == 'apt' else '') }}"
-  tags: [stage, swap, back, follow]
+  tags: [stage, swap, stage-back, back, follow]
 
+# A package source that is broken matters only if the packages can't be had.
 - name: Download the packages without installing
   shell: |
     case {{ ansible_pkg_mgr }} in
-      apt) apt-get -q update && apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
+      apt) apt-get -q update; apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
       *) {{ ansible_pkg_mgr }} -y install --downloadonly --disableexcludes=all {{ packages }} ;;
     esac
   vars:
@@ -20,7 +21,7 @@
   environment:
     DEBIAN_FRONTEND: noninteractive
   changed_when: false
-  tags: stage
+  tags: [stage, stage-back]
 
 - name: Upgrade the node
   import_tasks: swap.yml

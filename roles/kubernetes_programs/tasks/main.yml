@@ -4,15 +4,30 @@
   shell: |
     for service in {{ kubernetes_services | join(' ') }}; do
       program=$(systemctl show --property ExecStart --value "$service.service" | sed -n 's/^{ path=\([^ ;]*\).*/\1/p' | head -n 1)
-      [ -z "$program" ] || echo "$service $program"
+      [ -n "$program" ] || continue
+      # A wrapper must neither be run nor be replaced.
+      basename "$program" | grep -qF "$service" && ! head -c 2 "$program" | grep -q '^#!' || { echo "$service is started through $program: let the unit start the binary itself" >&2; exit 1; }
+      echo "$service $program"
     done
   register: kubernetes_started
   changed_when: false
-  tags: [stage, swap, back]
+  tags: [stage, swap, stage-back, back]
 
 - name: Stage the new binaries
   import_tasks: stage.yml
   tags: stage
+
+# An upgrade that failed half-way has kept only the binaries that it replaced.
+- name: Check that the host has the target version
+  shell:
+    cmd: |
+      while read -r service program; do
+        new={{ kubernetes_kept }}/{{ kube_version }}/$service
+        [ -x "$new" ] || [ "$("$program" --version </dev/null | sed 's/.* //')" = {{ kube_version }} ] || { echo "$new is missing" >&2; exit 1; }
+      done
+    stdin: "{{ kubernetes_started.stdout }}"
+  changed_when: false
+  tags: [swap, stage-back, back]
 
 # The old binaries are kept by version, so a rollback is the same task with another version.
 - name: Install the binaries of the target version
@@ -21,12 +36,9 @@
       set -eu
       place() { cp -L -- "$1" "$2.new"; chmod 755 "$2.new"; sync "$2.new"; mv -fT -- "$2.new" "$2"; }
       keep() { ln -fL -- "$1" "$2" 2>/dev/null || place "$1" "$2"; }
-      programs=$(cat)
       new={{ kubernetes_kept }}/{{ kube_version }}
-      echo "$programs" | while read -r service program; do
-        [ -x "$new/$service" ] || { echo "$new/$service is missing" >&2; exit 1; }
-      done
-      echo "$programs" | while read -r service program; do
+      while read -r service program; do
+        [ -x "$new/$service" ] || continue
         ! cmp -s "$new/$service" "$program" || continue
         old={{ kubernetes_kept }}/$("$program" --version | sed 's/.* //')
         mkdir -p "$old"

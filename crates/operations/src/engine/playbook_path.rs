@@ -167,6 +167,10 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../roles/kubernetes_packages/tasks/main.yml"),
     ),
     (
+        "roles/kubernetes_packages/tasks/save.yml",
+        include_str!("../../../../roles/kubernetes_packages/tasks/save.yml"),
+    ),
+    (
         "roles/kubernetes_packages/tasks/swap.yml",
         include_str!("../../../../roles/kubernetes_packages/tasks/swap.yml"),
     ),

@@ -82,10 +82,9 @@ pub(super) fn running_version(seen: &ObservedMember) -> Option<EtcdVersion> {
     EtcdVersion::parse(&seen.status.as_ref()?.version).filter(|_| seen.healthy())
 }
 
-/// Those that every member can get.
+/// Those that `options` name.
 pub(super) async fn releases(
     options: &EtcdUpgradeOptions,
-    members: &[UpgradedMember],
 ) -> Result<BTreeMap<EtcdVersion, EtcdRelease>, StepFailure> {
     let mut all = BTreeMap::<_, EtcdRelease>::new();
     for dir in &options.programs {
@@ -112,12 +111,6 @@ pub(super) async fn releases(
         })?;
         all.entry(version).or_default().image = Some(image.clone());
     }
-    all.retain(|_, release| {
-        members.iter().all(|member| match member.host.service.pod {
-            true => release.image.is_some(),
-            false => release.programs.is_some(),
-        })
-    });
     Ok(all)
 }
 
@@ -126,8 +119,10 @@ pub(super) fn route(
     work: &EtcdUpgrade,
     oldest: EtcdVersion,
     to: &str,
+    prefix: &str,
 ) -> Result<Vec<EtcdVersion>, StepFailure> {
-    let mut route = releases::route(oldest, to, &Vec::from_iter(work.releases.keys().copied()))?;
+    let there = Vec::from_iter(work.releases.keys().copied());
+    let mut route = releases::route(oldest, to, &there, prefix)?;
     for member in &work.members {
         let (name, installed) = (&member.host.remote.name, member.host.version);
         if let Some(newer) = member

@@ -77,15 +77,22 @@ struct EtcdUpgrade {
 }
 
 impl EtcdUpgrade {
+    /// Keeps those of the `releases` that every member can get.
     async fn read(
         site: &ClusterSite,
         options: &EtcdUpgradeOptions,
+        mut releases: BTreeMap<EtcdVersion, EtcdRelease>,
         run: &Arc<RecordedRun>,
         stop: &CancellationToken,
     ) -> Result<Arc<Self>, StepFailure> {
         let (etcd, _) = status::open(site).await?;
         let members = collect_facts::members(site, &etcd).await?;
-        let releases = collect_facts::releases(options, &members).await?;
+        releases.retain(|_, release| {
+            members.iter().all(|member| match member.host.service.pod {
+                true => release.image.is_some(),
+                false => release.programs.is_some(),
+            })
+        });
         Ok(Arc::new(Self {
             site: site.clone(),
             run: Arc::clone(run),
@@ -102,13 +109,14 @@ impl EtcdUpgrade {
         running.min().unwrap_or_default()
     }
 
-    /// The release that all members have in the end, and the steps there.
+    /// The release that all members have in the end, and the steps there. The command's options for releases begin with `prefix`.
     async fn plan_forward(
         self: &Arc<Self>,
         to: &str,
+        prefix: &str,
     ) -> Result<(EtcdVersion, PlanPart), StepFailure> {
         let oldest = self.oldest_version();
-        let route = collect_facts::route(self, oldest, to)?;
+        let route = collect_facts::route(self, oldest, to, prefix)?;
         let goal = route.last().copied().unwrap_or(oldest);
         let notes = collect_facts::check_hosts(self, &route).await?;
         Ok((
@@ -116,16 +124,6 @@ impl EtcdUpgrade {
             PlanPart::new(notes, steps::forward(self, &route, goal)),
         ))
     }
-}
-
-/// The newest of the releases that `options` name.
-pub(crate) async fn newest_release(
-    options: &EtcdUpgradeOptions,
-) -> Result<Option<EtcdVersion>, StepFailure> {
-    Ok(collect_facts::releases(options, &[])
-        .await?
-        .into_keys()
-        .max())
 }
 
 /// An upgrade as a part of another operation's plan.
@@ -136,26 +134,31 @@ pub(crate) struct EtcdUpgradePart {
     pub(crate) part: PlanPart,
 }
 
-/// To the newest of the releases that `options` name.
+/// To the newest of the releases that `options` name, for `kopsrun upgrade`. None: they name none, or `reached` is as new.
 pub(crate) async fn plan_to_newest(
     site: &ClusterSite,
     options: &EtcdUpgradeOptions,
+    reached: Option<EtcdVersion>,
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
-) -> Result<EtcdUpgradePart, StepFailure> {
-    let work = EtcdUpgrade::read(site, options, run, stop).await?;
+) -> Result<Option<EtcdUpgradePart>, StepFailure> {
+    let releases = collect_facts::releases(options).await?;
+    if releases.keys().all(|version| Some(*version) <= reached) {
+        return Ok(None);
+    }
+    let work = EtcdUpgrade::read(site, options, releases, run, stop).await?;
     let newest = work.releases.keys().max().ok_or_else(|| {
         StepFailure::new("none of the given etcd releases can be installed on all members")
-            .hint("use --programs DIR for members that are systemd services, and --image IMAGE for static pods")
+            .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
-    let (goal, part) = work.plan_forward(&to).await?;
+    let (goal, part) = work.plan_forward(&to, "--etcd-").await?;
     let is_healthy = work.members.iter().all(|member| member.running.is_some());
-    Ok(EtcdUpgradePart {
+    Ok(Some(EtcdUpgradePart {
         goal,
         disturbs: is_healthy && work.oldest_version() < goal,
         part,
-    })
+    }))
 }
 
 /// Upgrade, or go on with a run that was interrupted.
@@ -167,10 +170,11 @@ pub async fn run(
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let locked = async {
-        let work = EtcdUpgrade::read(site, options, run, stop).await?;
+        let releases = collect_facts::releases(options).await?;
+        let work = EtcdUpgrade::read(site, options, releases, run, stop).await?;
         let oldest = work.oldest_version();
         let (goal, part) = match &options.to {
-            Some(to) => work.plan_forward(to).await?,
+            Some(to) => work.plan_forward(to, "--").await?,
             None => (
                 oldest,
                 PlanPart::new(Vec::new(), steps::rollback_steps(&work, oldest)?),

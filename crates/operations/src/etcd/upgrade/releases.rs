@@ -8,10 +8,12 @@ use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 pub(crate) const LEAVES: [(u32, u32); 3] = [(4, 0), (5, 32), (6, 11)];
 
 /// From the oldest member's version to `to` (`3.6` or `3.6.17`), by the newest of each minor version that there is.
+/// The command's options for releases begin with `prefix`.
 pub(super) fn route(
     from: EtcdVersion,
     to: &str,
     there: &[EtcdVersion],
+    prefix: &str,
 ) -> Result<Vec<EtcdVersion>, StepFailure> {
     let exact = EtcdVersion::parse(to);
     let goal = exact
@@ -70,7 +72,7 @@ pub(super) fn route(
             "the upgrade from {from} to {to} needs etcd {}",
             missing.join(", then ")
         ))
-        .hint("give each release with --programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with --image registry.k8s.io/etcd:VERSION-0")),
+        .hint(format!("give each release with {prefix}programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with {prefix}image registry.k8s.io/etcd:VERSION-0"))),
     }
 }
 
@@ -94,7 +96,7 @@ mod tests {
             ("3.7.4", "3.8", "3.8.0", None),
         ] {
             assert_eq!(
-                route(parse(from)[0], to, &parse(there)).ok(),
+                route(parse(from)[0], to, &parse(there), "--").ok(),
                 way.map(parse),
                 "{from} to {to}"
             );

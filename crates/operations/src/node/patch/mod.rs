@@ -7,37 +7,23 @@ mod packages;
 mod report;
 mod system_change;
 
-use crate::checks::concurrent_maintenance;
-use crate::checks::recent_backup;
-use crate::engine::StepFailure;
+use crate::checks::{concurrent_maintenance, recent_backup};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver;
-use crate::engine::driver::PlanPart;
-use crate::engine::locks;
-use crate::engine::report::OperationReport;
-use crate::engine::report::OperationStop;
-use crate::etcd::members;
-use crate::etcd::status;
-use crate::node;
-use crate::node::disruption_budget::BudgetNode;
-use crate::node::drain;
-use crate::node::maintenance_cordon;
-use crate::node::readiness;
-use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget};
+use crate::engine::driver::{self, PlanPart};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{StepFailure, locks};
+use crate::etcd::{members, status};
+use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
+use crate::node::{self, maintenance_cordon, readiness};
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
-use kopsrun_journal::EventSink;
-use kopsrun_journal::RecordedRun;
-use kopsrun_journal::RunEnd;
-use kopsrun_journal::RunEvent;
+use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use packages::HostPackages;
-use serde::Deserialize;
-use serde::Serialize;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use system_change::SystemChange;
@@ -283,23 +269,10 @@ async fn plan(
             )
         });
     }
-    let planes = node::planes(site);
-    let done_before: Vec<&str> = planes
-        .iter()
-        .chain(servers.iter().map(|target| &target.host))
-        .filter_map(|host| node::find(site, nodes, host))
-        .map(node::name)
-        .collect();
-    let budget = nodes
-        .iter()
-        .filter(|node| !done_before.contains(&node::name(node)))
-        .map(|node| BudgetNode {
-            name: node::name(node).to_owned(),
-            zone: node::zone(node),
-            serves: drain::takes_pods(node),
-            waits: workers.iter().any(|target| target.name == node::name(node)),
-        });
-    let worker_waves = rolling::worker_waves(budget.collect(), options.budget, false)?;
+    let mut done_before = node::planes(site);
+    done_before.extend(servers.iter().map(|target| target.host.clone()));
+    let budget = rolling::budget_nodes(site, nodes, &done_before, &workers);
+    let worker_waves = rolling::worker_waves(budget, options.budget, false)?;
     let worker_waves = worker_waves.iter().map(|wave| {
         workers
             .iter()
@@ -313,22 +286,13 @@ async fn plan(
         RebootPolicy::Always => "install updates, reboot",
         RebootPolicy::Never => "install updates, restart services",
     };
-    let mut steps = vec![work.stage_step("the updates")];
-    for wave in servers
-        .into_iter()
-        .map(|target| vec![target])
-        .chain(worker_waves)
-    {
-        let title = format!(
-            "Patch {}",
-            wave.iter()
-                .map(|target| target.name.as_str())
-                .collect::<Vec<_>>()
-                .join(", ")
-        );
-        steps.push(work.wave_step(wave, title, what)?);
+    let mut all = vec![steps::stage::step(work, "the updates")];
+    let server_waves = servers.into_iter().map(|target| vec![target]);
+    for wave in server_waves.chain(worker_waves) {
+        let title = format!("Patch {}", rolling::names(&wave).join(", "));
+        all.push(steps::wave::step(work, wave, title, what)?);
     }
-    Ok(PlanPart::new(notes, steps))
+    Ok(PlanPart::new(notes, all))
 }
 
 fn left_out(change: &SystemChange) -> Option<String> {

@@ -1,30 +1,24 @@
 //! A change of all nodes, a few at a time, while what runs on them goes on: the driver of `upgrade` and `patch`.
 
 mod preflight;
+pub(crate) mod steps;
 mod survey_pods;
-mod wave;
 
 pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 
-use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver;
-use crate::engine::driver::PlanPart;
-use crate::engine::driver::RunManner;
+use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::HookFiles;
-use crate::engine::report::OperationReport;
-use crate::engine::report::OperationStop;
-use crate::engine::step::StepDefinition;
+use crate::engine::report::{OperationReport, OperationStop};
 use crate::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
-use crate::node::drain;
-use crate::node::readiness;
+use crate::node::probe_pod::PodProbe;
+use crate::node::{self, drain, maintenance_cordon, readiness};
 use futures::future::BoxFuture;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_health::window::WeeklyHours;
 use kopsrun_journal::RecordedRun;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -72,6 +66,10 @@ pub(crate) struct RollingTarget {
     pub(crate) ready: readiness::ReadinessConditions,
 }
 
+pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
+    targets.iter().map(|target| target.name.as_str()).collect()
+}
+
 pub(crate) type ChangeResult<'a, T> = BoxFuture<'a, Result<T, StepFailure>>;
 
 /// What is done to the machines. Each call may be repeated.
@@ -102,6 +100,11 @@ pub(crate) trait NodeChange: Send + Sync {
         Ok(())
     }
 
+    /// It is meant for nodes that don't work.
+    fn is_rollback(&self) -> bool {
+        false
+    }
+
     /// A hint for hosts on which it failed.
     fn rollback_hint(&self, _hosts: &[&str]) -> Option<String> {
         None
@@ -123,30 +126,21 @@ pub(crate) struct RollingContext {
 }
 
 impl RollingContext {
-    /// Everything is on all machines before the first node goes out of service.
-    pub(crate) fn stage_step(self: &Arc<Self>, what: &str) -> Box<dyn OperationStep> {
-        async fn run(work: &RollingContext) -> Result<String, StepFailure> {
-            work.change.stage(work).await?;
-            Ok("staged and checked".to_owned())
+    fn probe<'a>(&'a self, stop: &'a CancellationToken) -> PodProbe<'a> {
+        PodProbe {
+            site: &self.site,
+            run: &self.run,
+            kube: &self.kube,
+            stop,
         }
-        StepDefinition::once(&format!("stage{}", self.step_suffix), run)
-            .title(format!("Stage {what} on all machines"))
-            .sentence(format!(
-                "put {what} on all selected machines; nothing is installed yet"
-            ))
-            .bind_context(self)
     }
 
-    /// For steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
-    pub(crate) fn gate_step(self: &Arc<Self>) -> Box<dyn OperationStep> {
-        async fn run(work: &RollingContext) -> Result<String, StepFailure> {
-            work.can_go_on(&[], false).await?;
-            Ok("checks passed".to_owned())
-        }
-        StepDefinition::once("gate", run)
-            .title("Check that maintenance may start")
-            .sentence("check the maintenance window, the Prometheus gate and kured's lock")
-            .bind_context(self)
+    async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
+        Ok(self
+            .kube
+            .node(name)
+            .await?
+            .is_some_and(|node| maintenance_cordon::is_held(&node)))
     }
 
     /// Shows the plan, asks, and runs it. `done` is said at the end.
@@ -166,6 +160,29 @@ impl RollingContext {
         let undone = "completed nodes keep the change, the others are unchanged";
         Ok(driver::report(&self.run, ended, (done, Vec::new()), undone))
     }
+}
+
+/// The nodes that the budget counts: all but those of the hosts `servers`.
+pub(crate) fn budget_nodes(
+    site: &ClusterSite,
+    nodes: &[Node],
+    servers: &[String],
+    waiting: &[RollingTarget],
+) -> Vec<BudgetNode> {
+    let servers = servers
+        .iter()
+        .filter_map(|host| node::find(site, nodes, host));
+    let (servers, waiting): (Vec<&str>, _) = (servers.map(node::name).collect(), names(waiting));
+    nodes
+        .iter()
+        .filter(|node| !servers.contains(&node::name(node)))
+        .map(|node| BudgetNode {
+            name: node::name(node).to_owned(),
+            zone: node::zone(node),
+            serves: drain::takes_pods(node),
+            waits: waiting.contains(&node::name(node)),
+        })
+        .collect()
 }
 
 /// One alone, to see how it goes, unless that `is_tried`; then as many as the budget lets.

@@ -1,18 +1,16 @@
 //! Whether the cluster bears it that a node goes out of service now: looked at before each, because the last one may have gone
 //! badly, and others change things too.
 
-use super::{RollingContext, RollingTarget};
+use super::{RollingContext, RollingTarget, budget_nodes};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
-use crate::etcd::GROUP;
-use crate::etcd::members;
-use crate::etcd::status;
-use crate::node::disruption_budget::BudgetNode;
+use crate::etcd::{GROUP, members, status};
 use crate::node::drain::takes_pods;
-use crate::node::{self, api};
+use crate::node::{self, api, maintenance_cordon, readiness};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::quorum::VoterCount;
+use kopsrun_cluster::kube::{Node, taints};
 use std::time::Duration;
 
 /// How long the cluster may take to get well after the last node.
@@ -26,6 +24,49 @@ impl RollingContext {
             is_begun &= self.is_held(&target.name).await?;
         }
         self.can_go_on(wave, is_begun).await
+    }
+
+    /// A node that would fail the proof afterwards for an older reason, such as a dead kube-proxy, is better left in service.
+    /// One that takes no pods has nothing to lose, and the change may be its repair.
+    pub(super) async fn check_node_works(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+        let (name, host) = (&target.name, &target.host);
+        if !target.is_node || self.change.is_rollback() {
+            return Ok(());
+        }
+        let node = self.kube.node(name).await?;
+        let Some(node) = node.filter(|node| takes_pods(node) && !maintenance_cordon::is_held(node))
+        else {
+            return Ok(());
+        };
+        let (any_version, stop) = (readiness::ReadinessConditions::default(), &self.stop);
+        let look = || async {
+            let unmet = readiness::unmet_condition(&self.kube, name, &any_version).await;
+            Ok(unmet
+                .unwrap_or_else(|error| Some(error.message))
+                .map_or(Ok(()), Err))
+        };
+        let mut proof = poll_until(look, (PAUSE, SETTLE), stop, StepFailure::new).await;
+        if proof.is_ok() && self.probe_worked.get() == Some(&true) && self.has_room(&node).await? {
+            proof = self.probe(stop).verify_node(host, SETTLE, Some(true)).await;
+        }
+        proof.map_err(|why| match stop.is_cancelled() {
+            true => why,
+            false => why
+                .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
+                .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
+                .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host"),
+        })
+    }
+
+    /// A kubelet that is full or under pressure rejects the test pod. The drain will cure that.
+    async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
+        let allocatable = node.status.as_ref().and_then(|s| s.allocatable.as_ref());
+        let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
+        let pods = self.kube.pods_on(node::name(node), "").await?;
+        Ok(most.is_none_or(|most| pods.len() < most)
+            && !taints(node)
+                .iter()
+                .any(|one| one.key.ends_with("-pressure")))
     }
 
     /// Window and gate let what `is_begun` come to its end: a node that is out may be the very reason for an alert. The wave is empty
@@ -73,25 +114,9 @@ impl RollingContext {
                 return Ok(why);
             }
         }
-        let names: Vec<&str> = wave.iter().map(|target| target.name.as_str()).collect();
         let all = self.kube.nodes().await?;
-        let planes: Vec<&str> = node::planes(&self.site)
-            .iter()
-            .filter_map(|host| node::find(&self.site, &all, host))
-            .map(node::name)
-            .collect();
-        let workers = all
-            .iter()
-            .filter(|node| !planes.contains(&node::name(node)));
-        let members: Vec<BudgetNode> = workers
-            .map(|node| BudgetNode {
-                name: node::name(node).to_owned(),
-                zone: node::zone(node),
-                serves: takes_pods(node),
-                waits: names.contains(&node::name(node)),
-            })
-            .collect();
-        if self.options.budget.wave(&members).len() == names.len() {
+        let members = budget_nodes(&self.site, &all, &node::planes(&self.site), wave);
+        if self.options.budget.wave(&members).len() == wave.len() {
             return Ok(None);
         }
         let out = members.iter().filter(|member| !member.serves);

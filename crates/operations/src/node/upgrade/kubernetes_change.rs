@@ -1,15 +1,11 @@
 //! What `upgrade` does to a node that is drained.
 
-use super::collect_facts;
 use super::plan::{ObservedNode, VersionPlan};
-use super::provisioner::{SoftwareTarget, UpgradePart};
-use crate::engine::OperationStep;
-use crate::engine::StepFailure;
-use crate::engine::step::StepDefinition;
-use crate::node::maintenance_cordon;
+use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
+use super::{collect_facts, follow_step};
+use crate::engine::{OperationStep, StepFailure};
 use crate::node::provisioner::NodeProvisioner;
-use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
-use crate::wording::count_of;
+use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,12 +25,9 @@ pub(super) struct KubernetesChange {
     pub(super) version: String,
     back: bool,
     waves: Vec<Vec<UpgradeTarget>>,
-    /// Workers that leave this version out. Their kubeadm mustn't: it changes settings only from one minor version to the next
-    /// (<https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm>).
+    /// Workers that leave this version out, and have a kubeadm.
     followers: Vec<UpgradeTarget>,
 }
-
-type FollowStep = (Arc<KubernetesChange>, Arc<RollingContext>);
 
 impl KubernetesChange {
     /// `targets`: all nodes of the whole plan, by name.
@@ -68,10 +61,6 @@ impl KubernetesChange {
         self.waves.iter().flatten()
     }
 
-    fn target(&self, host: &str) -> Option<&UpgradeTarget> {
-        self.targets().find(|target| target.node.host == host)
-    }
-
     fn software<'a>(&'a self, work: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
         SoftwareTarget {
             site: &work.site,
@@ -99,62 +88,34 @@ impl KubernetesChange {
     ) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
         let hosts = self.hosts_by_provisioner();
         for (provisioner, hosts) in &hosts {
+            if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+                return Err(kubespray_rollback_refusal());
+            }
             provisioner.check(hosts[0], self.software(work, false))?;
         }
-        Ok((!self.back && !hosts.is_empty()).then(|| work.stage_step(&self.version)))
+        Ok((!hosts.is_empty()).then(|| steps::stage::step(work, &self.version)))
     }
 
     /// A step a wave, then one for the followers.
     pub(super) fn steps(
-        self: &Arc<Self>,
+        &self,
         work: &Arc<RollingContext>,
     ) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
-        let mut steps = Vec::new();
+        let mut all = Vec::new();
         for wave in &self.waves {
             let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
-            let names: Vec<&str> = wave.iter().map(|one| one.node.name.as_str()).collect();
+            let title = self.title(&rolling::names(&nodes).join(", "));
             let what = match nodes.iter().any(|node| node.plane) {
-                true => "control plane and kubelet",
-                false => "kubelet",
+                true => format!("control plane and kubelet to {}", self.version),
+                false => format!("kubelet to {}", self.version),
             };
-            steps.push(work.wave_step(
-                nodes,
-                self.title(&names.join(", ")),
-                &format!("{what} to {}", self.version),
-            )?);
+            all.push(steps::wave::step(work, nodes, title, &what)?);
         }
-        steps.extend((!self.followers.is_empty()).then(|| self.follow_step(work)));
-        Ok(steps)
-    }
-
-    fn follow_step(self: &Arc<Self>, work: &Arc<RollingContext>) -> Box<dyn OperationStep> {
-        async fn run((change, work): &FollowStep) -> Result<String, StepFailure> {
-            let hosts: Vec<&str> = change
-                .followers
-                .iter()
-                .map(|one| one.node.host.as_str())
-                .collect();
-            // A node that an earlier run has left half-way comes after this step.
-            let is_begun = work
-                .kube
-                .nodes()
-                .await?
-                .iter()
-                .any(maintenance_cordon::is_held);
-            work.can_go_on(&[], is_begun).await?;
-            let software = change.software(work, false);
-            NodeProvisioner::Kubeadm
-                .run(UpgradePart::Follow, &hosts.join(","), software)
-                .await?;
-            Ok(format!("on {}", count_of(hosts.len(), "node")))
+        if !self.followers.is_empty() {
+            let hosts = self.followers.iter().map(|one| one.node.host.clone());
+            all.push(follow_step::step(work, &self.version, hosts.collect()));
         }
-        let version = &self.version;
-        StepDefinition::once(&format!("kubeadm-{version}"), run)
-            .title(format!("Run kubeadm {version} on the other workers"))
-            .sentence(format!(
-                "on the other workers, upgrade only kubeadm to {version}; they are not drained and keep their kubelet version"
-            ))
-            .bind_context(&Arc::new((Arc::clone(self), Arc::clone(work))))
+        Ok(all)
     }
 
     pub(super) fn title(&self, nodes: &str) -> String {
@@ -166,13 +127,13 @@ impl KubernetesChange {
 impl NodeChange for KubernetesChange {
     fn stage<'a>(&'a self, work: &'a RollingContext) -> ChangeResult<'a, ()> {
         Box::pin(async {
+            let part = match self.back {
+                true => UpgradePart::StageBack,
+                false => UpgradePart::Stage,
+            };
             for (provisioner, hosts) in self.hosts_by_provisioner() {
                 provisioner
-                    .run(
-                        UpgradePart::Stage,
-                        &hosts.join(","),
-                        self.software(work, false),
-                    )
+                    .run(part, &hosts.join(","), self.software(work, false))
                     .await?;
             }
             Ok(())
@@ -215,8 +176,18 @@ impl NodeChange for KubernetesChange {
         })
     }
 
+    fn is_rollback(&self) -> bool {
+        self.back
+    }
+
     fn rollback_hint(&self, hosts: &[&str]) -> Option<String> {
-        let first = self.target(hosts.first()?)?;
+        let host = *hosts.first()?;
+        let first = self.targets().find(|target| target.node.host == host)?;
+        if let NodeProvisioner::Kubespray(_) = first.provisioner {
+            return Some(format!(
+                "kubespray can't roll back; if the node can't be repaired: kopsrun replace-node {host}"
+            ));
+        }
         let before = format!("v{}", first.before);
         // An earlier try may have come so far that Kubernetes knows only the new version.
         (!self.back && before != self.version).then(|| {

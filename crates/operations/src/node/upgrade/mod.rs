@@ -5,7 +5,7 @@
 //! work before the next one goes out of service, and the first failure ends it. Over several minor versions, that is done for each.
 
 mod collect_facts;
-mod etcd_first;
+mod follow_step;
 mod inspect_machines;
 mod kubernetes_change;
 mod machine_rules;
@@ -24,8 +24,9 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::upgrade::{self as etcd_upgrade, EtcdUpgradeOptions};
 use crate::node::provisioner::NodeProvisioner;
-use crate::node::rolling::{self, RollingContext, RollingOptions};
+use crate::node::rolling::{self, RollingContext, RollingOptions, steps};
 use crate::node::{self};
 use crate::wording::count_of;
 use crate::{checks::concurrent_maintenance, checks::recent_backup};
@@ -62,6 +63,17 @@ pub struct UpgradeOptions {
     pub rolling: RollingOptions,
 }
 
+impl UpgradeOptions {
+    fn etcd_options(&self) -> EtcdUpgradeOptions {
+        EtcdUpgradeOptions {
+            programs: self.etcd_programs.clone(),
+            images: self.etcd_images.clone(),
+            ready_timeout: self.rolling.ready_timeout,
+            ..EtcdUpgradeOptions::default()
+        }
+    }
+}
+
 /// Upgrade, or go on with a run that was interrupted: both look at the live cluster and do what is missing.
 pub async fn run(
     site: &ClusterSite,
@@ -84,7 +96,10 @@ async fn run_locked(
 ) -> Result<OperationReport, OperationStop> {
     let to = route::parse_version(&options.to)?;
     let mut facts = collect_facts::facts(site, kube, options).await?;
-    let etcd = etcd_first::plan(site, options, &facts, run, stop).await?;
+    // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
+    let reached = facts.etcd.filter(|_| facts.is_begun);
+    let etcd =
+        etcd_upgrade::plan_to_newest(site, &options.etcd_options(), reached, run, stop).await?;
     facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
     let plan = plan(&facts, to, options)?;
     if plan.nodes().is_empty() {
@@ -143,7 +158,7 @@ async fn run_locked(
         part = part.ends_with(change.stage_step(work)?);
     }
     if let Some(etcd) = etcd {
-        let gate = etcd.disturbs.then(|| last.gate_step());
+        let gate = etcd.disturbs.then(|| steps::gate::step(last));
         part = part.ends_with(gate).followed_by(etcd.part);
     }
     for (change, work) in &rolls {

@@ -19,6 +19,8 @@ pub(super) enum UpgradePart {
     Stage,
     /// It is in place and runs.
     Swap,
+    /// What was there before can be had again; nothing has changed for what runs.
+    StageBack,
     /// What was there before is in place again and runs.
     Back,
     /// Only of kubeadm: it has this version, and has written the settings of a kubelet that stays as it is.
@@ -30,6 +32,7 @@ impl UpgradePart {
         match self {
             Self::Stage => "stage",
             Self::Swap => "swap",
+            Self::StageBack => "stage-back",
             Self::Back => "back",
             Self::Follow => "follow",
         }
@@ -45,6 +48,11 @@ pub(super) struct SoftwareTarget<'a> {
     pub(super) version: &'a str,
     /// kubeadm changes what the cluster knows of itself; after the first control plane that is done.
     pub(super) first: bool,
+}
+
+pub(super) fn kubespray_rollback_refusal() -> StepFailure {
+    StepFailure::new("kubespray can't roll back to an older version")
+        .hint("replace the node instead: kopsrun replace-node NODE")
 }
 
 impl NodeProvisioner {
@@ -70,11 +78,8 @@ impl NodeProvisioner {
             // It wants to know all machines, whichever is upgraded.
             UpgradePart::Stage => (kubespray::FACTS, None),
             UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
-            UpgradePart::Back | UpgradePart::Follow => {
-                return Err(
-                    StepFailure::new("kubespray can't roll back to an older version")
-                        .hint("replace the node instead: kopsrun replace-node NODE"),
-                );
+            UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
+                return Err(kubespray_rollback_refusal());
             }
         };
         let vars = software.for_kubespray(hosts);

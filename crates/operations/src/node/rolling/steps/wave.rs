@@ -1,20 +1,12 @@
 //! The step for nodes that are worked on together: out of service, changed, proven, back in service.
 
-use super::{RollingContext, RollingTarget};
-use crate::engine::OperationStep;
-use crate::engine::StepCheck;
-use crate::engine::StepFailure;
-use crate::engine::hooks::HookMoment;
-use crate::engine::hooks::HookVariables;
+use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
-use crate::node::api;
-use crate::node::drain;
-use crate::node::maintenance_cordon;
-use crate::node::probe_pod::PodProbe;
-use crate::node::readiness;
+use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::node::rolling::{RollingContext, RollingTarget, names};
+use crate::node::{api, drain, maintenance_cordon, readiness};
 use futures::future::join_all;
-use kopsrun_journal::EventSink;
-use kopsrun_journal::RunEvent;
+use kopsrun_journal::{EventSink, RunEvent};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,49 +28,40 @@ struct NodeWave {
     half_way: Mutex<BTreeMap<String, NodeProgress>>,
 }
 
-fn names(targets: &[RollingTarget]) -> Vec<&str> {
-    targets.iter().map(|target| target.name.as_str()).collect()
+/// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
+pub(crate) fn step(
+    work: &Arc<RollingContext>,
+    targets: Vec<RollingTarget>,
+    title: String,
+    what: &str,
+) -> Result<Box<dyn OperationStep>, StepFailure> {
+    let names = names(&targets);
+    let sentence = match targets.iter().any(|target| target.is_node) {
+        true => format!(
+            "{}: cordon, drain, {what}, wait until healthy, uncordon",
+            names.join(", ")
+        ),
+        false => format!("{}: {what}", names.join(", ")),
+    };
+    let wave = NodeWave {
+        id: format!("{}-{}{}", work.command, names.join("+"), work.step_suffix),
+        work: Arc::clone(work),
+        targets,
+        half_way: Mutex::default(),
+    };
+    if let Some(first) = wave.targets.first() {
+        let hooks = &work.options.hooks;
+        hooks.check(&work.site, &work.run, wave.hook_variables(first))?;
+    }
+    Ok(StepDefinition::new(&wave.id, check, run)
+        .title(title)
+        .sentence(sentence)
+        .undo(undo)
+        .undo_only_if(|wave| !wave.lock_progress().is_empty())
+        .bind_context(&Arc::new(wave)))
 }
 
 impl RollingContext {
-    /// `what` happens between drain and uncordon. What is wrong with the hooks is found now.
-    pub(crate) fn wave_step(
-        self: &Arc<Self>,
-        targets: Vec<RollingTarget>,
-        title: String,
-        what: &str,
-    ) -> Result<Box<dyn OperationStep>, StepFailure> {
-        let sentence = match targets.iter().any(|target| target.is_node) {
-            true => format!(
-                "{}: cordon, drain, {what}, wait until healthy, uncordon",
-                names(&targets).join(", ")
-            ),
-            false => format!("{}: {what}", names(&targets).join(", ")),
-        };
-        let wave = NodeWave {
-            id: format!(
-                "{}-{}{}",
-                self.command,
-                names(&targets).join("+"),
-                self.step_suffix
-            ),
-            work: Arc::clone(self),
-            targets,
-            half_way: Mutex::default(),
-        };
-        if let Some(first) = wave.targets.first() {
-            self.options
-                .hooks
-                .check(&self.site, &self.run, wave.hook_variables(first))?;
-        }
-        Ok(StepDefinition::new(&wave.id, check, run)
-            .title(title)
-            .sentence(sentence)
-            .undo(undo)
-            .undo_only_if(|wave| !wave.lock_progress().is_empty())
-            .bind_context(&Arc::new(wave)))
-    }
-
     async fn sleep(&self, time: Duration, text: &str) {
         self.run.emit(RunEvent::Progress {
             step: None,
@@ -89,23 +72,6 @@ impl RollingContext {
         self.stop
             .run_until_cancelled(tokio::time::sleep(time))
             .await;
-    }
-
-    fn probe<'a>(&'a self, stop: &'a CancellationToken) -> PodProbe<'a> {
-        PodProbe {
-            site: &self.site,
-            run: &self.run,
-            kube: &self.kube,
-            stop,
-        }
-    }
-
-    pub(super) async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
-        Ok(self
-            .kube
-            .node(name)
-            .await?
-            .is_some_and(|node| maintenance_cordon::is_held(&node)))
     }
 
     async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
@@ -153,6 +119,11 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
         let works = work.probe(&work.stop).works_on_other_nodes().await;
         work.probe_worked.get_or_init(|| works);
     }
+    for target in &wave.targets {
+        work.check_node_works(target).await?;
+    }
+    // Those checks may have taken minutes.
+    work.can_take_down(&wave.targets).await?;
     let each = wave.targets.iter().map(|target| async {
         let result = wave.change_node(target).await;
         let mut half_way = wave.lock_progress();
