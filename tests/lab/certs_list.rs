@@ -90,6 +90,11 @@ fn certificates_are_found_wherever_they_are() {
             2,
             &["tls://127.0.0.1:6443: the served certificate is no longer on disk"],
         );
+    // On a host that is in no group, that port is a load balancer's.
+    crate::nodes::arrange(&lab, &["node1", "node3"], &[], &[]);
+    let list = lab.kopsrun(&["certs", "list", "-l", "node2", "--all"]);
+    assert!(list.text().contains("CN=etcd-member-node2"), "{list}");
+    assert!(!list.text().contains("127.0.0.1:6443"), "{list}");
     lab.run(&["kill", "node3"]);
     lab.kopsrun(&["certs", "list", "-l", "node3"])
         .says(2, &["node3 can't be read"]);

@@ -86,6 +86,11 @@ short=$(sed -n 's/ *client-key-data: //p' admin.conf | base64 -d | openssl req -
 sed -i "s|client-certificate-data: .*|client-certificate-data: $short|" admin.conf
 mkdir -p /root/.kube; cp admin.conf /root/.kube/config"#;
 
+/// The script outlives the scheduler, so only a restart of the unit brings a new one.
+const WRAPPED_SCHEDULER: &str = r#"set -e; printf '#!/bin/sh\n"$@"\nexec sleep infinity\n' >/usr/local/bin/wrap; chmod 755 /usr/local/bin/wrap
+sed -i 's|^ExecStart=|&/usr/local/bin/wrap |' /etc/systemd/system/kube-scheduler.service
+systemctl daemon-reload; systemctl restart kube-scheduler"#;
+
 /// Its units are as many are: systemd doesn't start again what ended on request.
 #[test]
 fn the_control_plane_takes_its_new_certificates() {
@@ -94,6 +99,7 @@ fn the_control_plane_takes_its_new_certificates() {
     for plane in PLANES {
         lab.sh(plane, "sed -i s/Restart=always/Restart=on-failure/ /etc/systemd/system/kube-*.service; systemctl daemon-reload");
     }
+    lab.sh("node3", WRAPPED_SCHEDULER);
     for plane in &PLANES[..2] {
         lab.sh(plane, SHORT_LIVED);
     }

@@ -14,11 +14,13 @@ use super::state_store::MARK;
 use futures::future::{join, join_all};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{KubeClient, Node, cordoned_by, ready, taints};
-use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost, pki::port_certificate};
+use kopsrun_cluster::pki::{port_certificate, reissue::IssuedCertificate};
+use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost};
+use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
 use kopsrun_language::inventory::UnknownNamePolicy;
+use kopsrun_operations::checks::cluster_status::etcd_hosts;
 use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::etcd::GROUP;
 use kopsrun_operations::etcd::members;
 use kopsrun_operations::node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -296,9 +298,8 @@ impl NodeProber {
 
     /// The inventory has a member of etcd on the node's machine.
     fn has_member(&self, watched: &WatchedNode) -> bool {
-        let group = self.site.inventory.group_hosts(GROUP).unwrap_or_default();
-        let host = watched.host.as_deref();
-        group.iter().any(|member| Some(member.as_ref()) == host)
+        let host = watched.host.as_ref();
+        host.is_some_and(|host| etcd_hosts(&self.site).contains(host))
     }
 
     /// The member on the node's machine, as the others see it.
@@ -321,11 +322,6 @@ impl NodeProber {
         member: Option<&Member>,
     ) -> NodeObservation {
         let node = watched.node.as_ref();
-        let labels = node.and_then(|node| node.metadata.labels.as_ref());
-        let labelled = ["control-plane", "master"].iter().any(|role| {
-            let key = format!("node-role.kubernetes.io/{role}");
-            labels.is_some_and(|labels| labels.contains_key(&key))
-        });
         let planes = node::planes(&self.site);
         let plane = watched
             .host
@@ -335,7 +331,7 @@ impl NodeProber {
             node: watched.name.clone(),
             rule: watched.rule,
             zone: node.map(node::zone).unwrap_or_default(),
-            control_plane: labelled || plane,
+            control_plane: plane || node.is_some_and(node::is_plane),
             member: member
                 .filter(|seen| !seen.member.learner)
                 .map(Member::healthy),
@@ -433,17 +429,15 @@ async fn certificate(
     let Some(shown) = port_certificate::server_certificate(remote, "127.0.0.1", port).await else {
         return CheckResult::Broken(format!("no certificate is served on port {port}"));
     };
-    let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&shown) else {
+    let Some(end) = IssuedCertificate::der(&shown).map(|issued| issued.not_after) else {
         return CheckResult::Broken(format!("port {port} serves an invalid certificate"));
     };
-    let end = Timestamp::from_second(certificate.validity().not_after.timestamp());
-    match end {
-        Ok(end) if end.duration_since(Timestamp::now()) < within => CheckResult::Bad(format!(
+    match ExpiryLimits::warn_within(within).state(end.duration_since(Timestamp::now())) {
+        CertificateState::Fine => CheckResult::Fine,
+        _ => CheckResult::Bad(format!(
             "the certificate expires at {}",
             end.strftime("%F %T UTC")
         )),
-        Ok(_) => CheckResult::Fine,
-        Err(error) => CheckResult::Broken(error.to_string()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `backup certs` and `restore certs`: which hosts, what is compared, what is asked.
 
 use crate::checks::cluster_identity;
+use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::wording::count_of;
@@ -9,7 +10,7 @@ use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions};
 use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, NullSink};
+use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
 use std::collections::BTreeMap;
 
 impl From<BackupError> for StepFailure {
@@ -110,7 +111,8 @@ pub async fn restore(
     let _lock = match what.options.check {
         true => None,
         false => Some(
-            FileLock::take(&site.locks, &site.cluster, holder)
+            lock_machines(site, holder)
+                .await
                 .map_err(|error| RestoreFailure::Locked(lock_failure(&error)))?,
         ),
     };

@@ -6,7 +6,7 @@ use crate::certs::list_certs::files;
 use crate::checks::cluster_identity::newest;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
+use crate::etcd::is_member;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -70,10 +70,8 @@ pub async fn check(
         .await
         .map_err(failed)?;
     let addresses = etcd_member_certs::addresses(site, node);
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    let member = group.iter().any(|host| host.as_ref() == node);
     // Without settings, a node of the group is set up as kubespray does it.
-    let settings = settings.or_else(|| member.then(|| kubespray(node)));
+    let settings = settings.or_else(|| is_member(site, node).then(|| kubespray(node)));
     let mut certificates = Vec::new();
     if let Some(settings) = settings {
         let live = etcd_member_certs::live_authority(site, node).await;

@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::join_all;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{self, FoundCertificate, HostFile, KeyState, certificates};
@@ -18,6 +18,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 
+pub use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
+
 /// Where certificates are beside the usual directories: inside of kubeconfigs, and the kubelet's own.
 const MORE: &[&str] = &[
     "/etc/kubernetes/admin.conf",
@@ -31,23 +33,6 @@ const MORE: &[&str] = &[
 ];
 /// Ports of Kubernetes that speak TLS: API server, kubelet, controller manager, scheduler.
 const PORTS: &[u16] = &[6443, 10250, 10257, 10259];
-
-/// How soon an end is worth a word.
-#[derive(Debug, Clone, Copy)]
-pub struct ExpiryLimits {
-    pub warning: SignedDuration,
-    pub critical: SignedDuration,
-}
-
-/// From best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum CertificateState {
-    Fine,
-    Warning,
-    Critical,
-    Expired,
-}
 
 /// One certificate on one node.
 #[derive(Debug, Clone, Serialize)]
@@ -193,33 +178,28 @@ async fn list_host_certificates(
     let last = found.iter().filter(|one| rotated(one)).map(ends).max();
     found.retain(|one| !rotated(one) || Some(ends(one)) == last);
     found.extend(live(&remote, &found).await);
-    // On a worker this port is its balancer's: the certificate behind it lies on a control-plane node.
-    let is_among = |hosts: Vec<String>| hosts.iter().any(|one| one == host);
-    if is_among(crate::node::workers(site)) && !is_among(crate::node::planes(site)) {
+    // On a worker or a load balancer's host, the certificate behind this port lies on a control-plane node.
+    let planes = crate::node::planes(site);
+    let has_groups = !planes.is_empty() || crate::node::workers(site).iter().any(|one| one == host);
+    if has_groups && !planes.iter().any(|one| one == host) {
         found.retain(|one| one.place != "tls://127.0.0.1:6443");
     }
     Ok(found)
+}
+
+/// Address and port of a member's URL, if it speaks TLS there.
+pub(super) fn tls_address(url: &str) -> Option<(&str, u16)> {
+    let (_, port) = url.strip_prefix("https://")?.rsplit_once(':')?;
+    let port = port.trim_end_matches('/').parse().ok()?;
+    Some((etcd_settings::host_of(url), port))
 }
 
 /// What ports show, and whether it is one of the certificates on the disk.
 async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCertificate> {
     let settings = etcd_settings::settings(remote).await.ok().flatten();
     let urls = settings.map_or_else(Vec::new, |s| [s.client_urls(), s.peer_urls()].concat());
-    let mut places: Vec<(String, u16)> = urls
-        .iter()
-        .filter_map(|url| {
-            url.strip_prefix("https://")?
-                .trim_end_matches('/')
-                .rsplit_once(':')
-        })
-        .filter_map(|(address, port)| {
-            Some((
-                address.trim_matches(['[', ']']).to_owned(),
-                port.parse().ok()?,
-            ))
-        })
-        .collect();
-    places.extend(PORTS.iter().map(|port| ("127.0.0.1".to_owned(), *port)));
+    let mut places: Vec<_> = urls.iter().filter_map(|url| tls_address(url)).collect();
+    places.extend(PORTS.iter().map(|port| ("127.0.0.1", *port)));
     let shown = join_all(
         places
             .iter()
@@ -252,12 +232,7 @@ fn line(
     limits: ExpiryLimits,
 ) -> CertificateLine {
     let left = found.certificate.not_after.duration_since(now);
-    let state = match left {
-        left if left <= SignedDuration::ZERO => CertificateState::Expired,
-        left if left <= limits.critical => CertificateState::Critical,
-        left if left <= limits.warning => CertificateState::Warning,
-        _ => CertificateState::Fine,
-    };
+    let state = limits.state(left);
     let mut problems = Vec::new();
     if found.key == KeyState::Mismatch {
         problems.push("its key file doesn't match the certificate".to_owned());
@@ -314,6 +289,7 @@ impl AsyncWrite for LimitedCertificate<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::SignedDuration;
 
     #[test]
     fn an_end_is_judged_by_its_distance() {

@@ -156,15 +156,10 @@ pub(super) fn intent(
     options: &RenewOptions,
 ) -> Result<RenewIntent, StepFailure> {
     let now = Timestamp::now();
-    let same = |one: &RenewOptions, other: &RenewOptions| {
-        (&one.hosts, &one.paths, one.only, one.within, one.days)
-            == (
-                &other.hosts,
-                &other.paths,
-                other.only,
-                other.within,
-                other.days,
-            )
+    let same = |other: &RenewOptions| {
+        let mut other = other.clone();
+        (other.plan_only, other.yes) = (options.plan_only, options.yes);
+        other == *options
     };
     let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
     let mine = |other: &&kopsrun_journal::RunSummary| {
@@ -175,7 +170,7 @@ pub(super) fn intent(
         && (other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done))
         && let Ok(text) = std::fs::read(site.runs.entry(&other.meta.id).join(INTENT))
         && let Ok(intent) = serde_json::from_slice::<RenewIntent>(&text)
-        && same(&intent.options, options)
+        && same(&intent.options)
         && now.duration_since(intent.begin) < STALE
     {
         return Ok(intent);

@@ -3,12 +3,14 @@
 use super::facts::{CertificateUse, RenewTarget};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::poll::poll_until;
 use crate::etcd::status;
 use jiff::Timestamp;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// How long a member may take to be well after it got new certificates.
 const SETTLE: Duration = Duration::from_secs(120);
@@ -117,30 +119,23 @@ impl HealthBefore {
             Self::Ended(site) => (site, &none),
             Self::Known { site, unwell, .. } => (site, unwell),
         };
-        let begin = Instant::now();
-        loop {
-            let why = match connect_etcd(site).await {
-                Err(why) => why.message,
-                Ok((_, view)) => match find_regression(&view, before) {
-                    None => {
-                        let voters = view.voters();
-                        return Ok(format!(
-                            "{} of {} voters are healthy",
-                            voters.healthy, voters.total
-                        ));
-                    }
-                    Some(why) => why,
-                },
+        let look = || async {
+            let view = match connect_etcd(site).await {
+                Ok((_, view)) => view,
+                Err(why) => return Ok(Err(why.message)),
             };
-            if begin.elapsed() > SETTLE {
-                return Err(StepFailure::new(format!(
-                    "etcd is still unhealthy after {} s: {why}",
-                    SETTLE.as_secs()
-                ))
-                .hint("check the members: kopsrun etcd status"));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+            Ok(find_regression(&view, before).map_or(Ok(view.voters()), Err))
+        };
+        let late = |why| {
+            let waited = SETTLE.as_secs();
+            StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
+                .hint("check the members: kopsrun etcd status")
+        };
+        let voters = poll_until(look, (PAUSE, SETTLE), &CancellationToken::new(), late).await?;
+        Ok(format!(
+            "{} of {} voters are healthy",
+            voters.healthy, voters.total
+        ))
     }
 }
 

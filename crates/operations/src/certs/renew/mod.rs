@@ -13,7 +13,6 @@ mod steps;
 
 pub use facts::{CertificateUse, RenewOptions};
 
-use crate::engine::OperationStep;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
@@ -46,7 +45,6 @@ pub async fn run(
     let members: Vec<String> = group.iter().map(ToString::to_string).collect();
     let health = health::HealthBefore::check_health(site, &members, &plan.targets, now).await?;
     plan.notes.extend(health.notes());
-    let hosts = order(&plan.targets, &members);
     let title = "Renew certificates".to_owned();
     if plan.targets.is_empty() {
         run.emit_synced(RunEvent::Plan {
@@ -67,16 +65,18 @@ pub async fn run(
         run: Arc::clone(run),
         remotes: ground.remotes,
         signed: tokio::sync::Mutex::default(),
+        hosts: order(&plan.targets, &members),
         targets: plan.targets,
         intent,
         health,
-        done: std::sync::RwLock::default(),
+        done: std::sync::OnceLock::new(),
         stop: stop.clone(),
     });
-    let steps: Vec<Box<dyn OperationStep>> = hosts
+    let steps = work
+        .hosts
         .iter()
-        .map(|host| steps::node(host, &work))
-        .chain([steps::verify(&work)])
+        .map(|host| steps::renew_node::step(&work, host))
+        .chain([steps::verify::step(&work)])
         .collect();
     let part = PlanPart::new(plan.notes, steps).with_intent_file(INTENT, &work.intent);
     // With expired certificates there is no way into etcd, and no lock there.
@@ -86,11 +86,7 @@ pub async fn run(
     };
     let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await;
     locks::release(lease).await;
-    let done = work
-        .done
-        .read()
-        .unwrap_or_else(std::sync::PoisonError::into_inner)
-        .clone();
+    let done = work.done.get().cloned();
     let next = vec![
         format!(
             "the old certificates are kept in the same directories as *{}{}",

@@ -46,6 +46,8 @@ impl StaleProcess {
 }
 
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
+///
+/// A pod may lie in the cgroup of its container runtime. So a unit owns only its main process, or the child of its wrapper script.
 pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     paths: &[&str],
@@ -65,7 +67,9 @@ kube-apiserver|kube-controller|kube-scheduler) p=${{c%/comm}}; p=${{p#/proc/}}
 s=$(sed 's/.*) //' "/proc/$p/stat" 2>/dev/null | cut -d' ' -f20)
 [ "$(readlink "/proc/$p/ns/net")" = "$own" ] || continue
 u=$(sed -n 's#.*/\([^/]*[.]service\)$#\1#p' "/proc/$p/cgroup" 2>/dev/null | head -n 1)
-[ -n "$u" ] && [ "$(systemctl show -p MainPID --value -- "$u" 2>/dev/null)" = "$p" ] || u=
+m=$p; parent=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$p/status" 2>/dev/null)
+case $(readlink "/proc/$parent/exe" | sed 's/ (deleted)$//') in */sh|*/bash|*/dash) m=$parent;; esac
+[ -z "$u" ] || case $(systemctl show -p MainPID --value -- "$u" 2>/dev/null) in "$p"|"$m") ;; *) u=;; esac
 [ -n "$s" ] && echo "process $n $p $((now - up + s / hz)) $u";;
 esac; done
 for f in {}; do [ -e "$f" ] && echo "file $(stat -c %Y "$f") $f"; done

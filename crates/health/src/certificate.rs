@@ -1,0 +1,41 @@
+//! How near the end of a certificate is.
+
+use jiff::SignedDuration;
+use serde::Serialize;
+
+/// How soon an end is worth a word.
+#[derive(Debug, Clone, Copy)]
+pub struct ExpiryLimits {
+    pub warning: SignedDuration,
+    pub critical: SignedDuration,
+}
+
+/// From best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CertificateState {
+    Fine,
+    Warning,
+    Critical,
+    Expired,
+}
+
+impl ExpiryLimits {
+    /// Nothing is critical before it has expired.
+    pub fn warn_within(warning: SignedDuration) -> Self {
+        Self {
+            warning,
+            critical: SignedDuration::ZERO,
+        }
+    }
+
+    /// Of a certificate that has so much time left.
+    pub fn state(self, left: SignedDuration) -> CertificateState {
+        match left {
+            left if left <= SignedDuration::ZERO => CertificateState::Expired,
+            left if left <= self.critical => CertificateState::Critical,
+            left if left <= self.warning => CertificateState::Warning,
+            _ => CertificateState::Fine,
+        }
+    }
+}

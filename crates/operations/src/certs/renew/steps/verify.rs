@@ -1,0 +1,45 @@
+//! The proof: a last look at all nodes, and at etcd.
+
+use crate::certs::renew::renew_context::RenewContext;
+use crate::engine::poll::poll_until;
+use crate::engine::step::StepDefinition;
+use crate::engine::{OperationStep, StepFailure};
+use crate::wording::count_of;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A busy API server fails a single `/readyz` now and then, when etcd takes over two seconds to answer it.
+const SETTLE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(1);
+
+pub(in crate::certs::renew) fn step(work: &Arc<RenewContext>) -> Box<dyn OperationStep> {
+    StepDefinition::once("verify", run)
+        .title("Verify all certificates and the cluster")
+        .sentence("check that every file and port has its new certificate and that etcd is healthy")
+        .bind_context(work)
+}
+
+async fn run(work: &RenewContext) -> Result<String, StepFailure> {
+    for host in &work.hosts {
+        let look = || async { Ok(work.unfinished_on(host).await?.map_or(Ok(()), Err)) };
+        let late = |why| StepFailure::new(format!("{host}: {why}"));
+        poll_until(look, (PAUSE, SETTLE), &work.stop, late).await?;
+    }
+    let health = work.health.gate(true).await?;
+    for host in &work.hosts {
+        work.wait_for_control_plane(host).await?;
+    }
+    let files: usize = work.targets.iter().map(|target| target.places.len()).sum();
+    let ends = work.targets.iter().map(|target| match target.made {
+        true => target.issued.not_after,
+        false => target.not_after,
+    });
+    let sentence = format!(
+        "renewed {} in {} on {}, the first expires on {}; {health}",
+        count_of(work.targets.len(), "certificate"),
+        count_of(files, "file"),
+        count_of(work.hosts.len(), "host"),
+        ends.min().unwrap_or_default().strftime("%F")
+    );
+    Ok(work.done.get_or_init(|| sentence).clone())
+}
