@@ -11,6 +11,7 @@ mod command_line;
 mod completion;
 mod connection;
 mod elections;
+mod hints;
 mod hostile_answers;
 mod init_import;
 mod inventory_vault;

@@ -97,7 +97,9 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
     );
     let fenced = ["etcd", "recover", "--fenced", "node3"];
     lab.kopsrun(&[&fenced[..], &["--plan"]].concat())
-        .says(0, &["node1: raft log ends at entry", "nothing was changed"]);
+        .says(0, &["node1: raft log ends at entry", "nothing was changed"])
+        // The restore asks no second question, so its warnings are in this plan.
+        .says(0, &["will have 2 members", "node3 is left out (--fenced)"]);
     assert_eq!(
         lab.sh("node1", "systemctl is-active etcd || true"),
         "active"

@@ -8,18 +8,30 @@ use std::collections::BTreeMap;
 
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
-/// The first command in these lines that can be typed as it stands.
-fn first_hint(text: &str) -> Option<String> {
+/// Commands that change nothing before they have asked.
+const RECOVERY: [&str; 7] = [
+    "recover",
+    "replace-node",
+    "restore etcd",
+    "etcd coldstart",
+    "etcd reclaim",
+    "etcd recover",
+    "etcd remove",
+];
+
+/// The commands of a recovery in these lines that can be typed as they stand.
+fn collect_hints(text: &str) -> Vec<String> {
     let hints = text.split(": kopsrun ").skip(1);
-    let mut hints = hints.filter_map(|rest| rest.split(['\n', ';', ',', '"']).next());
+    let hints = hints.filter_map(|rest| rest.split(['\n', ';', ',', '"']).next());
     let has_blank = |hint: &str| {
         ["NODE", "SET", "HOST"]
             .iter()
             .any(|word| hint.contains(word))
     };
     hints
-        .find(|hint| !has_blank(hint))
+        .filter(|hint| !has_blank(hint) && RECOVERY.iter().any(|verb| hint.starts_with(verb)))
         .map(|hint| hint.trim().to_owned())
+        .collect()
 }
 
 /// What `doctor` advises about etcd: one command.
@@ -31,45 +43,51 @@ fn advice_of_doctor(lab: &TestLab) -> String {
         .iter()
         .filter(|one| one["about"] == "cluster" && one["what"] == "etcd" && one["state"] == "bad");
     let mut commands: Vec<String> = bad
-        .filter_map(|one| first_hint(&one["advice"].to_string()))
+        .filter_map(|one| collect_hints(&one["advice"].to_string()).into_iter().next())
         .collect();
     commands.dedup();
     assert_eq!(commands.len(), 1, "{ran}");
     commands.remove(0)
 }
 
-/// Follows the hints from each command, without `--yes`, until one asks for a confirmation. Then `doctor`'s way is carried out.
-#[track_caller]
-fn walk_hints(lab: &TestLab, first_tries: &[&str]) {
-    let advice = advice_of_doctor(lab);
-    // A refusal changes nothing, so each command is typed once. None: it has a plan.
-    let mut next: BTreeMap<String, Option<String>> = BTreeMap::new();
-    let mut way = Vec::new();
-    for first in first_tries.iter().chain([&advice.as_str()]) {
-        way = vec![(*first).to_owned()];
-        loop {
-            let line = way.last().expect("a command").clone();
-            let hint = next.entry(line.clone()).or_insert_with(|| {
-                let ran = lab.kopsrun(&line.split(' ').collect::<Vec<_>>());
-                let is_refused = !ran.text().contains("not confirmed");
-                is_refused.then(|| {
-                    first_hint(&ran.text()).unwrap_or_else(|| panic!("{way:?} ends: {ran}"))
-                })
-            });
-            let Some(hint) = hint else { break };
-            assert!(!way.contains(hint), "{way:?} leads back to {hint}");
-            way.push(hint.clone());
+/// Types the last command of `way` without `--yes`, and then every hint of its refusal. Returns the first command that asks for a confirmation.
+/// A refusal changes nothing, so a command is typed once: `plans` has the result of each.
+fn follow_all_hints(lab: &TestLab, way: &[&str], plans: &mut BTreeMap<String, String>) -> String {
+    let (line, before) = way.split_last().expect("a command");
+    assert!(!before.contains(line), "a circle: {way:?}");
+    if let Some(plan) = plans.get(*line) {
+        return plan.clone();
+    }
+    let ran = lab.kopsrun(&line.split(' ').collect::<Vec<_>>());
+    let mut found = Vec::new();
+    if ran.text().contains("not confirmed") {
+        found.push((*line).to_owned());
+    } else {
+        for hint in collect_hints(&ran.text()) {
+            found.push(follow_all_hints(
+                lab,
+                &[way, &[hint.as_str()]].concat(),
+                plans,
+            ));
         }
     }
-    lab.succeed(
-        &way[way.len() - 1]
-            .split(' ')
-            .chain(["--yes"])
-            .collect::<Vec<_>>(),
-    );
+    assert!(!found.is_empty(), "{way:?} ends: {ran}");
+    plans.insert((*line).to_owned(), found[0].clone());
+    found.remove(0)
+}
+
+/// Every hint from each of these commands leads to a plan. Then `doctor`'s way is carried out.
+#[track_caller]
+fn walk_hints(lab: &TestLab, first_tries: &[&str]) {
+    let (advice, mut plans) = (advice_of_doctor(lab), BTreeMap::new());
+    for first in first_tries {
+        follow_all_hints(lab, &[first], &mut plans);
+    }
+    let plan = follow_all_hints(lab, &[&advice], &mut plans);
+    lab.succeed(&plan.split(' ').chain(["--yes"]).collect::<Vec<_>>());
     ClusterCheck::of_etcd(lab, &NODES[..lab.names().len()])
         .with_known_fault(STORED_LEARNER)
-        .assert_healthy(&way.join(", "));
+        .assert_healthy(&plan);
     assert!(lab.etcdctl("node1", &["get", "a"]).contains("kept"));
 }
 
@@ -85,7 +103,14 @@ fn a_full_database_and_a_lost_member() {
     let lab = start_etcd("fullandlost", &NODES);
     small(&lab);
     fill_database(&lab);
-    lab.sh("node3", LOSE);
+    // With a damaged database, `recover` leaves the decision to a person.
+    lab.sh(
+        "node3",
+        "systemctl stop etcd; : >/var/lib/etcd/member/snap/db",
+    );
+    let plan = follow_all_hints(&lab, &["recover"], &mut BTreeMap::new());
+    assert!(plan.starts_with("etcd remove"), "{plan}");
+    lab.sh("node3", "rm -r /var/lib/etcd/member");
     walk_hints(&lab, &["replace-node node3", "etcd reclaim", "etcd defrag"]);
 }
 

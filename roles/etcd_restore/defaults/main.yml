@@ -16,6 +16,8 @@ etcd_restore_command: []
 etcd_environment: []
 # The full manifest for the new cluster, if etcd is a static pod.
 etcd_manifest: ""
+# For the tag back: the data directory has the restored data.
+etcd_is_restored: false
 # False on a control-plane node with external etcd: only the tags stop and control-plane run there.
 etcd_is_member: true
 # See the role etcd_service.

@@ -12,7 +12,7 @@
   command:
     argv: ["mv", "--backup=numbered", "-T", "--", "{{ etcd_data_dir }}/member", "{{ etcd_aside }}.later"]
     removes: "{{ etcd_data_dir }}/member"
-  when: etcd_before.stat.exists
+  when: etcd_before.stat.exists or etcd_is_restored
 
 - name: Put the old data back
   command:

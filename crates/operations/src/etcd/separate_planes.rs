@@ -13,17 +13,11 @@ use serde_json::json;
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
     let mut names = node::planes(site);
     names.retain(|name| !crate::etcd::is_member(site, name));
-    let (mut remotes, mut unreached) = (Vec::new(), Vec::new());
-    for (name, result) in names
-        .iter()
-        .zip(join_all(names.iter().map(|name| site.host(name))).await)
-    {
-        match result {
-            Ok(remote) => remotes.push(remote),
-            Err(_) => unreached.push(name.clone()),
-        }
-    }
-    (remotes, unreached)
+    let (remotes, unreached) = super::connect_hosts(site, names).await;
+    (
+        remotes,
+        unreached.into_iter().map(|(name, _)| name).collect(),
+    )
 }
 
 /// A part of the step file of restores, on all of them at once.

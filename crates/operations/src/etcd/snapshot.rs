@@ -46,36 +46,24 @@ pub(crate) async fn choose(
 ) -> Result<(EtcdCluster, SnapshotMember), StepFailure> {
     let (etcd, closed) = status::open(site).await?;
     status::warn_of_closed_hosts(&closed, sink);
-    let view = etcd.cluster_view().await?;
+    let view = status::after_election(&etcd).await?;
+    let note = |level, text| {
+        let host = None;
+        sink.emit(RunEvent::Note { level, text, host });
+    };
     for alarm in &view.alarms {
-        sink.emit(note(
-            MessageLevel::Warning,
-            format!("etcd has raised an alarm: {alarm}"),
-            None,
-        ));
+        let text = format!("etcd has raised an alarm: {alarm}");
+        note(MessageLevel::Warning, text);
     }
     let source = source(&view)?;
     if source.without_majority {
-        sink.emit(note(
-            MessageLevel::Warning,
-            "quorum is lost: the latest writes may be missing from this snapshot".to_owned(),
-            None,
-        ));
+        let text = "quorum is lost: the latest writes may be missing from this snapshot";
+        note(MessageLevel::Warning, text.to_owned());
     }
-    sink.emit(note(
-        MessageLevel::Info,
-        format!(
-            "taking the snapshot from {}, revision {}",
-            source.member.label(),
-            source.revision
-        ),
-        None,
-    ));
+    let (member, revision) = (source.member.label(), source.revision);
+    let text = format!("taking the snapshot from {member}, revision {revision}");
+    note(MessageLevel::Info, text);
     Ok((etcd, source))
-}
-
-fn note(level: MessageLevel, text: String, host: Option<String>) -> RunEvent {
-    RunEvent::Note { level, text, host }
 }
 
 fn source(view: &ClusterView) -> Result<SnapshotMember, StepFailure> {

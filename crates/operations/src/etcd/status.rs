@@ -2,11 +2,10 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember, RemoteHost, holder};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError, ObservedMember, RemoteHost, holder};
 use kopsrun_journal::{EventSink, LockHolder, MessageLevel, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -101,9 +100,15 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
 
 /// Hands on the hosts of the group `etcd` that can be entered.
 pub(crate) async fn remotes(site: &ClusterSite) -> Vec<RemoteHost> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    connected.into_iter().filter_map(Result::ok).collect()
+    let group = super::list_group(site).unwrap_or_default();
+    super::connect_hosts(site, group).await.0
+}
+
+/// A way into the cluster through these hosts.
+pub(crate) async fn open_through(remotes: &[RemoteHost]) -> Result<EtcdCluster, EtcdError> {
+    let access = |remote: &RemoteHost| Arc::new(remote.clone()) as Arc<dyn HostAccess>;
+    let accesses = remotes.iter().map(access).collect();
+    EtcdCluster::open(accesses).await
 }
 
 /// A way into the cluster through the hosts of the group `etcd`, and the hosts that gave none, with the reason.
@@ -135,25 +140,17 @@ pub async fn open_within(
     site: &ClusterSite,
     each: Duration,
 ) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    if group.is_empty() {
-        return Err(StepFailure::new(format!(
-            "the inventory has no group '{GROUP}' with hosts in it"
-        )));
-    }
+    let group = super::list_group(site)?;
     let connected = join_all(group.iter().map(|name| site.host_within(name, each))).await;
-    let (mut accesses, mut closed) = (Vec::new(), Vec::new());
-    for (name, result) in group.iter().zip(connected) {
+    let (mut remotes, mut closed) = (Vec::new(), Vec::new());
+    for (name, result) in group.into_iter().zip(connected) {
         match result {
-            Some(Ok(remote)) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
-            Some(Err(why)) => closed.push((name.to_string(), why.into())),
-            None => closed.push((
-                name.to_string(),
-                StepFailure::new("the host didn't answer in time"),
-            )),
+            Some(Ok(remote)) => remotes.push(remote),
+            Some(Err(why)) => closed.push((name, why.into())),
+            None => closed.push((name, StepFailure::new("the host didn't answer in time"))),
         }
     }
-    let etcd = EtcdCluster::open(accesses).await;
+    let etcd = open_through(&remotes).await;
     let etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
     let unusable = etcd.closed.iter().cloned();
     let closed = closed.into_iter().map(|(host, why)| (host, why.message));

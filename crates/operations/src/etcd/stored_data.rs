@@ -144,15 +144,32 @@ pub(crate) async fn has_moved(
     remote: &RemoteHost,
     settings: &EtcdSettings,
 ) -> bool {
+    let former = former_address::find(site, remote, listen_addresses(settings));
+    !former.await.is_empty()
+}
+
+/// As [`has_moved`], whatever the inventory says. Enough to leave a machine out, not to erase its data.
+pub(crate) async fn lacks_listen_address(remote: &RemoteHost, settings: &EtcdSettings) -> bool {
+    former_address::lacks_all(remote, &listen_addresses(settings)).await
+}
+
+fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
     let urls = settings
         .get("LISTEN_PEER_URLS")
         .unwrap_or_default()
         .split(',');
-    let addresses: Vec<String> = urls
-        .filter_map(host_and_port)
+    urls.filter_map(host_and_port)
         .map(|(host, _)| host)
-        .collect();
-    !former_address::find(site, remote, addresses)
-        .await
-        .is_empty()
+        .collect()
+}
+
+/// For a host that [`has_moved`], where the cluster can't do without it or would stop with it.
+pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "{host} no longer has the address of its etcd member, so etcd can't start there"
+    ))
+    .hint("give the machine its old address again, also in the inventory, then run this command again")
+    .hint(format!(
+        "or power it off, if another host keeps its address and you don't need the data on {host}, which may be the newest: kopsrun recover --fenced {host}"
+    ))
 }

@@ -12,11 +12,10 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::etcd::GROUP;
-use crate::etcd::restore_etcd::{self, RestoreOverrides, collect_facts};
-use crate::etcd::status;
-use futures::future::BoxFuture;
+use crate::etcd::restore_etcd::{self, RestoreOverrides};
 use kopsrun_backup::SetEncryption;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
@@ -29,7 +28,6 @@ use tokio_util::sync::CancellationToken;
 pub const COMMAND: &str = "etcd recover";
 /// The file of a run that names the set that was made.
 const RESCUED: &str = "rescued.json";
-const STEP: &str = "rescue";
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,18 +78,24 @@ pub async fn run(
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    restore.set = match made_before(site, run, options).await? {
-        Some(set) => set,
-        None => match rescue_survivor(site, options, &restore, run, stop).await? {
-            Ok(set) => {
-                // What is going to happen was shown and confirmed.
-                restore.yes = true;
-                set
-            }
-            Err(report) => return Ok(report),
-        },
+    if let Some(set) = made_before(site, run, options).await? {
+        restore.set = set;
+        return restore_etcd::run(site, &restore, run, stop).await;
+    }
+    restore.set = match rescue_survivor(site, options, &restore, run, stop).await? {
+        Ok(set) => set,
+        Err(report) => return Ok(report),
     };
-    restore_etcd::run(site, &restore, run, stop).await
+    // What is going to happen was shown and confirmed.
+    restore.yes = true;
+    match restore_etcd::run(site, &restore, run, stop).await {
+        // The refusal may name an option that only `restore etcd` has.
+        Err(OperationStop::Refused(why)) => Err(OperationStop::Refused(why.hint(format!(
+            "the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {}",
+            restore.set
+        )))),
+        ended => ended,
+    }
 }
 
 /// The name of the set that an earlier try has made, when it still holds all that is left.
@@ -123,10 +127,10 @@ async fn rescue_survivor(
     stop: &CancellationToken,
 ) -> Result<Result<String, OperationReport>, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let (survivor, notes) = select_survivor::select_survivor(site, options).await?;
-    // Nothing is stopped for a set that couldn't be restored.
+    let (survivor, mut notes) = select_survivor::select_survivor(site, options).await?;
+    // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
     let data = (survivor.host.version, survivor.size);
-    collect_facts::check(site, restore, run, &status::remotes(site).await, data).await?;
+    notes.extend(restore_etcd::preview_restore(site, restore, run, data).await?);
     let title = format!(
         "Recover etcd from the data on {}",
         survivor.host.remote.name
@@ -135,13 +139,13 @@ async fn rescue_survivor(
         plan_only: options.plan_only,
         yes: options.yes,
     };
-    let rescue: Box<dyn OperationStep> = Box::new(RescueStep {
+    let rescue = RescueStep {
         site: site.clone(),
         run: Arc::clone(run),
         options: options.clone(),
         survivor,
-    });
-    let part = PlanPart::new(notes, vec![rescue]);
+    };
+    let part = PlanPart::new(notes, vec![rescue.step()]);
     let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
     if ended.end != RunEnd::Done {
         return Ok(Err(driver::report(
@@ -197,10 +201,6 @@ fn find_earlier_rescue(
         .next())
 }
 
-fn title(host: &str) -> String {
-    format!("Back up {host}, then restore all etcd members")
-}
-
 struct RescueStep {
     site: ClusterSite,
     run: Arc<RecordedRun>,
@@ -217,50 +217,35 @@ impl RescueStep {
             index: self.survivor.position.index,
         }
     }
-}
 
-impl OperationStep for RescueStep {
-    fn id(&self) -> &str {
-        STEP
+    fn step(self) -> Box<dyn OperationStep> {
+        let host = &self.survivor.host.remote.name;
+        StepDefinition::new("rescue", Self::check, Self::run)
+            .title(format!("Back up {host}, then restore all etcd members"))
+            .sentence(format!(
+                "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'"
+            ))
+            .undo(Self::undo)
+            .bind_context(&Arc::new(self))
     }
 
-    fn title(&self) -> String {
-        title(&self.survivor.host.remote.name)
+    fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
+        // A run that is gone on with may have made one of other data before.
+        let made = read(&self.run.dir().join(RESCUED));
+        let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
+        std::future::ready(Ok(match made {
+            Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
+            None => StepCheck::Needed,
+        }))
     }
 
-    fn sentence(&self) -> String {
-        format!(
-            "stop etcd on {} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'",
-            self.survivor.host.remote.name
-        )
+    async fn run(&self) -> Result<(), StepFailure> {
+        let set =
+            back_up_survivor::rescue(&self.site, &self.run, &self.options, &self.survivor).await?;
+        note_rescued_set(&self.run, &self.to_rescued_set(set))
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
-        Box::pin(async {
-            // A run that is gone on with may have made one of other data before.
-            let made = read(&self.run.dir().join(RESCUED));
-            let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
-            Ok(match made {
-                Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
-                None => StepCheck::Needed,
-            })
-        })
-    }
-
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
-        Box::pin(async {
-            let set =
-                back_up_survivor::rescue(&self.site, &self.run, &self.options, &self.survivor)
-                    .await?;
-            note_rescued_set(&self.run, &self.to_rescued_set(set))
-        })
-    }
-
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
-        Some(Box::pin(back_up_survivor::start_again(
-            &self.site,
-            &self.run,
-            &self.survivor,
-        )))
+    async fn undo(&self) -> Result<String, StepFailure> {
+        back_up_survivor::start_again(&self.site, &self.run, &self.survivor).await
     }
 }

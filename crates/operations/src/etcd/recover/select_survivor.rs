@@ -5,21 +5,20 @@ use crate::certs::list_certs;
 use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
+use crate::etcd;
 use crate::etcd::restore_etcd::collect_facts;
 use crate::etcd::restore_etcd::detect_quorum::majority;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::status;
 use crate::etcd::stored_data::{self, KnownMembers};
-use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::MemberThen;
 use kopsrun_backup::snapshot;
 use kopsrun_backup::{KnownCluster, KnownClusters};
+use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use kopsrun_cluster::quote;
-use kopsrun_cluster::{ObservedMember, RemoteHost};
 use kopsrun_journal::RecordedRun;
 use std::collections::BTreeMap;
 
@@ -40,29 +39,17 @@ pub(super) async fn select_survivor(
     site: &ClusterSite,
     options: &RecoverOptions,
 ) -> Result<(SurvivingData, Vec<String>), StepFailure> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    if group.is_empty() {
+    let group = etcd::list_group(site)?;
+    let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;
+    let mut unreachable = unreachable.iter();
+    if let Some((name, why)) = unreachable.find(|(name, _)| !options.fenced.contains(name)) {
         return Err(StepFailure::new(format!(
-            "the inventory has no group '{GROUP}' with hosts in it"
+            "{name} is unreachable, and its etcd may still be running: {why}"
+        ))
+        .hint("it may have newer data than the other members")
+        .hint(format!(
+            "bring it back, or confirm that it is lost or powered off: --fenced {name}"
         )));
-    }
-    let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    let mut remotes: Vec<RemoteHost> = Vec::new();
-    for (name, result) in group.iter().zip(connected) {
-        match result {
-            Ok(remote) => remotes.push(remote),
-            Err(_) if options.fenced.iter().any(|fenced| fenced == name.as_ref()) => {}
-            Err(why) => {
-                return Err(StepFailure::new(format!(
-                    "{name} is unreachable, and its etcd may still be running: {}",
-                    StepFailure::from(why).message
-                ))
-                .hint("it may have newer data than the other members")
-                .hint(format!(
-                    "bring it back, or confirm that it is lost or powered off: --fenced {name}"
-                )));
-            }
-        }
     }
     let roll = majority(&remotes).await;
     if let Some(quorum) = roll.quorum {
@@ -147,13 +134,12 @@ pub(super) async fn select_survivor(
         )));
     }
     let (host, identity, position) = found.swap_remove(index);
-    let mut told = notes;
-    told.push(format!(
+    notes.push(format!(
         "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
         host.remote.name
     ));
     let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
-    told.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
+    notes.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
     let mut hosts = Vec::new();
     for remote in remotes {
         if !stored_data::is_empty(&remote).await {
@@ -168,7 +154,7 @@ pub(super) async fn select_survivor(
         members,
         hosts,
     };
-    Ok((survivor, told))
+    Ok((survivor, notes))
 }
 
 /// In numbers, as far as this controller knows them. The log may hold a moment more than the database, hence "up to".

@@ -1,31 +1,22 @@
 //! Facts, read now from the set, the hosts and whoever still answers. Nothing is changed here.
 
-use super::RestoreEtcdOptions;
+use super::choose_hosts::{ChosenHosts, choose_hosts, open_node_archive};
 use super::detect_quorum::{LiveMember, MemberCensus, majority};
-use super::facts::{RestoreFacts, RestoreIntent, RestoreMachine};
-use super::member_host::{self, RestoreHost};
-use super::{COMMAND, INTENT, plan};
-use crate::checks::run_identity;
+use super::facts::{RestoreFacts, RestoreIntent};
+use super::member_host::RestoreHost;
+use super::{COMMAND, INTENT, RestoreEtcdOptions};
+use crate::checks::{cluster_identity, run_identity};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
-use crate::etcd::etcd_service::EtcdService;
 use crate::etcd::membership::DataDirState;
-use crate::etcd::stored_data;
-use crate::node::copy_binary::{self, EtcdPrograms};
-use crate::{checks::cluster_identity, etcd::recover, etcd::snapshot};
-use futures::future::join_all;
-use kopsrun_backup::{
-    self, ArchivedHost, BackupSet, ClusterFingerprint, KnownCluster, PlainFile, SetListing,
-};
-use kopsrun_cluster::RemoteHost;
+use crate::etcd::{self, recover, snapshot, stored_data};
+use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster, PlainFile, SetListing};
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// What the steps work with.
 pub(super) struct RestoreAccess {
@@ -53,28 +44,14 @@ pub(super) async fn gather(
             .hint("find a backup set that has etcd keys: kopsrun backup list")
     })?;
     let snapshot = open_snapshot(site, &set).await?;
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    if group.is_empty() {
-        return Err(StepFailure::new(format!(
-            "the inventory has no group '{GROUP}' with hosts in it"
-        )));
-    }
-    let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    let (mut remotes, mut closed): (Vec<RemoteHost>, Vec<(String, String)>) = Default::default();
-    for (name, result) in group.iter().zip(connected) {
-        match result {
-            Ok(remote) => remotes.push(remote),
-            Err(why) => closed.push((name.to_string(), StepFailure::from(why).message)),
-        }
-    }
-    let hosts = homes(
-        site,
-        options,
-        run,
-        (Some(&set), EtcdVersion::parse(&told.etcd_version)),
-        &remotes,
-    )
-    .await?;
+    let (remotes, closed) = etcd::connect_hosts(site, etcd::list_group(site)?).await;
+    let closed = Vec::from_iter(closed.into_iter().map(|(host, why)| (host, why.message)));
+    let set_version = EtcdVersion::parse(&told.etcd_version);
+    let ChosenHosts {
+        hosts,
+        empty,
+        mut notes,
+    } = choose_hosts(site, options, run, (Some(&set), set_version), &remotes).await?;
     let MemberCensus {
         quorum, mut alive, ..
     } = majority(&remotes).await;
@@ -89,10 +66,6 @@ pub(super) async fn gather(
     });
     let foreign = foreign(&set, known.as_ref(), disks).filter(|_| !was_compared);
     let peers = peers(site, &set, &hosts, &closed).await;
-    let empty = remotes.iter().map(|remote| remote.name.clone());
-    let empty: Vec<String> = empty
-        .filter(|name| !hosts.iter().any(|host| host.remote.name == *name))
-        .collect();
     let shut = closed.iter().map(|(host, _)| host).chain(&empty);
     let shut: Vec<String> = shut.flat_map(|host| addresses(site, host)).collect();
     let strangers = told
@@ -106,17 +79,6 @@ pub(super) async fn gather(
         .map(|m| m.name.clone())
         .collect();
     let made = earlier.as_ref().map(RestoreIntent::cluster_id);
-    let mut notes = Vec::new();
-    for host in &hosts {
-        if let (Some(own), Some(new)) = (host.version, host.machine.version)
-            && own != new
-        {
-            notes.push(format!(
-                "{} gets etcd {new} instead of {own}, because the snapshot requires it",
-                host.remote.name
-            ));
-        }
-    }
     for host in hosts.iter().filter(|_| quorum.is_none()) {
         let answers = alive
             .iter()
@@ -156,11 +118,6 @@ pub(super) async fn gather(
                 .to_owned(),
         );
     }
-    notes.extend(
-        empty
-            .iter()
-            .map(|host| format!("{host} is an empty machine and is left out of this restore")),
-    );
     let (seen_revision, seen_where) = last_seen(&told, known.as_ref(), &alive);
     let indices = alive.iter().map(|(_, _, index)| *index);
     let raft_index = indices
@@ -173,7 +130,7 @@ pub(super) async fn gather(
         served: made.is_some_and(|id| seen.is_some_and(|seen| seen.had_cluster_id(id))),
         earlier,
         set: set.manifest.set.clone(),
-        set_version: EtcdVersion::parse(&told.etcd_version),
+        set_version,
         set_revision: told.summary.revision,
         set_keys: told.summary.keys,
         set_cluster: u64::from_str_radix(&told.cluster_id, 16).ok(),
@@ -198,59 +155,6 @@ pub(super) async fn gather(
         empty,
         notes,
     })
-}
-
-/// What a restore of data of this version and size would refuse to do on these hosts, told before there is a set of them.
-pub(crate) async fn check(
-    site: &ClusterSite,
-    options: &RestoreEtcdOptions,
-    run: &RecordedRun,
-    remotes: &[RemoteHost],
-    (version, size): (Option<EtcdVersion>, u64),
-) -> Result<(), StepFailure> {
-    let hosts = homes(site, options, run, (None, version), remotes).await?;
-    let machines: Vec<RestoreMachine> = hosts.into_iter().map(|host| host.machine).collect();
-    plan::machines(&machines, version, size)
-}
-
-/// The hosts with their settings, and with programs for those that lack them.
-async fn homes(
-    site: &ClusterSite,
-    options: &RestoreEtcdOptions,
-    run: &RecordedRun,
-    (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
-    remotes: &[RemoteHost],
-) -> Result<Vec<RestoreHost>, StepFailure> {
-    // A host that is said to be off and answers isn't off.
-    let fenced = &options.overrides.fenced;
-    if let Some(remote) = remotes.iter().find(|remote| fenced.contains(&remote.name)) {
-        return Err(StepFailure::new(format!(
-            "{} is given as --fenced, but it is reachable, so it is not powered off",
-            remote.name
-        ))
-        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
-    }
-    let mut hosts = Vec::new();
-    let mut first_lack = None;
-    for remote in remotes {
-        // An empty machine that the set can't make a member joins afterwards, as any new node does.
-        let in_set = set.is_some_and(|set| set.manifest.node(&remote.name).is_some());
-        match read_host(site, set, remote).await {
-            Ok(host) if !host.machine.can_run && stored_data::is_empty(remote).await => {
-                first_lack =
-                    first_lack.or(Some(crate::etcd::etcd_service::no_kubelet(&remote.name)));
-            }
-            Err(why) if !in_set && stored_data::is_empty(remote).await => {
-                first_lack = first_lack.or(Some(why));
-            }
-            host => hosts.push(host?),
-        }
-    }
-    if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
-        return Err(why);
-    }
-    collect_binaries(options, run, of, &mut hosts).await?;
-    Ok(hosts)
 }
 
 fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
@@ -289,113 +193,6 @@ async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile,
     tokio::task::spawn_blocking(work)
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
-}
-
-/// One host: its settings, or those that it had; what runs and lies there.
-async fn read_host(
-    site: &ClusterSite,
-    set: Option<&BackupSet>,
-    remote: &RemoteHost,
-) -> Result<RestoreHost, StepFailure> {
-    let failed = |error| StepFailure::from_host_io(&remote.name, error);
-    let there = settings_of::settings(remote).await.map_err(failed)?;
-    let archived = match (&there, set) {
-        (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
-        _ => None,
-    };
-    let (settings, from) = match (there, &archived) {
-        (Some(settings), _) => (Some(settings), remote as &dyn HostAccess),
-        (None, Some(host_access)) => (
-            settings_of::settings(host_access).await.map_err(failed)?,
-            host_access as &dyn HostAccess,
-        ),
-        (None, None) => (None, remote as &dyn HostAccess),
-    };
-    let settings = settings.ok_or_else(|| {
-        let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
-        StepFailure::new(format!(
-            "{} has no etcd settings, and {set} has none for it",
-            remote.name
-        ))
-        .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
-    })?;
-    let service = EtcdService::read(from, &settings).await?;
-    member_host::read_member_host(remote, settings, service, archived.is_some()).await
-}
-
-fn open_node_archive(
-    site: &ClusterSite,
-    set: &BackupSet,
-    node: &str,
-) -> Result<Option<ArchivedHost>, StepFailure> {
-    if set.manifest.node(node).is_none() {
-        return Ok(None);
-    }
-    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
-    Ok(Some(ArchivedHost {
-        node: node.to_owned(),
-        tar,
-    }))
-}
-
-/// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
-async fn collect_binaries(
-    options: &RestoreEtcdOptions,
-    run: &RecordedRun,
-    of: Option<EtcdVersion>,
-    hosts: &mut [RestoreHost],
-) -> Result<(), StepFailure> {
-    let fits = |version: EtcdVersion| of.is_none_or(|of| version.can_start_from(of));
-    let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
-    let lacks = |host: &RestoreHost| match host.machine.version {
-        None => true,
-        // What lies beside a pod was left by an earlier try.
-        Some(_) if host.service.pod => options.programs.is_some(),
-        // An upgrade was half-way, and the data are of a member that had it.
-        Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
-    };
-    if !hosts.iter().any(lacks) {
-        return Ok(());
-    }
-    let mut found = None;
-    let named = options.programs.iter();
-    let dirs: Vec<&PathBuf> = match &options.programs {
-        Some(_) => named.collect(),
-        None => {
-            let dir = copy_binary::binary_cache_dir(run);
-            std::fs::create_dir_all(&dir)
-                .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
-            // What a step before this one has brought.
-            found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
-            for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
-                for host in hosts.iter() {
-                    let takers = hosts.iter().filter(|taker| lacks(taker));
-                    let checks = takers.map(|taker| {
-                        copy_binary::check_same_architecture(&host.remote, &taker.remote)
-                    });
-                    if found.is_none() && join_all(checks).await.iter().all(Result::is_ok) {
-                        found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
-                    }
-                }
-            }
-            options.path.iter().collect()
-        }
-    };
-    for dir in dirs {
-        if found.is_none() {
-            found = EtcdPrograms::from_directory(dir)
-                .await
-                .filter(|there| fits(there.programs.version));
-        }
-    }
-    let Some(programs) = found else {
-        // The gates say which host lacks them.
-        return Ok(());
-    };
-    for host in hosts.iter_mut().filter(|host| lacks(host)) {
-        host.take(&programs);
-    }
-    Ok(())
 }
 
 /// Why the set isn't known to be of this cluster.
@@ -503,26 +300,4 @@ pub(crate) fn find_earlier_intent(
 pub(crate) fn intent(dir: &Path) -> Option<RestoreIntent> {
     let text = std::fs::read(dir.join(INTENT)).ok()?;
     serde_json::from_slice(&text).ok()
-}
-
-impl RestoreHost {
-    /// A program and one that restores come from this machine. A pod has etcd itself.
-    fn take(&mut self, EtcdPrograms { programs, bumps }: &EtcdPrograms) {
-        let name = programs.restorer.file_name().unwrap_or_default();
-        self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
-        self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
-        let keeps_own = self.service.pod
-            || self
-                .version
-                .is_some_and(|own| own.can_start_from(programs.version));
-        if !keeps_own {
-            self.bring
-                .push((programs.etcd.clone(), self.program.clone()));
-        }
-        self.machine.version = self
-            .version
-            .filter(|_| keeps_own)
-            .or(Some(programs.version));
-        self.machine.bumps = *bumps;
-    }
 }

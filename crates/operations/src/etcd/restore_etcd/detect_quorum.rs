@@ -1,10 +1,9 @@
 //! Whether the cluster has its quorum, or may be about to have it.
 
 use super::facts::AnsweringMajority;
+use crate::etcd::status;
 use futures::future::join_all;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, MemberHealth, ObservedMember, RemoteHost};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How long members may take to elect a leader before their quorum counts as lost.
@@ -30,11 +29,7 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
     let begin = Instant::now();
     let mut roll = MemberCensus::default();
     loop {
-        let accesses = remotes
-            .iter()
-            .map(|remote| Arc::new(remote.clone()) as Arc<dyn HostAccess>)
-            .collect();
-        let Ok(etcd) = EtcdCluster::open(accesses).await else {
+        let Ok(etcd) = status::open_through(remotes).await else {
             return roll;
         };
         let (view, running) = tokio::join!(

@@ -3,6 +3,7 @@
 //! Every member gets the same snapshot as a new cluster with new ids; what its data must be is known before (the ids follow
 //! from addresses and a token), so each step finds out by itself how far it came, whoever ran it. Old data are moved aside.
 
+mod choose_hosts;
 pub(crate) mod collect_facts;
 pub(crate) mod detect_quorum;
 mod facts;
@@ -15,15 +16,18 @@ mod steps;
 pub use facts::RestoreOverrides;
 
 use crate::backup::drill;
+use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::etcd::GROUP;
-use crate::etcd::separate_planes;
+use crate::etcd::{GROUP, separate_planes, status};
+use crate::wording::count_of;
 use futures::future::join_all;
-use kopsrun_journal::{FileLock, LockHolder, RecordedRun};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::{LockHolder, RecordedRun};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -84,10 +88,7 @@ pub async fn run(
         ))
         .into());
     }
-    let (planes, unreached) = separate_planes::connect(site).await;
-    let unreached = Vec::from_iter(unreached.iter().map(|name| {
-        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
-    }));
+    let (planes, unreached) = connect_planes(site).await;
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
         run: Arc::clone(run),
@@ -141,6 +142,39 @@ pub async fn run(
     Ok(driver::report(run, ended, done, undone))
 }
 
+/// The control-plane nodes without a member that can be reached, and a warning for each of the others.
+async fn connect_planes(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
+    let (planes, unreached) = separate_planes::connect(site).await;
+    let warnings = unreached.iter().map(|name| {
+        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
+    });
+    (planes, warnings.collect())
+}
+
+/// What a restore of data of this version and size would refuse or warn of, before there is a set of them.
+pub(crate) async fn preview_restore(
+    site: &ClusterSite,
+    options: &RestoreEtcdOptions,
+    run: &RecordedRun,
+    (version, size): (Option<EtcdVersion>, u64),
+) -> Result<Vec<String>, StepFailure> {
+    let remotes = status::remotes(site).await;
+    let chosen = choose_hosts::choose_hosts(site, options, run, (None, version), &remotes).await?;
+    let machines = Vec::from_iter(chosen.hosts.into_iter().map(|host| host.machine));
+    plan::machines(&machines, version, size)?;
+    let mut notes = vec![format!(
+        "the control plane and all kubelets are restarted, and the new etcd cluster will have {}",
+        count_of(machines.len(), "member")
+    )];
+    if !machines.iter().all(|machine| machine.bumps) {
+        notes.push("the etcd tools on the hosts are older than 3.5.13: clients that connect before the control plane starts may see stale data".to_owned());
+    }
+    notes.extend(plan::describe_members(machines.len(), &options.overrides));
+    notes.extend(chosen.notes);
+    notes.extend(connect_planes(site).await.1);
+    Ok(notes)
+}
+
 /// Old data on one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldData {
@@ -153,7 +187,7 @@ pub struct OldData {
 /// Old data that restores have left on the hosts of the group. Refused while any host can't be looked at, or the cluster
 /// isn't well: then they may still be needed.
 pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
-    let (etcd, closed) = crate::etcd::status::open(site).await?;
+    let (etcd, closed) = status::open(site).await?;
     if let Some((host, why)) = closed.first() {
         return Err(StepFailure::new(format!("{host} can't be checked: {why}")));
     }
@@ -187,7 +221,8 @@ pub async fn commit(
     asides: &[OldData],
     holder: &LockHolder,
 ) -> Result<(), StepFailure> {
-    let _lock = FileLock::take(&site.locks, &site.cluster, holder)
+    let _lock = lock_machines(site, holder)
+        .await
         .map_err(|error| StepFailure::new(error.to_string()))?;
     for aside in asides {
         let remote = site.host(&aside.host).await?;

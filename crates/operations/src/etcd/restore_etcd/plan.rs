@@ -312,6 +312,13 @@ fn notes(
         quorum(members),
         intent.cluster_id()
     ));
+    notes.extend(describe_members(members, overrides));
+    notes
+}
+
+/// What is true of so many members, whatever data they get.
+pub(super) fn describe_members(members: usize, overrides: &RestoreOverrides) -> Vec<String> {
+    let mut notes = Vec::new();
     if members.is_multiple_of(2) {
         notes.push(format!(
             "{members} members tolerate no more failures than {}",
@@ -320,7 +327,7 @@ fn notes(
     }
     for host in &overrides.fenced {
         notes.push(format!(
-            "{host} is left out (--fenced): keep it powered off until its etcd data is erased"
+            "{host} is left out (--fenced): keep the machine with its old etcd data powered off until that data is erased"
         ));
     }
     notes.push(

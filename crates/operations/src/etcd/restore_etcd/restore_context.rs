@@ -110,7 +110,7 @@ impl RestoreContext {
     }
 
     /// What the parts are told. Text from hosts: data, never templated.
-    fn vars(&self, host: &RestoreHost) -> IndexMap<String, Value> {
+    pub(super) fn vars(&self, host: &RestoreHost) -> IndexMap<String, Value> {
         let place = host.place();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
         let mut command = vec![
@@ -174,13 +174,6 @@ impl RestoreContext {
             text,
             host: None,
         });
-    }
-
-    pub(super) fn check_cancelled(&self) -> Result<(), StepFailure> {
-        match self.stop.is_cancelled() {
-            true => Err(StepFailure::stopped_by_operator()),
-            false => Ok(()),
-        }
     }
 
     /// Hosts whose members are to serve.

@@ -1,23 +1,25 @@
 //! The way into the restored cluster, and whether it has formed.
 
+use super::member_host;
 use super::restore_context::RestoreContext;
 use crate::engine::StepFailure;
-use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember as MemberSeen};
-use std::sync::Arc;
+use crate::etcd::status;
+use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 
 impl RestoreContext {
     pub(super) async fn etcd(&self) -> Result<EtcdCluster, StepFailure> {
-        let accesses = self
-            .hosts
-            .iter()
-            .map(|host| Arc::new(host.remote.clone()) as Arc<dyn HostAccess>)
-            .collect();
-        Ok(EtcdCluster::open(accesses).await?)
+        Ok(status::open_through(&member_host::all_remotes(&self.hosts, &[])).await?)
+    }
+
+    /// The cluster when it has formed; else why it hasn't.
+    pub(super) async fn view_if_formed(&self) -> Result<(EtcdCluster, ClusterView), String> {
+        let etcd = self.etcd().await.map_err(|why| why.message)?;
+        let view = etcd.cluster_view().await.map_err(|why| why.to_string())?;
+        self.why_not_formed(&view).map_or(Ok((etcd, view)), Err)
     }
 
     /// Why the cluster isn't formed yet; none: all members serve, under the ids that they should have.
-    pub(super) fn why_not_formed(&self, view: &ClusterView) -> Option<String> {
+    fn why_not_formed(&self, view: &ClusterView) -> Option<String> {
         let wanted = self.intent.cluster_id();
         if view.cluster_id != wanted {
             return Some(format!(
@@ -27,7 +29,7 @@ impl RestoreContext {
         }
         for host in self.members() {
             let id = self.intent.member_id(host.place());
-            if !view.by_id(id).is_some_and(MemberSeen::healthy) {
+            if !view.by_id(id).is_some_and(ObservedMember::healthy) {
                 return Some(format!("{} is not healthy yet", host.remote.name));
             }
         }

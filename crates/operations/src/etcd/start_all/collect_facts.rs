@@ -2,7 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
+use crate::etcd;
 use crate::etcd::etcd_service::no_kubelet;
 use crate::etcd::membership::DataDirState;
 use crate::etcd::recover::select_survivor;
@@ -17,25 +17,21 @@ use kopsrun_cluster::etcd::wal::WalIdentity;
 pub(super) async fn hosts_with_data(
     site: &ClusterSite,
 ) -> Result<(Vec<RestoreHost>, Vec<String>), StepFailure> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
-    let connected = join_all(group.iter().map(|name| site.host(name))).await;
-    let (mut hosts, mut notes) = (Vec::new(), Vec::new());
-    for (name, result) in group.iter().zip(connected) {
-        let remote = match result {
-            Ok(remote) => remote,
-            Err(why) => {
-                notes.push(format!(
-                    "{name} is unreachable and is left out: {}",
-                    StepFailure::from(why).message
-                ));
-                continue;
-            }
-        };
-        let Some(host) = stored_data::member_host(&remote).await? else {
+    let (remotes, unreachable) = etcd::connect_hosts(site, etcd::list_group(site)?).await;
+    let (mut hosts, mut notes, mut moved) = (Vec::new(), Vec::new(), None);
+    for (name, why) in unreachable {
+        notes.push(format!("{name} is unreachable and is left out: {why}"));
+    }
+    for remote in &remotes {
+        let name = &remote.name;
+        let Some(host) = stored_data::member_host(remote).await? else {
             notes.push(format!("{name} has no etcd settings and is left out"));
             continue;
         };
-        if stored_data::has_moved(site, &remote, &host.settings).await {
+        if stored_data::has_moved(site, remote, &host.settings).await {
+            if matches!(host.data, Some(DataDirState::Of(_))) {
+                moved = Some(name);
+            }
             notes.push(format!(
                 "{name} no longer has the address of its etcd member and is left out"
             ));
@@ -65,7 +61,9 @@ pub(super) async fn hosts_with_data(
             None => None,
         };
         let known = KnownMembers::new(site, &census.members, newest.zip(stored.as_ref()));
-        check_majority(&known, hosts.iter().map(|(_, identity)| *identity))?;
+        // `recover` counts the data of a host that has moved, and would lead back here.
+        check_majority(&known, hosts.iter().map(|(_, identity)| *identity))
+            .map_err(|few| moved.map_or(few, |host| stored_data::refuse_moved_host(host)))?;
         hosts.retain(|(host, identity)| {
             let is_removed = known.was_removed(identity.member);
             notes.extend(is_removed.then(|| {

@@ -1,9 +1,12 @@
 //! Old data are kept, out of the way.
 
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::DataDirState;
+use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use futures::future::join_all;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
@@ -37,6 +40,16 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
 /// Whatever lies in their place makes room for the data that were there, and is kept.
 async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
     work.must_be_stopped().await?;
-    work.parts_on(work.hosts.iter().collect(), "back").await?;
+    let all = join_all(work.hosts.iter().map(|host| put_back(work, host))).await;
+    all.into_iter().collect::<Result<(), _>>()?;
     Ok("the old data is back in place".to_owned())
+}
+
+/// A host that had no data doesn't keep the restored ones either: they would pass for the newest of the cluster.
+async fn put_back(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+    let data = host.data_now().await?;
+    let is_restored = work.intent.is_restored_member(host.place(), data);
+    let mut all = work.vars(host);
+    all.extend(vars([("etcd_is_restored", is_restored.into())]));
+    work.parts().run(&host.remote.name, "back", all).await
 }

@@ -4,6 +4,7 @@ use crate::backup as sets;
 use crate::backup::drill;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::recover;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use kopsrun_backup::{BackupSet, SetEncryption};
 use kopsrun_journal::MessageLevel;
@@ -18,15 +19,12 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 /// A set of the new cluster.
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let id = format!("{:x}", work.intent.cluster_id());
-    let found = kopsrun_backup::list(&work.site.backups)?
-        .sets
-        .into_iter()
-        .rev();
+    let found = kopsrun_backup::list(&work.site.backups)?.sets;
     let of_it = |set: &BackupSet| {
         let snapshot = set.manifest.snapshot.as_ref();
         snapshot.is_some_and(|s| s.cluster_id == id)
     };
-    Ok(match found.into_iter().find(of_it) {
+    Ok(match found.into_iter().rfind(of_it) {
         Some(set) if set.mark().is_some() => {
             StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
         }
@@ -36,16 +34,9 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let seal = match (
-        work.set.manifest.encryption(),
-        &work.site.backup_keys.passphrase,
-    ) {
-        (None, _) => SetEncryption::Open,
-        (Some(_), Some(passphrase)) => SetEncryption::Passphrase(passphrase.clone()),
-        (Some(_), None) => {
-            let keys = work.site.backup_keys.identities.iter();
-            SetEncryption::Recipients(keys.map(age::x25519::Identity::to_public).collect())
-        }
+    let seal = match work.set.manifest.encryption() {
+        None => SetEncryption::Open,
+        Some(_) => recover::seal(&work.site),
     };
     let create = sets::CreateBackupOptions {
         hosts: work

@@ -1,5 +1,6 @@
 //! The new cluster forms. What others write from then on can't be taken back.
 
+use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
@@ -7,7 +8,7 @@ use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::wording::count_of;
 use futures::future::try_join_all;
 use kopsrun_journal::{EventSink, RunEvent};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long the members may take to find each other.
 const FORMING: Duration = Duration::from_secs(300);
@@ -28,46 +29,34 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     if running.iter().any(|r| !r.etcd) {
         return Ok(StepCheck::Needed);
     }
-    let Ok(etcd) = work.etcd().await else {
-        return Ok(StepCheck::Needed);
-    };
-    Ok(match etcd.cluster_view().await {
-        Ok(view) if work.why_not_formed(&view).is_none() => {
-            StepCheck::Done(format!("{} healthy", count_of(members.len(), "member")))
-        }
-        _ => StepCheck::Needed,
-    })
+    let healthy = format!("{} healthy", count_of(members.len(), "member"));
+    Ok(StepCheck::done_if(
+        work.view_if_formed().await.is_ok(),
+        healthy,
+    ))
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     // Together: none of them is ready before there is a majority.
     work.parts_on(work.members(), "start").await?;
-    let begin = Instant::now();
-    loop {
-        let why = match work.etcd().await {
-            Ok(etcd) => match etcd.cluster_view().await {
-                Ok(view) => match work.why_not_formed(&view) {
-                    None => return Ok(()),
-                    Some(why) => why,
-                },
-                Err(error) => error.to_string(),
-            },
-            Err(failure) => failure.message,
+    let look = async || {
+        let Err(why) = work.view_if_formed().await else {
+            return Ok(Ok(()));
         };
-        if begin.elapsed() > FORMING {
-            return Err(StepFailure::new(format!(
-                "the etcd cluster didn't form within {} s: {why}",
-                FORMING.as_secs()
-            ))
-            .hint(work.advice()));
-        }
         work.run.emit(RunEvent::Progress {
             step: Some("start".to_owned()),
-            text: why,
+            text: why.clone(),
             done: None,
             total: None,
         });
-        work.check_cancelled()?;
-        tokio::time::sleep(PAUSE).await;
-    }
+        Ok(Err(why))
+    };
+    let late = |why| {
+        StepFailure::new(format!(
+            "the etcd cluster didn't form within {} s: {why}",
+            FORMING.as_secs()
+        ))
+        .hint(work.advice())
+    };
+    poll_until(look, (PAUSE, FORMING), &work.stop, late).await
 }

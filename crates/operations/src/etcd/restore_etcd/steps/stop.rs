@@ -1,12 +1,13 @@
 //! Nobody runs who believes in the old cluster.
 
+use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use futures::future::try_join_all;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long processes may take to end once nothing starts them any more.
 const ENDING: Duration = Duration::from_secs(180);
@@ -35,20 +36,13 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.run_part_everywhere("stop").await?;
-    let begin = Instant::now();
-    while let Some(who) = work.still_running().await? {
-        if begin.elapsed() > ENDING {
-            return Err(StepFailure::new(format!(
-                "{who} {} s after it was stopped",
-                ENDING.as_secs()
-            ))
+    let look = async || Ok(work.still_running().await?.map_or(Ok(()), Err));
+    let late = |who| {
+        StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
             .hint("stop it manually: two clusters at the same address destroy each other's data")
-            .hint(work.advice()));
-        }
-        work.check_cancelled()?;
-        tokio::time::sleep(PAUSE).await;
-    }
-    Ok(())
+            .hint(work.advice())
+    };
+    poll_until(look, (PAUSE, ENDING), &work.stop, late).await
 }
 
 /// Start again what ran; only with the old data in place.

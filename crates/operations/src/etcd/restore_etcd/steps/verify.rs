@@ -22,11 +22,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let etcd = work.etcd().await?;
-    let view = etcd.cluster_view().await?;
-    if let Some(why) = work.why_not_formed(&view) {
-        return Err(StepFailure::new(why));
-    }
+    let (etcd, view) = work.view_if_formed().await.map_err(StepFailure::new)?;
     let healthy = view.members.iter().filter(|seen| seen.healthy());
     let members: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
     let (revision, same) = etcd.compare_hashes(&members).await?;

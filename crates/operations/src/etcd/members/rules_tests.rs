@@ -1,5 +1,6 @@
 use super::*;
 use kopsrun_cluster::{MemberHealth, MemberStatus};
+use std::time::Duration;
 
 fn seen(id: u64, healthy: bool, learner: bool) -> ObservedMember {
     let name = format!("etcd{id}");

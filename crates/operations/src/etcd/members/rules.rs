@@ -1,0 +1,310 @@
+//! Whether a change keeps the quorum and the data, and what it will do. Pure.
+
+use super::MemberChange;
+use crate::engine::StepFailure;
+use crate::wording::count_of;
+use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
+use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
+
+/// A learner may be this many entries behind the leader and be promoted.
+const LEVEL: u64 = 1_000;
+
+/// The lines of the plan.
+pub(super) fn check_rules(
+    view: &ClusterView,
+    member_change: &MemberChange,
+) -> Result<Vec<String>, StepFailure> {
+    let voters = view.voters();
+    if view.stale || !voters.has_quorum() {
+        return Err(StepFailure::new(format!(
+            "quorum is lost: {} of {} voters are healthy, {} are needed, so nothing can be changed",
+            voters.healthy,
+            voters.total,
+            voters.quorum()
+        ))
+        .hint("recover with the least data loss: kopsrun recover"));
+    }
+    match member_change {
+        MemberChange::Add(url) => add(view, voters, url),
+        MemberChange::Remove(name) => remove(view, voters, name),
+        MemberChange::Promote(name) => promote(view, voters, name),
+        MemberChange::MoveLeader(name) => move_leader(view, name),
+        MemberChange::Defragment { member, free } => {
+            let chosen = defragment(view, member.as_deref(), *free)?;
+            Ok(chosen
+                .iter()
+                .map(|seen| {
+                    format!(
+                        "defragment the database of {}: {}",
+                        seen.member.label(),
+                        sizes(seen)
+                    )
+                })
+                .collect())
+        }
+        MemberChange::Compact { keep } => {
+            let to = compact_to(view, *keep);
+            Ok(vec![format!("compact the history before revision {to}")])
+        }
+        MemberChange::Reclaim => {
+            let parts = [
+                MemberChange::Compact { keep: 0 },
+                MemberChange::Defragment {
+                    member: None,
+                    free: 0,
+                },
+                MemberChange::Disarm { corrupt: false },
+            ];
+            let plans: Result<Vec<_>, _> =
+                parts.iter().map(|part| check_rules(view, part)).collect();
+            Ok(plans?.concat())
+        }
+        MemberChange::RemoveCorrupt(ids) => {
+            let members = ids.iter().filter_map(|id| view.by_id(*id));
+            let lines = members.map(|seen| {
+                format!(
+                    "remove {}, whose data differs from the quorum's (the data stays on its disk)",
+                    describe_member(&seen.member)
+                )
+            });
+            Ok(lines
+                .chain(["disarm the CORRUPT alarm".to_owned()])
+                .collect())
+        }
+        MemberChange::Disarm { corrupt } => disarm(view, *corrupt),
+    }
+}
+
+fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<String, StepFailure> {
+    let then = voters
+        .step(change)
+        .map_err(|why| StepFailure::new(why.to_string()))?;
+    Ok(format!(
+        "afterwards: {}, {} healthy, {} needed, {} more may fail",
+        count_of(then.total, "voter"),
+        then.healthy,
+        then.quorum(),
+        then.tolerance()
+    ))
+}
+
+fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>, StepFailure> {
+    let rest = url
+        .strip_prefix("https://")
+        .or_else(|| url.strip_prefix("http://"));
+    if !rest.is_some_and(|rest| rest.contains(':') && !rest.contains('/')) {
+        return Err(StepFailure::new(format!(
+            "'{url}' is not a peer URL (expected https://ADDRESS:2380)"
+        )));
+    }
+    if let Some(taken) = view
+        .members
+        .iter()
+        .find(|s| s.member.peer_urls.iter().any(|u| u == url))
+    {
+        return Err(StepFailure::new(format!(
+            "{url} already belongs to {}",
+            taken.member.label()
+        )));
+    }
+    if voters.learners > 0 {
+        return Err(StepFailure::new(
+            "the cluster already has a learner: promote or remove it first",
+        ));
+    }
+    if let Some(dead) = view.members.iter().find(|s| !s.healthy()) {
+        return Err(StepFailure::new(format!(
+            "{} is unhealthy: etcd adds no member while a voter is down",
+            dead.member.label()
+        ))
+        .hint("replace it: kopsrun replace-node NODE"));
+    }
+    Ok(vec![
+        format!("add {url} as a learner, which doesn't count towards quorum"),
+        describe_outcome(voters, MembershipChange::AddLearner)?,
+    ])
+}
+
+fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<String>, StepFailure> {
+    let seen = find_member(view, name)?;
+    if seen.member.learner {
+        return Ok(vec![format!(
+            "remove the learner {}",
+            describe_member(&seen.member)
+        )]);
+    }
+    if seen.healthy() && voters.total <= 3 {
+        return Err(StepFailure::new(format!(
+            "{} is healthy, and {} would be left, with a failure tolerance of 0",
+            seen.member.label(),
+            count_of(voters.total - 1, "voter")
+        ))
+        .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
+    }
+    may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
+    let change = match seen.healthy() {
+        true => MembershipChange::RemoveHealthy,
+        false => MembershipChange::RemoveDead,
+    };
+    let mut plan = Vec::new();
+    if view.leader == Some(seen.member.id) {
+        plan.push("transfer leadership to another member first".to_owned());
+    }
+    plan.push(format!(
+        "remove {} (its data stays on its disk)",
+        describe_member(&seen.member)
+    ));
+    plan.push(describe_outcome(voters, change)?);
+    Ok(plan)
+}
+
+fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<String>, StepFailure> {
+    let seen = find_member(view, name)?;
+    if !seen.member.learner {
+        return Err(StepFailure::new(format!(
+            "{} is already a voter",
+            seen.member.label()
+        )));
+    }
+    let index = |seen: &ObservedMember| seen.status.as_ref().map(|s| s.applied_index);
+    let leader = view.leader.and_then(|id| view.by_id(id)).and_then(index);
+    match (index(seen), leader) {
+        (None, _) => Err(StepFailure::new(format!(
+            "{} doesn't answer: promoting it would add an unhealthy voter",
+            seen.member.label()
+        ))),
+        (Some(here), Some(there)) if here + LEVEL < there => Err(StepFailure::new(format!(
+            "{} is {} entries behind the leader",
+            seen.member.label(),
+            there - here
+        ))
+        .hint("wait until it has caught up")),
+        _ => Ok(vec![
+            format!("promote {} to a voter", describe_member(&seen.member)),
+            describe_outcome(voters, MembershipChange::Promote)?,
+        ]),
+    }
+}
+
+fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, StepFailure> {
+    let seen = find_member(view, name)?;
+    match seen {
+        seen if seen.member.learner => Err(StepFailure::new(format!(
+            "{} is a learner and can't become the leader",
+            seen.member.label()
+        ))),
+        seen if !seen.healthy() => Err(StepFailure::new(format!(
+            "{} is unhealthy",
+            seen.member.label()
+        ))),
+        seen => Ok(vec![format!(
+            "transfer leadership to {}",
+            describe_member(&seen.member)
+        )]),
+    }
+}
+
+/// Members whose databases are worth rewriting, followers first.
+pub(super) fn defragment<'a>(
+    view: &'a ClusterView,
+    member: Option<&str>,
+    free: u8,
+) -> Result<Vec<&'a ObservedMember>, StepFailure> {
+    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+        return Err(StepFailure::new(format!(
+            "{} is unhealthy: defragmentation blocks one member at a time, so all members must be healthy",
+            sick.member.label()
+        ))
+        .hint("start or replace the member, and clear any NOSPACE alarm: kopsrun recover")
+        .hint(format!("if the member is lost and kopsrun doesn't detect that: kopsrun etcd remove {:x}", sick.member.id)));
+    }
+    if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
+        return Err(StepFailure::new(format!(
+            "etcd has raised an alarm: {alarm}"
+        )));
+    }
+    let mut chosen: Vec<&ObservedMember> = match member {
+        Some(name) => vec![find_member(view, name)?],
+        None => view.members.iter().collect(),
+    };
+    chosen.retain(|seen| free_percent(seen) >= f64::from(free));
+    chosen.sort_by_key(|seen| view.leader == Some(seen.member.id));
+    Ok(chosen)
+}
+
+fn free_percent(seen: &ObservedMember) -> f64 {
+    seen.status.as_ref().map_or(0.0, |s| {
+        let size = s.db_size.max(1) as f64;
+        100.0 * (size - s.db_in_use as f64) / size
+    })
+}
+
+pub(super) fn sizes(seen: &ObservedMember) -> String {
+    seen.status.as_ref().map_or_else(String::new, |s| {
+        let mib = |bytes: i64| bytes as f64 / 1_048_576.0;
+        format!(
+            "{:.1} MiB, {:.1} MiB in use",
+            mib(s.db_size),
+            mib(s.db_in_use)
+        )
+    })
+}
+
+pub(super) fn compact_to(view: &ClusterView, keep: i64) -> i64 {
+    let statuses = view.members.iter().filter_map(|s| s.status.as_ref());
+    let revision = statuses.map(|s| s.revision).max().unwrap_or_default();
+    // The last revision stays: etcd 3.4 gives no hash of data that are compacted to their end.
+    (revision - keep.max(1)).max(1)
+}
+
+fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure> {
+    if view.alarms.is_empty() {
+        return Ok(Vec::new());
+    }
+    if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT"))
+        && !corrupt
+    {
+        return Err(StepFailure::new(format!(
+            "etcd reports corrupt data ({alarm}), and disarming the alarm doesn't repair it"
+        ))
+        .hint("replace the corrupt member: kopsrun recover")
+        .hint("once all members have the same data, add --corrupt"));
+    }
+    Ok(view.alarms.iter().map(|a| format!("disarm {a}")).collect())
+}
+
+/// A member by its name or id.
+pub(super) fn find_member<'a>(
+    view: &'a ClusterView,
+    name: &str,
+) -> Result<&'a ObservedMember, StepFailure> {
+    let id = u64::from_str_radix(name, 16).ok();
+    let mut found = view
+        .members
+        .iter()
+        .filter(|s| s.member.name == name || Some(s.member.id) == id);
+    match (found.next(), found.next()) {
+        (Some(one), None) => Ok(one),
+        (Some(_), Some(_)) => Err(StepFailure::new(format!(
+            "several members are called {name}: use the member id instead"
+        ))),
+        (None, _) => {
+            // etcd lists them by id, which is random.
+            let mut members: Vec<&EtcdMember> = view.members.iter().map(|s| &s.member).collect();
+            members.sort_by(|a, b| a.name.cmp(&b.name));
+            let all: Vec<String> = members.iter().copied().map(describe_member).collect();
+            let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+            Err(StepFailure::new(format!("there is no member {name}"))
+                .suggest(name, &names)
+                .hint(format!("the members are {}", all.join(", "))))
+        }
+    }
+}
+
+pub(super) fn describe_member(member: &EtcdMember) -> String {
+    format!("{} ({:x})", member.label(), member.id)
+}
+
+#[cfg(test)]
+#[path = "rules_tests.rs"]
+mod tests;

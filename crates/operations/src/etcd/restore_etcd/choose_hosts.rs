@@ -1,0 +1,218 @@
+//! The hosts on which members are to live, with their settings and programs. Nothing is changed here.
+
+use super::RestoreEtcdOptions;
+use super::member_host::{self, RestoreHost};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::stored_data;
+use crate::node::copy_binary::{self, EtcdPrograms};
+use futures::future::join_all;
+use kopsrun_backup::{ArchivedHost, BackupSet};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_settings as settings_of;
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_journal::RecordedRun;
+use std::path::PathBuf;
+
+pub(super) struct ChosenHosts {
+    pub(super) hosts: Vec<RestoreHost>,
+    /// Empty machines that the set can't make members. They join afterwards, as any new node does.
+    pub(super) empty: Vec<String>,
+    /// For the plan.
+    pub(super) notes: Vec<String>,
+}
+
+/// For data of the version `of`, which may not be in a set yet.
+pub(super) async fn choose_hosts(
+    site: &ClusterSite,
+    options: &RestoreEtcdOptions,
+    run: &RecordedRun,
+    (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
+    remotes: &[RemoteHost],
+) -> Result<ChosenHosts, StepFailure> {
+    let (mut hosts, mut empty, mut first_lack) = (Vec::new(), Vec::new(), None);
+    for remote in remotes {
+        let name = &remote.name;
+        let in_set = set.is_some_and(|set| set.manifest.node(name).is_some());
+        let lack = match read_host(site, set, remote).await {
+            Ok(host) if !host.machine.can_run => no_kubelet(name),
+            Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
+                stored_data::refuse_moved_host(name)
+            }
+            Err(why) if !in_set => why,
+            host => {
+                hosts.push(host?);
+                continue;
+            }
+        };
+        if !stored_data::is_empty(remote).await {
+            return Err(lack);
+        }
+        first_lack.get_or_insert(lack);
+        empty.push(name.clone());
+    }
+    // A host that is said to be off and answers isn't off. The name of an empty one stands for the machine that it replaces.
+    let mut names = hosts.iter().map(|host| &host.remote.name);
+    if let Some(name) = names.find(|name| options.overrides.fenced.contains(name)) {
+        return Err(StepFailure::new(format!(
+            "{name} is given as --fenced, but it is reachable, so it is not powered off"
+        ))
+        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
+    }
+    if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
+        return Err(why);
+    }
+    collect_binaries(options, run, of, &mut hosts).await?;
+    let mut notes = Vec::new();
+    for host in &hosts {
+        if let (Some(own), Some(new)) = (host.version, host.machine.version)
+            && own != new
+        {
+            notes.push(format!(
+                "{} gets etcd {new} instead of {own}, because the snapshot requires it",
+                host.remote.name
+            ));
+        }
+    }
+    for host in &empty {
+        notes.push(format!(
+            "{host} is an empty machine and is left out of this restore"
+        ));
+    }
+    Ok(ChosenHosts {
+        hosts,
+        empty,
+        notes,
+    })
+}
+
+/// One host: its settings, or those that it had; what runs and lies there.
+async fn read_host(
+    site: &ClusterSite,
+    set: Option<&BackupSet>,
+    remote: &RemoteHost,
+) -> Result<RestoreHost, StepFailure> {
+    let failed = |error| StepFailure::from_host_io(&remote.name, error);
+    let there = settings_of::settings(remote).await.map_err(failed)?;
+    let archived = match (&there, set) {
+        (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
+        _ => None,
+    };
+    let (settings, from) = match (there, &archived) {
+        (Some(settings), _) => (Some(settings), remote as &dyn HostAccess),
+        (None, Some(host_access)) => (
+            settings_of::settings(host_access).await.map_err(failed)?,
+            host_access as &dyn HostAccess,
+        ),
+        (None, None) => (None, remote as &dyn HostAccess),
+    };
+    let settings = settings.ok_or_else(|| {
+        let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
+        StepFailure::new(format!(
+            "{} has no etcd settings, and {set} has none for it",
+            remote.name
+        ))
+        .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
+    })?;
+    let service = EtcdService::read(from, &settings).await?;
+    member_host::read_member_host(remote, settings, service, archived.is_some()).await
+}
+
+pub(super) fn open_node_archive(
+    site: &ClusterSite,
+    set: &BackupSet,
+    node: &str,
+) -> Result<Option<ArchivedHost>, StepFailure> {
+    if set.manifest.node(node).is_none() {
+        return Ok(None);
+    }
+    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
+    Ok(Some(ArchivedHost {
+        node: node.to_owned(),
+        tar,
+    }))
+}
+
+/// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
+async fn collect_binaries(
+    options: &RestoreEtcdOptions,
+    run: &RecordedRun,
+    of: Option<EtcdVersion>,
+    hosts: &mut [RestoreHost],
+) -> Result<(), StepFailure> {
+    let fits = |version: EtcdVersion| of.is_none_or(|of| version.can_start_from(of));
+    let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
+    let lacks = |host: &RestoreHost| match host.machine.version {
+        None => true,
+        // What lies beside a pod was left by an earlier try.
+        Some(_) if host.service.pod => options.programs.is_some(),
+        // An upgrade was half-way, and the data are of a member that had it.
+        Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
+    };
+    if !hosts.iter().any(lacks) {
+        return Ok(());
+    }
+    let mut found = None;
+    let named = options.programs.iter();
+    let dirs: Vec<&PathBuf> = match &options.programs {
+        Some(_) => named.collect(),
+        None => {
+            let dir = copy_binary::binary_cache_dir(run);
+            std::fs::create_dir_all(&dir)
+                .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
+            // What a step before this one has brought.
+            found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
+            for release in of.map(EtcdVersion::fitting_releases).unwrap_or_default() {
+                for host in hosts.iter() {
+                    let takers = hosts.iter().filter(|taker| lacks(taker));
+                    let checks = takers.map(|taker| {
+                        copy_binary::check_same_architecture(&host.remote, &taker.remote)
+                    });
+                    if found.is_none() && join_all(checks).await.iter().all(Result::is_ok) {
+                        found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
+                    }
+                }
+            }
+            options.path.iter().collect()
+        }
+    };
+    for dir in dirs {
+        if found.is_none() {
+            found = EtcdPrograms::from_directory(dir)
+                .await
+                .filter(|there| fits(there.programs.version));
+        }
+    }
+    let Some(programs) = found else {
+        // The gates say which host lacks them.
+        return Ok(());
+    };
+    for host in hosts.iter_mut().filter(|host| lacks(host)) {
+        host.take(&programs);
+    }
+    Ok(())
+}
+
+impl RestoreHost {
+    /// A program and one that restores come from this machine. A pod has etcd itself.
+    fn take(&mut self, EtcdPrograms { programs, bumps }: &EtcdPrograms) {
+        let name = programs.restorer.file_name().unwrap_or_default();
+        self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
+        self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
+        let keeps_own = self.service.pod
+            || self
+                .version
+                .is_some_and(|own| own.can_start_from(programs.version));
+        if !keeps_own {
+            self.bring
+                .push((programs.etcd.clone(), self.program.clone()));
+        }
+        self.machine.version = self
+            .version
+            .filter(|_| keeps_own)
+            .or(Some(programs.version));
+        self.machine.bumps = *bumps;
+    }
+}

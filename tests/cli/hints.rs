@@ -1,0 +1,88 @@
+//! Collects the commands that operations advise, and finds the operations that point at each other.
+//! tests/lab/hints.rs follows hints in their situations; src/cli/tests.rs checks that their commands and options exist.
+
+use crate::tidy::sources;
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+/// Folders of the crate `operations`, and the command that prints their hints.
+const OPERATIONS: &[(&str, &str)] = &[
+    ("checks/doctor", "doctor"),
+    ("etcd/members", "etcd remove"),
+    ("etcd/members", "etcd reclaim"),
+    ("etcd/membership", "replace-node"),
+    ("etcd/recover", "etcd recover"),
+    ("etcd/restore_etcd", "restore etcd"),
+    ("etcd/start_all", "etcd coldstart"),
+    ("etcd/upgrade", "etcd upgrade"),
+    ("certs/renew", "certs renew"),
+    ("node/add", "add-node"),
+    ("node/patch", "patch"),
+    ("node/remove", "remove-node"),
+    ("node/replace", "replace-node"),
+    ("node/upgrade", "upgrade"),
+    ("recovery", "recover"),
+];
+
+/// Pairs of operations of which each advises the other. A comment says why both hints never apply at once.
+const MUTUAL: &[(&str, &str)] = &[
+    // `add-node` names it after a rollback; `remove-node` asks for another node than its own.
+    ("add-node", "remove-node"),
+    // `etcd upgrade` names `doctor` when etcd is unhealthy, and for that `doctor` advises no upgrade.
+    ("doctor", "etcd upgrade"),
+    // `recover` names `doctor` only when etcd has quorum and nothing is left that it can do.
+    ("doctor", "recover"),
+    // `etcd coldstart` advises --from, with which `etcd recover` doesn't count the disks.
+    ("etcd coldstart", "etcd recover"),
+    // One folder has the hints of both: `etcd reclaim` is advised by `etcd alarms`, never by `etcd remove`.
+    ("etcd reclaim", "etcd remove"),
+    // `recover` names these when etcd has quorum: `etcd remove` for an unhealthy member, `etcd reclaim` after its removal.
+    ("etcd reclaim", "recover"),
+    ("etcd remove", "recover"),
+    // `etcd recover` names `recover` when etcd has quorum or no voter has data; then `recover` doesn't offer it, or says to stop etcd.
+    ("etcd recover", "recover"),
+    // `restore etcd` names `etcd recover` only when a run can't be resumed.
+    ("etcd recover", "restore etcd"),
+    // `replace-node` names it for learners and unhealthy members, whose removal is not refused.
+    ("etcd remove", "replace-node"),
+    // `recover` names `replace-node` when etcd has quorum and space, and is named when it lacks one of them.
+    ("recover", "replace-node"),
+    // `restore etcd` names `recover` in its plan, not in a refusal.
+    ("recover", "restore etcd"),
+];
+
+/// The operations that a source advises, outside of its comments and tests.
+fn find_advised(source: &str) -> Vec<&'static str> {
+    let code = source.lines().take_while(|line| *line != "mod tests {");
+    let code = code.filter(|line| !line.trim_start().starts_with("//"));
+    let hints = code.flat_map(|line| line.split("kopsrun ").skip(1));
+    let operations = hints.filter_map(|hint| {
+        let mut commands = OPERATIONS.iter().map(|(_, command)| *command);
+        commands.find(|command| hint.starts_with(command))
+    });
+    operations.collect()
+}
+
+#[test]
+fn operations_point_at_each_other_only_in_different_situations() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/operations/src");
+    let mut hints = BTreeSet::new();
+    for (folder, command) in OPERATIONS {
+        for path in sources(&root.join(folder)) {
+            if !path.to_string_lossy().ends_with("tests.rs") {
+                let source = fs::read_to_string(&path).expect("a source");
+                hints.extend(find_advised(&source).iter().map(|to| (*command, *to)));
+            }
+        }
+    }
+    assert!(hints.len() > 25, "too few were found: {hints:?}");
+    let mutual = hints
+        .iter()
+        .filter(|(from, to)| from < to && hints.contains(&(*to, *from)));
+    let unexplained: Vec<_> = mutual.filter(|pair| !MUTUAL.contains(pair)).collect();
+    assert!(
+        unexplained.is_empty(),
+        "these advise each other; rule out a circle, and say why in MUTUAL: {unexplained:?}"
+    );
+}
