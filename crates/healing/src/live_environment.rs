@@ -11,22 +11,24 @@ use super::reporter::Reporter;
 use super::settings::{HealMode, HealSettings};
 use super::state_store::{self, HealingStateStore};
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::{EtcdCluster, holder};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::etcd::GROUP;
-use kopsrun_operations::{
-    checks::cluster_identity, checks::concurrent_maintenance, checks::recent_backup, etcd::status,
-    node,
-};
+use kopsrun_operations::checks::cluster_status::etcd_hosts;
+use kopsrun_operations::checks::first_answers::collect_answers;
+use kopsrun_operations::checks::{cluster_identity, concurrent_maintenance, recent_backup};
+use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::node;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// For everything about etcd in one round, and for one host of it to let us in.
-const ETCD: Duration = Duration::from_secs(10);
-const MEMBER: Duration = Duration::from_secs(4);
+/// For everything about etcd in one round.
+const ETCD: Duration = Duration::from_secs(15);
+/// How long etcd's other hosts are waited for once one has answered.
+const STRAGGLERS: Duration = Duration::from_secs(2);
 
 pub struct LiveEnvironment {
     pub settings: Arc<HealSettings>,
@@ -82,9 +84,14 @@ impl LiveEnvironment {
 
     /// etcd as its members see it. None where the inventory has none, or it can't be asked.
     async fn etcd(&self) -> Option<(EtcdCluster, kopsrun_cluster::ClusterView)> {
-        self.prober.site().inventory.group_hosts(GROUP)?;
+        let site = self.prober.site();
+        let questions: Vec<_> = etcd_hosts(site)
+            .into_iter()
+            .map(|host| enter_live_host(site.clone(), host))
+            .collect();
         let look = async {
-            let (etcd, _) = status::open_within(self.prober.site(), MEMBER).await.ok()?;
+            let hosts = collect_answers(questions, STRAGGLERS).await;
+            let etcd = EtcdCluster::open(hosts).await.ok()?;
             let view = etcd.cluster_view().await.ok()?;
             Some((etcd, view))
         };
@@ -93,10 +100,9 @@ impl LiveEnvironment {
 
     /// Whose operation holds the cluster's lock.
     async fn holder(&self, etcd: Option<&EtcdCluster>) -> Result<Option<String>, String> {
-        let members = self.prober.site().inventory.group_hosts(GROUP);
         let held = match etcd {
             Some(etcd) => holder(etcd).await.map_err(|error| error.to_string()),
-            None if members.is_none_or(|members| members.is_empty()) => Ok(None),
+            None if etcd_hosts(self.prober.site()).is_empty() => Ok(None),
             None => Err("etcd is unreachable".to_owned()),
         };
         match held {
@@ -145,6 +151,18 @@ impl LiveEnvironment {
             .map(drop)
             .map_err(|why| why.message)
     }
+}
+
+/// The connection to a frozen host looks open, so the host has to run something. Else it would use up the time for etcd, and without
+/// a sight of the cluster lock no node is healed.
+async fn enter_live_host(site: ClusterSite, host: String) -> Option<Arc<dyn HostAccess>> {
+    let enter = async {
+        let remote = site.host(&host).await.ok()?;
+        remote.script("true").await.ok()?;
+        Some(remote)
+    };
+    let remote = timeout(ETCD, enter).await.ok()??;
+    Some(Arc::new(remote))
 }
 
 impl Environment for LiveEnvironment {

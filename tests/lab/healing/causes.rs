@@ -50,7 +50,10 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
 
     // The check fails on all three, for three reasons. The balancer on node4 still takes connections.
     lab.run(&["part", "node4", "node1"]);
-    lab.sh("node5", "systemctl stop containerd kubelet");
+    lab.sh(
+        "node5",
+        "systemctl stop containerd kubelet; systemctl disable -q containerd",
+    );
     lab.sh("node6", "systemctl disable -q --now kubelet");
     status_says("node4: the node cannot reach the API server");
     cluster.until("both kubelets run", || {
@@ -58,6 +61,10 @@ fn each_cause_gets_its_own_remedy_or_a_message() {
             lab.sh(host, "systemctl is-active containerd kubelet; true") == "active\nactive"
         })
     });
+    for host in ["node5", "node6"] {
+        let enabled = lab.sh(host, "systemctl is-enabled containerd kubelet; true");
+        assert_eq!(enabled, "enabled\nenabled", "{host}");
+    }
     assert_eq!(untouched(), before);
     // Its kubelet takes a while to notice that the way is open again.
     lab.succeed(&["heal", "pause", "node4", "-m", "the network is back"]);

@@ -46,10 +46,12 @@ pub struct NodeDecision {
     pub blocked: Vec<BlockedByGuard>,
     /// A person has paused its healing.
     pub paused: bool,
+    /// The healing of another node of its rule has begun and stands still, so its own turn may never come.
+    pub queue_stalled: bool,
 }
 
 impl NodeDecision {
-    /// Why a sick node is left as it is. One that only waits for its turn, or for another daemon, isn't.
+    /// Why a sick node is left as it is. One that only waits for another daemon, or in a queue that moves, isn't.
     pub fn held_back(&self) -> Option<String> {
         let Diagnosis::Sick { fault, .. } = &self.verdict else {
             return None;
@@ -57,10 +59,11 @@ impl NodeDecision {
         if *fault == FailureKind::Network {
             return Some(format!("{fault}; remediation cannot fix a network problem"));
         }
-        let blocked = self
-            .blocked
-            .iter()
-            .find(|one| ![guards::SafetyGuard::G1, guards::SafetyGuard::G7].contains(&one.guard))?;
+        let blocked = self.blocked.iter().find(|one| match one.guard {
+            guards::SafetyGuard::G1 => false,
+            guards::SafetyGuard::G7 => self.queue_stalled,
+            _ => true,
+        })?;
         Some(format!(
             "{fault}; blocked by {}: {}",
             blocked.guard, blocked.why
@@ -111,7 +114,7 @@ pub fn evaluate(
             observation.node.as_str(),
         )
     });
-    let mut decisions = Vec::new();
+    let mut decisions: Vec<NodeDecision> = Vec::new();
     for index in order {
         let (observation, verdict) = &seen[index];
         let Some(rule) = settings.rules.get(observation.rule) else {
@@ -143,7 +146,13 @@ pub fn evaluate(
             }),
             _ => Vec::new(),
         };
+        let stands_still = |other: &NodeDecision| {
+            other.rule == observation.rule
+                && flying.iter().any(|s| s.node == other.node)
+                && (other.held_back().is_some() || matches!(other.verdict, Diagnosis::Unknown(_)))
+        };
         let decision = NodeDecision {
+            queue_stalled: decisions.iter().any(stands_still),
             node: observation.node.clone(),
             rule: observation.rule,
             verdict: verdict.clone(),

@@ -1,5 +1,6 @@
 //! What is remembered of an incident. It lies on the node, where everybody can see it and every daemon finds it.
 
+use crate::settings::{RemedyStep, StepKind};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -119,9 +120,11 @@ impl NodeIncident {
     pub fn after_action(
         mut self,
         ended: &ActionResult,
-        wait: impl Fn(usize) -> SignedDuration,
+        steps: &[RemedyStep],
         now: Timestamp,
     ) -> Option<Self> {
+        let wait = |step: usize| steps.get(step).map_or(SignedDuration::ZERO, |one| one.wait);
+        let kind = |step: usize| steps.get(step).map(|one| one.remedy.kind());
         self.asked &= self.phase == IncidentPhase::Isolating;
         self.phase = match (self.phase, ended) {
             (IncidentPhase::Undoing, ActionResult::Done) | (_, ActionResult::Replaced) => {
@@ -146,13 +149,16 @@ impl NodeIncident {
                 IncidentPhase::NeedsHuman { why: why.clone() }
             }
             (IncidentPhase::Isolating, _) => IncidentPhase::Climbing { next: 0 },
-            (IncidentPhase::Acting { step }, ActionResult::Failed(_)) => {
+            // systemd goes on trying a service that didn't start, so it has its `wait` before a harsher step follows.
+            (IncidentPhase::Acting { step }, ActionResult::Failed(_))
+                if kind(step) != Some(StepKind::RestartService) =>
+            {
                 IncidentPhase::Climbing { next: step + 1 }
             }
-            (IncidentPhase::Acting { step }, ActionResult::Done) => IncidentPhase::Verifying {
-                step,
-                until: now.saturating_add(wait(step)).unwrap_or(Timestamp::MAX),
-            },
+            (IncidentPhase::Acting { step }, ActionResult::Done | ActionResult::Failed(_)) => {
+                let until = now.saturating_add(wait(step)).unwrap_or(Timestamp::MAX);
+                IncidentPhase::Verifying { step, until }
+            }
             (phase, _) => phase,
         };
         Some(self)

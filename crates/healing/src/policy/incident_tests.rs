@@ -612,7 +612,7 @@ fn lesson_24_a_node_whose_pods_cannot_leave_is_given_back() {
     let mut record = fleet.records["worker1"].clone();
     record.ours.cordon = true;
     let blocked = ActionResult::GivenUp("the budget web-budget".to_owned());
-    let after = record.after_action(&blocked, |_| SignedDuration::ZERO, now());
+    let after = record.after_action(&blocked, &[], now());
     let after = after.expect("people have to look at it");
     assert!(after.ours.is_nothing(), "{after:?}");
     assert!(matches!(after.phase, IncidentPhase::NeedsHuman { why } if why.contains("web-budget")));
@@ -677,4 +677,49 @@ fn a_host_that_is_off_doesnt_make_the_check_of_the_other_look_broken() {
     assert_eq!(fleet.act("worker0"), Some(HealingAction::Isolate));
     fleet.observation("worker1").findings = script(CheckResult::Bad("exit code 1".to_owned()));
     fleet.blocked("worker0", SafetyGuard::G5, "fails on all 2");
+}
+
+#[test]
+fn a_node_behind_a_healing_that_stands_still_is_held_back() {
+    let mut fleet = TestFleet::new();
+    fleet.sick("worker0");
+    fleet.sick("worker1");
+    fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
+    assert_eq!(fleet.decide("worker0").held_back(), None);
+    fleet.observation("worker1").cordon = CordonStatus::Others("alice".to_owned());
+    let why = fleet.decide("worker0").held_back().expect("people hear");
+    assert!(why.contains("healing of worker1"), "{why}");
+}
+
+#[test]
+fn a_kubelet_has_time_to_notice_that_the_network_is_back() {
+    let (mut fleet, mut grace) = (TestFleet::new(), ReconnectGrace::default());
+    let mut act = |reaches_api, minutes| {
+        let observation = fleet.sick("worker0");
+        observation.ssh = SshStatus::Open {
+            boot: "1".to_owned(),
+            kubelet: true,
+            reaches_api,
+        };
+        grace.apply(observation, ago(minutes));
+        fleet.act("worker0")
+    };
+    assert_eq!(act(true, 9), Some(HealingAction::Isolate));
+    assert_eq!(act(false, 2), None);
+    assert_eq!(act(true, 1), None);
+    assert_eq!(act(true, 0), Some(HealingAction::Isolate));
+}
+
+#[test]
+fn no_reboot_follows_a_failed_restart_before_its_wait() {
+    let mut fleet = TestFleet::new();
+    fleet.sick("worker0");
+    fleet.incident("worker0", IncidentPhase::Acting { step: 0 });
+    let failed = ActionResult::Failed("Job for kubelet.service failed".to_owned());
+    let record = fleet.records["worker0"].clone();
+    let record = record.after_action(&failed, &fleet.settings.rules[0].steps, now());
+    fleet.records = [("worker0".to_owned(), record.expect("it goes on"))].into();
+    assert_eq!(fleet.act("worker0"), None);
+    fleet.around.now = ago(-3);
+    assert_eq!(fleet.act("worker0"), Some(HealingAction::Step(1)));
 }

@@ -11,6 +11,7 @@ mod incident;
 mod incident_tests;
 mod next_action;
 mod observation;
+mod reconnect_grace;
 
 pub use diagnosis::{Diagnosis, FailureKind, diagnose};
 pub use evaluate::{ClusterState, EtcdCount, Evaluation, NodeDecision, evaluate};
@@ -22,3 +23,4 @@ pub use next_action::{HealingAction, NextAction, can_help};
 pub use observation::{
     ApiStatus, CheckResult, CheckStatus, CordonStatus, NodeObservation, SshStatus,
 };
+pub use reconnect_grace::ReconnectGrace;

@@ -136,11 +136,14 @@ impl HostReadings {
                 Some(state) if !state.is_empty() => CheckResult::Bad(format!("{unit} is {state}")),
                 _ => CheckResult::Broken(format!("systemd reports no state for {unit}")),
             },
-            ProbeKind::Disk { path, free_below } => low(
-                self.disks.get(path).map(|disk| disk.space),
-                path,
-                *free_below,
-            ),
+            ProbeKind::Disk { path, free_below } => match self.disks.get(path) {
+                Some(disk) if disk.inodes < disk.space => low(
+                    Some(disk.inodes),
+                    &format!("the inode table of {path}"),
+                    *free_below,
+                ),
+                disk => low(disk.map(|disk| disk.space), path, *free_below),
+            },
             ProbeKind::Memory { free_below } => low(
                 self.memory.map(|memory| memory.share),
                 "the memory",
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn facts_are_read_from_what_the_script_prints() {
         let now = Timestamp::from_second(1000).expect("a time");
-        let said = "boot=abc\nkubelet=active\ntime 1007.5\nunit:a=b.service=failed\ndisk / 1 100 4 9 9\nmemory 60 100\n";
+        let said = "boot=abc\nkubelet=active\ntime 1007.5\nunit:a=b.service=failed\ndisk / 1 100 4 9 9\ndisk /srv 2 100 90 100 1\nmemory 60 100\n";
         let facts = HostReadings::read(said, [now; 2]);
         let open = SshStatus::Open {
             boot: "abc".to_owned(),
@@ -241,6 +244,7 @@ mod tests {
         let bad = |text: &str| matches!(look(text), CheckResult::Bad(_));
         assert!(bad(r#"{"kind": "unit", "unit": "a=b.service"}"#));
         assert!(bad(r#"{"kind": "disk", "free_below": 5}"#));
+        assert!(bad(r#"{"kind": "disk", "path": "/srv", "free_below": 5}"#));
         assert!(bad(r#"{"kind": "clock", "off_by": "5s"}"#));
         assert_eq!(
             look(r#"{"kind": "memory", "free_below": 5}"#),

@@ -4,7 +4,7 @@ use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading}
 use super::policy::{
     ActionResult, BlockedByGuard, CheckStatus, ClusterState, Diagnosis, Evaluation, FailureCounter,
     FailureKind, FleetState, HealingAction, IncidentPhase, NextAction, NodeDecision, NodeIncident,
-    NodeObservation, SafetyGuard, can_help, diagnose, evaluate,
+    NodeObservation, ReconnectGrace, SafetyGuard, can_help, diagnose, evaluate,
 };
 use super::settings::{HealMode, HealSettings, HealingRule, HealthCheck, ProbeKind, RemedyStep};
 use jiff::{SignedDuration, Timestamp};
@@ -37,6 +37,7 @@ struct FailureCounters {
     unready: FailureCounter,
     /// One for each check of its rule.
     checks: Vec<FailureCounter>,
+    reconnect: ReconnectGrace,
 }
 
 /// An act that is under way, or has ended and isn't written down yet.
@@ -230,6 +231,7 @@ impl<W: Environment> Reconciler<W> {
                 tally.add(look.clone(), *since, now);
             }
         }
+        counts.reconnect.apply(&mut observation, now);
         let (ready, since) = &seen.ready;
         counts.unready.add(ready.clone(), *since, now);
         let all = counts.checks.iter().zip(&rule.checks);
@@ -469,12 +471,9 @@ impl<W: Environment> Reconciler<W> {
             let Some(ended) = &work.ended else {
                 continue;
             };
-            let wait = |step: usize| {
-                let rule = self.rule(&work.record);
-                let step = rule.and_then(|rule| rule.steps.get(step));
-                step.map_or(SignedDuration::ZERO, |step| step.wait)
-            };
-            let record = work.record.clone().after_action(ended, wait, now);
+            let steps = self.rule(&work.record).map(|rule| rule.steps.as_slice());
+            let record = work.record.clone();
+            let record = record.after_action(ended, steps.unwrap_or_default(), now);
             // False: somebody else has written there, and knows better.
             let written = self
                 .world

@@ -38,9 +38,6 @@ const DOWN: Duration = Duration::from_secs(90);
 const SHORT: Duration = Duration::from_mins(6);
 const PROCESS: SignedDuration = SignedDuration::from_hours(3);
 const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
-/// A kubelet can't run without its runtime, and one that is disabled is lost at the next boot.
-const BEFORE_KUBELET: &str = r#"for u in containerd crio; do ! systemctl is-enabled -q $u 2>/dev/null || { systemctl reset-failed $u; systemctl start $u; }; done
-[ "$(systemctl is-enabled kubelet)" != disabled ] || systemctl enable -q kubelet"#;
 /// What the node service checker notes on a node that it has drained.
 const COMPAT: &str = "node-svc-checker-drain-state";
 
@@ -310,8 +307,8 @@ impl Remediator {
     ) -> Result<ActionResult, StepFailure> {
         let remote = self.enter(sick_node).await?;
         let before = match unit.trim_end_matches(".service") {
-            "kubelet" => BEFORE_KUBELET,
-            _ => "",
+            "kubelet" => before_kubelet(self.node(sick_node.name).await.ok().as_ref()),
+            _ => String::new(),
         };
         let unit = quote(unit);
         remote
@@ -421,6 +418,22 @@ impl Remediator {
     }
 }
 
+/// A kubelet can't run without its runtime, and either of them is lost at the next boot if it is disabled.
+fn before_kubelet(node: Option<&Node>) -> String {
+    let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+    let runtime = info.and_then(|info| info.container_runtime_version.split(':').next());
+    let units = match runtime {
+        Some("containerd") => "containerd",
+        Some("cri-o") => "crio",
+        Some("docker") => "docker cri-docker",
+        _ => "",
+    };
+    format!(
+        r#"for u in {units} kubelet; do [ "$(systemctl is-enabled $u 2>/dev/null)" != disabled ] || systemctl enable -q $u; done
+for u in containerd crio {units}; do ! systemctl is-enabled -q $u 2>/dev/null || {{ systemctl reset-failed $u; systemctl start $u; }}; done"#
+    )
+}
+
 /// How long an act may take: a host that lets us in and then hangs would hold everything up.
 fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
     let own = match act {
@@ -449,15 +462,13 @@ fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
 }
 
 fn machine(node: &Node) -> CloudMachine {
-    let labels = node.metadata.labels.clone().unwrap_or_default();
-    let role = |role| labels.contains_key(&format!("node-role.kubernetes.io/{role}"));
     CloudMachine {
         node: node::name(node).to_owned(),
         provider_id: node.spec.as_ref().and_then(|spec| spec.provider_id.clone()),
         machine_id: machine_id(node).map(str::to_owned),
         addresses: node::addresses(node).map(str::to_owned).collect(),
-        control_plane: role("control-plane") || role("master"),
-        labels,
+        control_plane: node::is_plane(node),
+        labels: node.metadata.labels.clone().unwrap_or_default(),
     }
 }
 
