@@ -197,13 +197,18 @@ impl ClusterService {
         offer: &str,
         values: &BTreeMap<String, String>,
         plan_only: bool,
+        shown_plan: Option<&str>,
         by: &AuthenticatedUser,
     ) -> Result<StartedRun, ApiError> {
+        if shown_plan.is_some_and(|id| !kopsrun_journal::is_name(id)) {
+            return Err(ApiError::not_found("invalid run ID"));
+        }
         let offer = self.offers.iter().find(|one| one.name == offer);
         let offer = offer.ok_or_else(|| ApiError::not_found("unknown operation"))?;
         let line = offer.command_line(values, plan_only, |host| self.site.inventory.has_host(host));
-        self.begin(&line.map_err(ApiError::invalid_request)?, by)
-            .await
+        let mut line = line.map_err(ApiError::invalid_request)?;
+        line.extend(shown_plan.map(|id| format!("--shown-plan={id}")));
+        self.begin(&line, by).await
     }
 
     async fn begin(&self, line: &[String], by: &AuthenticatedUser) -> Result<StartedRun, ApiError> {

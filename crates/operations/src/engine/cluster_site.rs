@@ -8,8 +8,9 @@ use kopsrun_backup::store::BackupStore;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// From a host's name to the way to it.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
@@ -51,6 +52,29 @@ pub struct ClusterSite {
     /// The inventory's paths. They name the cluster on this controller where its hosts can't (`checks::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
+    /// The run whose plan the person has agreed to. No other steps are run.
+    pub shown_plan: Option<String>,
+    pub pending: PendingHosts,
+}
+
+/// The hosts that [`ClusterSite::host`] is connecting to. Clones share them.
+#[derive(Clone, Default)]
+pub struct PendingHosts(Arc<Mutex<Vec<Weak<str>>>>);
+
+impl PendingHosts {
+    /// The host is pending until the result is dropped, so also an attempt that is given up ends.
+    fn add(&self, name: &str) -> Arc<str> {
+        let name = Arc::from(name);
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|earlier| earlier.strong_count() > 0);
+        all.push(Arc::downgrade(&name));
+        name
+    }
+
+    pub fn names(&self) -> BTreeSet<Arc<str>> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().filter_map(Weak::upgrade).collect()
+    }
 }
 
 /// The person who decides. Called on a blocking thread.
@@ -90,6 +114,7 @@ impl ClusterSite {
     /// A host of the inventory, connected.
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;
+        let _pending = self.pending.add(name);
         let link = self.pool.link(&target).await.map_err(LinkFailure::Link)?;
         Ok(RemoteHost {
             name: name.to_owned(),

@@ -1,5 +1,6 @@
 //! The course that operations take: one plan of all parts, one question, one run of steps, one end.
 
+use crate::checks::shown_plan;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop, from_end};
@@ -91,6 +92,9 @@ pub(crate) async fn show_and_confirm(
     if manner.plan_only {
         let text = "plan only; nothing was changed";
         return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
+    }
+    if let Some(shown) = &site.shown_plan {
+        shown_plan::require_same_steps(&site.runs, shown, &part.planned)?;
     }
     // What would be lost stands right above the question, however long the plan is.
     if !manner.yes && !site.confirm(question, part.notes.clone()).await {

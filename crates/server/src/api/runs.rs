@@ -57,7 +57,7 @@ pub async fn start(
 ) -> ApiResult {
     let wanted: StartRunBody = parse_body(&body)?;
     let started = cluster_service
-        .start(&wanted.operation, &wanted.values, wanted.plan, &guest)
+        .start(&wanted.operation, &wanted.values, wanted.plan, None, &guest)
         .await?;
     Ok(json_response(StatusCode::ACCEPTED, &started))
 }

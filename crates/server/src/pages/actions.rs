@@ -40,10 +40,11 @@ pub(super) async fn start(
     Form(mut values): FormFields,
 ) -> Response {
     let plan_only = values.remove("do").is_some_and(|what| what == "plan");
+    let shown = values.remove("shown-plan");
     values.retain(|_, value| !value.trim().is_empty());
     match page
         .service
-        .start(&name, &values, plan_only, &page.user)
+        .start(&name, &values, plan_only, shown.as_deref(), &page.user)
         .await
     {
         Ok(started) => {

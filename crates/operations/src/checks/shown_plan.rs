@@ -1,0 +1,69 @@
+//! A plan that one run has shown and another carries out, as on the page of `kopsrun serve`. The cluster may change in between.
+
+use crate::engine::StepFailure;
+use kopsrun_journal::{PlannedStep, RunEvent};
+use std::path::Path;
+
+/// Refuses unless these steps are those that the run `shown` has planned.
+pub(crate) fn require_same_steps(
+    runs: &Path,
+    shown: &str,
+    steps: &[PlannedStep],
+) -> Result<(), StepFailure> {
+    let (_, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
+        StepFailure::new(format!("the plan that was shown can't be read: {error}"))
+    })?;
+    let is_same = records.iter().any(|record| {
+        matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
+    });
+    match is_same {
+        true => Ok(()),
+        false => Err(StepFailure::new(
+            "the plan has changed since it was shown; nothing was changed",
+        )
+        .hint("show the plan again, and run that one")),
+    }
+}
+
+/// What is left to do. Sentences don't count: they have numbers that change all the time.
+fn open_steps(steps: &[PlannedStep]) -> Vec<(&str, &str)> {
+    let open = steps.iter().filter(|step| !step.done);
+    open.map(|step| (step.id.as_str(), step.title.as_str()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_journal::{EventSink, RecordedRun, RunMeta};
+
+    fn step(title: &str, sentence: &str) -> PlannedStep {
+        PlannedStep {
+            id: "step".to_owned(),
+            title: title.to_owned(),
+            sentence: sentence.to_owned(),
+            done: false,
+            point_of_no_return: false,
+            tolerance: None,
+        }
+    }
+
+    #[test]
+    fn only_the_steps_that_were_shown_are_run() {
+        let runs = tempfile::tempdir().expect("a directory");
+        let meta = RunMeta::new("remove-node", &[], Vec::new());
+        let run = RecordedRun::create(runs.path(), meta, None).expect("a run");
+        let plan = RunEvent::Plan {
+            title: "Remove node4".to_owned(),
+            notes: Vec::new(),
+            steps: vec![step("Drain node4", "3 pods")],
+        };
+        run.emit_synced(plan).expect("written");
+        let allows = |steps: &[_]| require_same_steps(runs.path(), run.id(), steps).is_ok();
+        let drain = step("Drain node4", "4 pods");
+        assert!(allows(std::slice::from_ref(&drain)));
+        assert!(!allows(&[drain, step("Remove etcd member node4", "")]));
+        assert!(!allows(&[]));
+        assert!(require_same_steps(runs.path(), "gone", &[]).is_err());
+    }
+}
