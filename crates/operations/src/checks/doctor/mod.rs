@@ -122,10 +122,13 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             .into_iter()
             .flatten(),
         );
-        for (host, ready) in planes.iter().zip(servers) {
-            if let Err(why) = ready
-                && entered(host)
-            {
+        // The first question came while all other checks ran on that host, and an API server gives etcd only two seconds.
+        let doubted = planes
+            .iter()
+            .filter(|host| entered(host) && !serving.contains(host));
+        let again = doubted.map(async |host| (host, api::readiness(site, host).await));
+        for (host, ready) in join_all(again).await {
+            if let Err(why) = ready {
                 let told = format!("its API server isn't ready: {}", why.replace('\n', " "));
                 let advice = "read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs";
                 findings
