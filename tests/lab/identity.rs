@@ -16,6 +16,13 @@ fn backups_follow_the_cluster_and_not_its_inventory() {
     std::fs::copy(lab.inventory(), lab.home().join("other.yml")).expect("copied");
     assert_eq!(proven_set(&lab, "other.yml"), set);
     let killed = one_run_at_a_time_through_any_inventory(&lab);
+    // Without the memory of where an inventory once led, the hosts alone tell whose run it is.
+    let seen = lab.home().join(".local/state/kopsrun/backups/.seen.json");
+    let aside = seen.with_extension("aside");
+    std::fs::rename(&seen, &aside).expect("moved");
+    let status = lab.bare(&["status", "-i", "other.yml"]);
+    assert!(status.text().contains(&killed), "{status}");
+    std::fs::rename(&aside, &seen).expect("moved back");
 
     // The same addresses and the same cluster id, another CA.
     lab.run(&["down"]);
@@ -49,12 +56,15 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
         .status();
     assert!(stop.expect("kill").success());
     let second = lab.bare(&["etcd", "coldstart", "--yes", "-i", "other.yml"]);
+    let restore = lab.bare(&["restore", "certs", "node1", "--yes", "-i", "other.yml"]);
     first.kill().expect("SIGKILL");
     first.wait().expect("it ends");
-    assert!(
-        second.code != 0 && second.text().contains("is locked") && second.text().contains(&id),
-        "{second}"
-    );
+    for ran in [second, restore] {
+        assert!(
+            ran.code != 0 && ran.text().contains("is locked") && ran.text().contains(&id),
+            "{ran}"
+        );
+    }
     id
 }
 

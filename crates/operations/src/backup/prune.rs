@@ -3,17 +3,18 @@
 
 use crate::backup::backup_locations::{self, LocationListing};
 use crate::checks::cluster_identity;
+use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
 use kopsrun_backup::{BackupSet, KnownCluster, store};
-use kopsrun_journal::{FileLock, LockHolder};
+use kopsrun_journal::LockHolder;
 
 /// What becomes of each set of a place that has a snapshot, the oldest first.
 pub struct PrunePlan {
     pub location_listing: LocationListing,
-    /// One for each set of the shelf; None: it isn't considered.
-    pub fates: Vec<Option<RetentionDecision>>,
+    /// One for each set with a snapshot.
+    fates: Vec<RetentionDecision>,
     /// Why some aren't this cluster's.
     pub foreign: Vec<(String, String)>,
 }
@@ -21,8 +22,7 @@ pub struct PrunePlan {
 impl PrunePlan {
     /// The sets that are considered.
     pub fn sets(&self) -> impl Iterator<Item = (&BackupSet, &RetentionDecision)> {
-        let sets = self.location_listing.found.sets.iter().zip(&self.fates);
-        sets.filter_map(|(set, fate)| Some((set, fate.as_ref()?)))
+        sets_with_snapshot(&self.location_listing).zip(&self.fates)
     }
 
     pub fn sets_to_remove(&self) -> impl Iterator<Item = &BackupSet> {
@@ -64,39 +64,26 @@ fn decide(
     meant: &KnownCluster,
 ) -> PrunePlan {
     let mut foreign = Vec::new();
-    let considered = |set: &&BackupSet| set.manifest.snapshot.is_some();
-    let candidates: Vec<PruneCandidate> = location_listing
-        .found
-        .sets
-        .iter()
-        .filter(considered)
-        .map(|set| {
-            let whose = cluster_identity::check_same_cluster(set, meant);
-            let ours = whose.is_ok();
-            if let Err(why) = whose {
-                foreign.push((set.manifest.set.clone(), why));
-            }
-            PruneCandidate {
-                taken: set.manifest.taken,
-                verified: set.mark().is_some(),
-                ours,
-            }
-        })
-        .collect();
-    let mut fates = plan(&candidates, policy).into_iter();
-    let fates = location_listing
-        .found
-        .sets
-        .iter()
-        .map(|set| match considered(&set) {
-            true => fates.next(),
-            false => None,
+    let mut candidates = Vec::new();
+    for set in sets_with_snapshot(&location_listing) {
+        let whose = cluster_identity::check_same_cluster(set, meant);
+        candidates.push(PruneCandidate {
+            taken: set.manifest.taken,
+            verified: set.mark().is_some(),
+            ours: whose.is_ok(),
         });
+        foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
+    }
     PrunePlan {
-        fates: fates.collect(),
+        fates: plan(&candidates, policy),
         foreign,
         location_listing,
     }
+}
+
+fn sets_with_snapshot(listing: &LocationListing) -> impl Iterator<Item = &BackupSet> {
+    let sets = listing.found.sets.iter();
+    sets.filter(|set| set.manifest.snapshot.is_some())
 }
 
 /// What a place let go, and what it refused to.
@@ -114,7 +101,7 @@ pub async fn remove(
     holder: &LockHolder,
 ) -> Result<Vec<PruneResult>, StepFailure> {
     // Nothing may be restored from a set while it goes.
-    let _lock = FileLock::take(&site.locks, &site.cluster, holder).map_err(|error| {
+    let _lock = lock_machines(site, holder).await.map_err(|error| {
         StepFailure::new(error.to_string()).hint("wait for that run to finish, or stop it")
     })?;
     let mut result = Vec::new();

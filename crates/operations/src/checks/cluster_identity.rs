@@ -35,17 +35,19 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
     };
     for path in AUTHORITIES {
         for gate in etcd.gates() {
-            if let Ok(Some(content)) = gate.host_access.read(path).await
-                && let Some(info) = CertificateInfo::read(content.expose())
-            {
-                print
-                    .authorities
-                    .insert((*path).to_owned(), info.spki_sha256);
+            if let Some(key) = authority_key(gate.host_access.as_ref(), path).await {
+                print.authorities.insert((*path).to_owned(), key);
                 break;
             }
         }
     }
     print
+}
+
+/// The hash of the public key of the CA at this path of a host.
+async fn authority_key(host: &dyn HostAccess, path: &str) -> Option<String> {
+    let content = host.read(path).await.ok()??;
+    Some(CertificateInfo::read(content.expose())?.spki_sha256)
 }
 
 /// Write down what the cluster is like now, for the day on which it can't be asked. A failure is told, and stops nothing.
@@ -119,12 +121,8 @@ pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> 
             print.etcd_cluster_id = format!("{:x}", identity.cluster);
         }
         for path in AUTHORITIES {
-            if let Ok(Some(content)) = remote.read(path).await
-                && let Some(info) = CertificateInfo::read(content.expose())
-            {
-                print
-                    .authorities
-                    .insert((*path).to_owned(), info.spki_sha256);
+            if let Some(key) = authority_key(remote, path).await {
+                print.authorities.insert((*path).to_owned(), key);
             }
         }
         print

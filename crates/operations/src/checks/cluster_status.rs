@@ -18,7 +18,7 @@ use kopsrun_cluster::common_cause::merge_hints;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, ready, taints,
 };
-use kopsrun_journal::RunState;
+use kopsrun_journal::{EventRecord, RunEnd, RunEvent, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
 
 /// Certificates that end sooner are told.
@@ -96,13 +96,11 @@ pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
 
 /// The same, and every certificate that was seen.
 pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, CertificateListing) {
-    let limits = ExpiryLimits {
-        warning: SOON,
-        critical: SignedDuration::ZERO,
-    };
+    let limits = ExpiryLimits::warn_within(SOON);
     let planes = servers(site);
-    let (meant, kubernetes, etcd, listing) = tokio::join!(
+    let (meant, hosts, kubernetes, etcd, listing) = tokio::join!(
         cluster_identity::expected_cluster(site),
+        RunIdentity::read_from_hosts(site),
         kubernetes(site),
         status::etcd(site),
         list_certs::list(site, &planes, &[], limits)
@@ -146,9 +144,11 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     };
     let meant = meant.ok().flatten();
     let identity = meant
-        .as_ref()
-        .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint));
-    let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity.unwrap_or_default());
+        .iter()
+        .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint))
+        .fold(hosts, RunIdentity::merge);
+    let mut runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
+    runs.retain(|run| !was_locked_out(site, run));
     let overview = ClusterOverview {
         certificate: listing
             .certificates
@@ -198,7 +198,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
     let kube: KubeClient = node::open(site).await?;
     let (version, all) = tokio::try_join!(kube.version(), kube.nodes())?;
     let planes = node::planes(site);
-    let members = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let members = etcd_hosts(site);
     let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
     let line = |node: &Node| {
         let mut roles = roles(node);
@@ -279,11 +279,18 @@ impl BackupOverview {
     }
 }
 
+/// Such a run has seen nothing of the cluster, so it must not hide the run that had the lock.
+fn was_locked_out(site: &ClusterSite, run: &RunSummary) -> bool {
+    let is_locked =
+        |record: &EventRecord| matches!(record.event, RunEvent::RunFinished { exit_code: 6, .. });
+    run.state == RunState::Ended(RunEnd::Refused)
+        && kopsrun_journal::open(&site.runs, &run.meta.id)
+            .is_ok_and(|(_, records)| records.last().is_some_and(is_locked))
+}
+
 /// Of runs that set out to do the same, the last one tells how that stands: what it finished, no other waits for.
-fn latest(
-    runs: &[kopsrun_journal::RunSummary],
-) -> impl Iterator<Item = &kopsrun_journal::RunSummary> {
-    let same = |a: &kopsrun_journal::RunSummary, b: &kopsrun_journal::RunSummary| {
+fn latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
+    let same = |a: &RunSummary, b: &RunSummary| {
         (&a.meta.command, &a.meta.options) == (&b.meta.command, &b.meta.options)
     };
     let later = move |index: usize, run| runs[index + 1..].iter().any(|other| same(run, other));
@@ -292,10 +299,10 @@ fn latest(
         .map(|(_, run)| run)
 }
 
-fn open(run: &kopsrun_journal::RunSummary) -> Option<RunningOperation> {
+fn open(run: &RunSummary) -> Option<RunningOperation> {
     let waits = match run.state {
         RunState::Running => false,
-        RunState::Killed | RunState::Ended(kopsrun_journal::RunEnd::Stuck) => true,
+        RunState::Killed | RunState::Ended(RunEnd::Stuck) => true,
         RunState::Ended(_) => return None,
     };
     // Nobody has to do anything about a play or a mere plan that was killed.

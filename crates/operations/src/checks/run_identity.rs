@@ -4,14 +4,13 @@
 
 use crate::certs::list_certs;
 use crate::checks::cluster_status;
+use crate::checks::first_answers::collect_answers;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::AUTHORITIES;
-use kopsrun_journal::{RecordedRun, RunMeta};
+use kopsrun_journal::{FileLock, LockError, LockHolder, RecordedRun, RunMeta};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -37,20 +36,31 @@ pub(crate) struct RunIdentity {
 impl RunIdentity {
     /// From the etcd and control-plane hosts that answer.
     pub(crate) async fn read_from_hosts(site: &ClusterSite) -> Self {
-        let read = |host| tokio::spawn(Self::read_from_host(site.clone(), host));
-        let mut hosts: FuturesUnordered<_> = cluster_status::servers(site)
+        let questions: Vec<_> = cluster_status::servers(site)
             .into_iter()
-            .map(read)
+            .map(|host| Self::read_from_host(site.clone(), host))
             .collect();
-        let (mut all, mut patience) = (Self::default(), Duration::MAX);
-        while let Ok(Some(one)) = tokio::time::timeout(patience, hosts.next()).await {
-            if let Ok(Some(one)) = one {
-                all.authorities.extend(one.authorities);
-                all.machines.extend(one.machines);
-                patience = STRAGGLERS;
-            }
-        }
-        all
+        let answers = collect_answers(questions, STRAGGLERS).await;
+        answers.into_iter().fold(Self::default(), Self::merge)
+    }
+
+    /// The lock files of the inventory, and of each machine, to which another inventory may lead.
+    pub(crate) fn lock(
+        &self,
+        site: &ClusterSite,
+        holder: &LockHolder,
+    ) -> Result<Vec<FileLock>, LockError> {
+        let names = std::iter::once(&site.cluster).chain(&self.machines);
+        names
+            .map(|name| FileLock::take(&site.locks, name, holder))
+            .collect()
+    }
+
+    /// What either of them knows.
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.authorities.extend(other.authorities);
+        self.machines.extend(other.machines);
+        self
     }
 
     async fn read_from_host(site: ClusterSite, host: String) -> Option<Self> {
@@ -98,12 +108,20 @@ impl RunIdentity {
     }
 }
 
+/// The locks that operations hold on this controller, for a change that is no operation.
+pub(crate) async fn lock_machines(
+    site: &ClusterSite,
+    holder: &LockHolder,
+) -> Result<Vec<FileLock>, LockError> {
+    RunIdentity::read_from_hosts(site).await.lock(site, holder)
+}
+
 /// Notes in the run which cluster it works on.
 ///
 /// # Errors
 /// The run is resumed, and its inventory now leads to another cluster.
 pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), StepFailure> {
-    let mut now = RunIdentity::read_from_hosts(site).await;
+    let now = RunIdentity::read_from_hosts(site).await;
     let before = RunIdentity::from_record(run.dir());
     if now.is_other_cluster(&before) {
         return Err(StepFailure::new(format!(
@@ -112,8 +130,7 @@ pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), 
         ))
         .hint("to do the same on this cluster, run the original command again"));
     }
-    now.authorities.extend(before.authorities);
-    now.machines.extend(before.machines);
+    let now = now.merge(before);
     run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
         .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))
 }

@@ -21,10 +21,8 @@ pub(crate) fn lock_controller(
         return Ok(Vec::new());
     }
     let holder = LockHolder::from_run(run.meta());
-    let machines = RunIdentity::from_record(run.dir()).machines;
-    let names = std::iter::once(&site.cluster).chain(&machines);
-    let locks = names.map(|name| FileLock::take(&site.locks, name, &holder));
-    let locks: Vec<FileLock> = locks.collect::<Result<_, _>>().map_err(|error| {
+    let identity = RunIdentity::from_record(run.dir());
+    let locks = identity.lock(site, &holder).map_err(|error| {
         let failure = StepFailure::new(error.to_string());
         OperationStop::Locked(match error {
             LockError::Held { .. } => failure.hint(

@@ -6,7 +6,6 @@ use crate::checks::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, SOON, api_hosts, etcd_hosts,
 };
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::GROUP;
 use crate::etcd::status::EtcdStatus;
 use crate::node;
 use crate::node::upgrade::is_supported_skew;
@@ -30,17 +29,12 @@ pub(super) fn check_cluster(
     entered: impl Fn(&str) -> bool,
 ) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    let has = |group: &str| {
-        site.inventory
-            .group_hosts(group)
-            .is_some_and(|g| !g.is_empty())
-    };
     let is_cut_off = |hosts: Vec<String>| !hosts.is_empty() && !hosts.iter().any(|h| entered(h));
     let mut unchecked = Vec::new();
     match &overview.etcd {
         Some(etcd) => findings.extend(members(etcd, &entered)),
         None if is_cut_off(etcd_hosts(site)) => unchecked.push("etcd"),
-        None if has(GROUP) => findings.push(
+        None if !etcd_hosts(site).is_empty() => findings.push(
             of_all(
                 "etcd",
                 FindingState::Bad,
