@@ -28,6 +28,8 @@ fn no_machine_is_lost_in_an_import() {
         "spec: {hosts: [{hostname: x, ssh: {address: a}}, {hostname: x, ssh: {address: b}}]}";
     let error = import("k0sctl", twins).expect_err("refused");
     assert!(error.contains("two machines are called x"), "{error}");
+    let error = import("rke", "nodes: [{address: ''}]").expect_err("refused");
+    assert!(error.contains("no machine with an SSH address"), "{error}");
 }
 
 /// Nothing listens at these addresses: the error shows which cluster was tried.

@@ -167,6 +167,10 @@ fn write_inventory(
     from: &str,
     to: &Path,
 ) -> Result<Inventory, CliFailure> {
+    if draft.machines.is_empty() {
+        let why = format!("{from}: no machine with an SSH address was found; nothing was written");
+        return Err(CliFailure::new(ExitKind::Input, why));
+    }
     let mut names = std::collections::BTreeSet::new();
     if let Some(twice) = draft
         .machines
