@@ -71,6 +71,11 @@ impl CliFailure {
         }
     }
 
+    /// kopsrun could not work, and the error says all there is to say.
+    pub(crate) fn internal(error: impl ToString) -> Self {
+        Self::new(ExitKind::Broken, error.to_string())
+    }
+
     pub(crate) fn unknown_host(name: &str, inventory: &Inventory) -> Self {
         let near = inventory.nearest_hosts(name);
         let hint = match near.is_empty() {

@@ -2,13 +2,10 @@
 
 use super::context::CommandContext;
 use super::shared_args::OutputFormat;
-use crate::cluster::kube::KubeClient;
-use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::node;
 use crate::output::result_text::escape_control;
-use futures::future::join_all;
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Leaves time to start the program and to print within a second.
@@ -16,10 +13,9 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// More names than these are counted.
 const NAMED: usize = 4;
 
-/// Awaits `work`, which connects to `hosts`. If that takes long, names the hosts that it waits for.
+/// Awaits `work`. If that takes long, names the hosts that it waits for.
 pub(crate) async fn with_notice<T>(
     site: &ClusterSite,
-    hosts: &[String],
     context: &CommandContext,
     work: impl Future<Output = T>,
 ) -> T {
@@ -28,12 +24,10 @@ pub(crate) async fn with_notice<T>(
         return work.await;
     }
     let notice = async {
-        // These are the connections that `work` makes. Neither limit ends while a person checks host keys.
-        let links = join_all(hosts.iter().map(|host| site.host_within(host, PATIENCE)));
-        let pause = site.pool.limit_time(PATIENCE, std::future::pending::<()>());
-        let (links, _) = tokio::join!(links, pause);
-        let slow = hosts.iter().zip(links).filter(|(_, link)| link.is_none());
-        let slow: Vec<&str> = slow.map(|(host, _)| host.as_str()).collect();
+        // The limit doesn't end while a person checks host keys.
+        let never = std::future::pending::<()>();
+        site.pool.limit_time(PATIENCE, never).await;
+        let slow = Vec::from_iter(site.pending.names());
         let _closed = writeln!(io::stderr(), "{}", escape_control(&describe_wait(&slow)));
         std::future::pending().await
     };
@@ -43,19 +37,7 @@ pub(crate) async fn with_notice<T>(
     }
 }
 
-/// Any API server that answers, with a notice if that takes long.
-pub(crate) async fn open_kubernetes(
-    site: &ClusterSite,
-    context: &CommandContext,
-) -> Result<KubeClient, StepFailure> {
-    let hosts = match site.kubeconfig {
-        Some(_) => Vec::new(),
-        None => node::planes(site),
-    };
-    with_notice(site, &hosts, context, node::open(site)).await
-}
-
-fn describe_wait(slow: &[&str]) -> String {
+fn describe_wait(slow: &[Arc<str>]) -> String {
     match slow.len() {
         0 => "checking the cluster…".to_owned(),
         1..=NAMED => format!("waiting for SSH on {}…", slow.join(", ")),

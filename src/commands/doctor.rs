@@ -33,14 +33,11 @@ pub(crate) struct DoctorArgs {
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let hosts = site.inventory.hosts();
-        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
         let checks = doctor::run_checks(&site);
-        let findings = slow_hosts::with_notice(&site, &hosts, context, checks).await;
+        let findings = slow_hosts::with_notice(&site, context, checks).await;
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&findings)
-                    .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                let document = serde_json::to_value(&findings).map_err(CliFailure::internal)?;
                 context.print_json(&document)?;
             }
             OutputFormat::Text => context.print_report(&draw(&findings, context.verbosity > 0))?,

@@ -75,9 +75,7 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
         return gather(pattern, args, context);
     }
     if let Some(host) = &args.show {
-        let facts = cache
-            .load(host)
-            .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
+        let facts = cache.load(host).map_err(CliFailure::internal)?;
         let facts = facts.ok_or_else(|| {
             CliFailure::new(
                 ExitKind::Input,
@@ -98,9 +96,7 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
             )?
             .hosts
         {
-            let known = cache
-                .clear(&host)
-                .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
+            let known = cache.clear(&host).map_err(CliFailure::internal)?;
             context.print(&format!(
                 "{host}: {}\n",
                 if known { "cleared" } else { "no cached facts" }
@@ -118,9 +114,7 @@ fn folder(context: &CommandContext) -> PathBuf {
 }
 
 fn list(cache: &FactCache, context: &CommandContext) -> Result<u8, CliFailure> {
-    let entries = cache
-        .list()
-        .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?;
+    let entries = cache.list().map_err(CliFailure::internal)?;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = entries
             .iter()

@@ -49,10 +49,10 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
     block_on(context, async {
         let server = match &args.server {
             Some(server) => server.clone(),
-            None => slow_hosts::with_notice(&site, &[], context, tunnel::server(&site)).await?,
+            None => slow_hosts::with_notice(&site, context, tunnel::server(&site)).await?,
         };
-        let text = slow_hosts::with_notice(&site, &[], context, tunnel::kubeconfig(&site, &server))
-            .await?;
+        let text =
+            slow_hosts::with_notice(&site, context, tunnel::kubeconfig(&site, &server)).await?;
         match file {
             Some(file) => {
                 let file = context.path(file);

@@ -57,10 +57,8 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
     loop {
         let site = args.operation.site(context)?;
         let plan = block_on(context, async {
-            let mut hosts = crate::operations::checks::cluster_status::etcd_hosts(&site);
-            hosts.retain(|host| !args.fenced.contains(host));
             let assess = recovery::assess(&site, &args.fenced);
-            Ok(slow_hosts::with_notice(&site, &hosts, context, assess).await?)
+            Ok(slow_hosts::with_notice(&site, context, assess).await?)
         })?;
         show(&plan, context)?;
         let Some(action) = plan.actions.first() else {

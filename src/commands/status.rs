@@ -39,12 +39,10 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             cluster_status::read_cluster(&site),
             api_route::summary(&site),
         );
-        let hosts = cluster_status::servers(&site);
-        let (overview, routes) = slow_hosts::with_notice(&site, &hosts, context, read).await;
+        let (overview, routes) = slow_hosts::with_notice(&site, context, read).await;
         match context.format {
             OutputFormat::Json => {
-                let mut document = serde_json::to_value(&overview)
-                    .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                let mut document = serde_json::to_value(&overview).map_err(CliFailure::internal)?;
                 document["api_routes"] = routes.into();
                 context.print_json(&document)?;
             }

@@ -5,7 +5,7 @@ use crate::backup::manifest::{SetRecipients, SnapshotManifest};
 use crate::backup::{BackupSet, DrillVerification};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::backup::backup_locations::{self, LocationListing};
@@ -61,10 +61,6 @@ pub(super) struct FetchBackupArgs {
     operation: OperationArgs,
 }
 
-fn internal_failure(error: impl ToString) -> CliFailure {
-    CliFailure::new(ExitKind::Broken, error.to_string())
-}
-
 /// A set, the places where it lies, and where it is proven.
 struct CatalogueEntry<'a> {
     set: &'a BackupSet,
@@ -97,9 +93,9 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
 
 /// The manifest, with the proof of the set and where it lies.
 fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure> {
-    let mut document = serde_json::to_value(&entry.set.manifest).map_err(internal_failure)?;
-    document["verified"] = serde_json::to_value(&entry.mark).map_err(internal_failure)?;
-    document["places"] = serde_json::to_value(&entry.places).map_err(internal_failure)?;
+    let mut document = serde_json::to_value(&entry.set.manifest).map_err(CliFailure::internal)?;
+    document["verified"] = serde_json::to_value(&entry.mark).map_err(CliFailure::internal)?;
+    document["places"] = serde_json::to_value(&entry.places).map_err(CliFailure::internal)?;
     Ok(document)
 }
 
@@ -193,7 +189,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
     match context.format {
         OutputFormat::Json => context.print_json(&document(entry)?)?,
         OutputFormat::Text => {
-            context.print(&text(entry, &places.here).map_err(internal_failure)?)?;
+            context.print(&text(entry, &places.here).map_err(CliFailure::internal)?)?;
         }
     }
     Ok(0)

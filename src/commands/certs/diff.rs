@@ -43,8 +43,7 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
         };
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&compared)
-                    .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                let document = serde_json::to_value(&compared).map_err(CliFailure::internal)?;
                 context.print_json(&document)?;
             }
             OutputFormat::Text => {

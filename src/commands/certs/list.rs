@@ -76,7 +76,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
     };
     block_on(context, async {
         let read = list_certs::list(&site, &hosts, &args.paths, limits);
-        let mut listing = slow_hosts::with_notice(&site, &hosts, context, read).await;
+        let mut listing = slow_hosts::with_notice(&site, context, read).await;
         let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {
@@ -87,8 +87,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
                 if args.bad {
                     listing.certificates.retain(needs_attention);
                 }
-                let document = serde_json::to_value(&listing)
-                    .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                let document = serde_json::to_value(&listing).map_err(CliFailure::internal)?;
                 context.print_json(&document)?;
             }
             OutputFormat::Text => context.print_report(&draw(&listing, args))?,

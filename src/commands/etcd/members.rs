@@ -257,8 +257,7 @@ pub(super) fn list(args: &MembersArgs, context: &CommandContext) -> Result<u8, C
         let view = read_status(&site, context).await?.view;
         let members: Vec<_> = view.members.iter().map(|s| &s.member).collect();
         if context.format == OutputFormat::Json {
-            let document = serde_json::to_value(&members)
-                .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+            let document = serde_json::to_value(&members).map_err(CliFailure::internal)?;
             context.print_json(&document)?;
             return Ok(0);
         }

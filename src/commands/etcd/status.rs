@@ -8,7 +8,6 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::describe_causes;
 use crate::cluster::{ClusterView, MemberHealth, ObservedMember};
-use crate::operations::checks::cluster_status::etcd_hosts;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::etcd::status::{self, EtcdStatus};
 use crate::operations::wording::count_of;
@@ -36,8 +35,7 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
         let status = read_status(&site, context).await?;
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&status)
-                    .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+                let document = serde_json::to_value(&status).map_err(CliFailure::internal)?;
                 context.print_json(&document)?;
             }
             OutputFormat::Text => context.print_report(&draw(&status, context.verbosity > 0))?,
@@ -52,8 +50,7 @@ pub(super) async fn read_status(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<EtcdStatus, CliFailure> {
-    let status =
-        slow_hosts::with_notice(site, &etcd_hosts(site), context, status::etcd(site)).await;
+    let status = slow_hosts::with_notice(site, context, status::etcd(site)).await;
     status.map_err(|error| CliFailure {
         kind: ExitKind::Input,
         ..CliFailure::from(error)

@@ -99,7 +99,7 @@ fn change(
     let site = fleet.operation.site_or_none(context)?;
     block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: slow_hosts::with_notice(&site, &[], context, kube(&site)).await?,
+            kube: slow_hosts::with_notice(&site, context, kube(&site)).await?,
             namespace: fleet.namespace.clone(),
         };
         if let Some(node) = node {
@@ -204,17 +204,16 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
     let site = args.fleet.operation.site_or_none(context)?;
     let found = block_on(context, async {
         let healing_store = HealingStateStore {
-            kube: slow_hosts::with_notice(&site, &[], context, kube(&site)).await?,
+            kube: slow_hosts::with_notice(&site, context, kube(&site)).await?,
             namespace: args.fleet.namespace.clone(),
         };
         let found = healing_store.fleet().await;
         found.map_err(|why| CliFailure::new(ExitKind::Failed, why))
     })?;
     match context.format {
-        OutputFormat::Json => context.print_json(
-            &serde_json::to_value(&found)
-                .map_err(|error| CliFailure::new(ExitKind::Broken, error.to_string()))?,
-        )?,
+        OutputFormat::Json => {
+            context.print_json(&serde_json::to_value(&found).map_err(CliFailure::internal)?)?
+        }
         OutputFormat::Text => context.print_report(&draw(&found, Timestamp::now()))?,
     }
     Ok(0)

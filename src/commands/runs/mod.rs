@@ -6,7 +6,7 @@ mod prune;
 mod report;
 
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::failure::CliFailure;
 use crate::cli::live_output;
 use crate::cli::run_record;
 use crate::cli::shared_args::{OutputFormat, RecordArgs};
@@ -130,8 +130,7 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
     let (meta, events) = journal::open(&run_record::root(records, context), id)?;
     if context.format == OutputFormat::Json {
         for event in &events {
-            let line = serde_json::to_string(event)
-                .map_err(|e| CliFailure::new(ExitKind::Broken, e.to_string()))?;
+            let line = serde_json::to_string(event).map_err(CliFailure::internal)?;
             context.print(&format!("{}{line}\n", context.line_begin()))?;
         }
         return Ok(0);

@@ -1,6 +1,6 @@
 //! One run of a job: take a set, prove it, let old ones go, tell how it went.
 
-use super::{find_job, internal_failure, jobs};
+use super::{find_job, jobs};
 use crate::backup::{self, BackupSet};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -23,7 +23,7 @@ pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<
         let delay = rand::random_range(0..=job.timing.jitter);
         std::thread::sleep(Duration::from_secs(delay));
     }
-    let Some(_lock) = jobs.lock(name).map_err(internal_failure)? else {
+    let Some(_lock) = jobs.lock(name).map_err(CliFailure::internal)? else {
         return Err(CliFailure::new(
             ExitKind::Locked,
             format!("{name} is still running"),
@@ -44,7 +44,8 @@ pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<
             history.message.clone_from(why);
         }
     }
-    jobs.remember(name, &history).map_err(internal_failure)?;
+    jobs.remember(name, &history)
+        .map_err(CliFailure::internal)?;
     if let Some(file) = &job.metrics {
         // Whoever collects them is another user.
         put(file, metrics(name, &history).as_bytes(), 0o644)

@@ -142,10 +142,6 @@ fn jobs(context: &CommandContext) -> JobDirectory {
     JobDirectory(context.state().join("schedules"))
 }
 
-fn internal_failure(error: impl ToString) -> CliFailure {
-    CliFailure::new(ExitKind::Broken, error.to_string())
-}
-
 fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     if !JobDirectory::valid(&args.name) {
         return Err(CliFailure::new(
@@ -164,8 +160,8 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     let stores = args.operation.site(context)?.stores;
     check_self_contained(&stores, context)?;
     let job = describe(args, context)?;
-    job.check_conflicts(&jobs(context).list().map_err(internal_failure)?)?;
-    let program = std::env::current_exe().map_err(internal_failure)?;
+    job.check_conflicts(&jobs(context).list().map_err(CliFailure::internal)?)?;
+    let program = std::env::current_exe().map_err(CliFailure::internal)?;
     let writable = writable(args, &stores, context);
     let units = schedule::units(&job, &program, &state_directory(context)?, &writable);
     match args.print {
@@ -205,7 +201,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             }
         }
     }
-    jobs(context).write(&job).map_err(internal_failure)?;
+    jobs(context).write(&job).map_err(CliFailure::internal)?;
     if args.print.is_none() {
         systemctl(&["daemon-reload"])?;
         systemctl(&["enable", "--now", &units[1].name])?;
@@ -351,7 +347,7 @@ fn systemctl(words: &[&str]) -> Result<(), CliFailure> {
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = jobs(context);
-    let all = jobs.list().map_err(internal_failure)?;
+    let all = jobs.list().map_err(CliFailure::internal)?;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = all
             .iter()
@@ -399,7 +395,7 @@ fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
         }
         systemctl(&["daemon-reload"])?;
     }
-    jobs.remove(name).map_err(internal_failure)?;
+    jobs.remove(name).map_err(CliFailure::internal)?;
     context.print(&format!("{name} was removed, its backup sets are kept\n"))?;
     Ok(0)
 }
