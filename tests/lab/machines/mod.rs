@@ -385,10 +385,11 @@ impl TestLab {
     pub fn kill_after_each_step(&self, words: &[&str], anew: &[&str]) -> FinishedCommand {
         let earlier = self.runs().len();
         let mut after: BTreeSet<String> = BTreeSet::new();
-        let ran = loop {
+        let (ran, last_try) = loop {
+            let this_try = self.runs().len();
             match self.kill_after_a_new_step(words, &after) {
                 Ok(step) => after.insert(step),
-                Err(ran) => break ran,
+                Err(ran) => break (ran, this_try),
             };
         };
         // Killed after its last step, it may have come to its end all the same: then there is nothing to replace or restore.
@@ -413,13 +414,17 @@ impl TestLab {
                 );
             }
         }
-        let planned = events(&self.runs()[earlier]);
-        let planned = planned.iter().find(|event| event["event"] == "plan");
-        let steps = planned.map_or(0, |plan| plan["steps"].as_array().map_or(0, Vec::len));
-        // A step that ends before the signal arrives may take those beside it out of the next plan.
+        // A step that ends before the signal arrives may take itself and those beside it out of the next plan. Only they go without a kill.
+        let runs = self.runs();
+        let still_planned = runs[last_try..].iter().flat_map(|run| planned_steps(run));
+        let missed = Vec::from_iter(still_planned.filter(|step| !after.contains(step)));
+        assert!(missed.is_empty(), "not killed after {missed:?}: {ran}");
+        // If more vanish, the operation has forgotten a part of its work.
+        let at_first = planned_steps(&runs[earlier]);
+        let vanished = Vec::from_iter(at_first.difference(&after));
         assert!(
-            after.len() >= steps.saturating_sub(3).max(2),
-            "only after {after:?}: {ran}"
+            after.len() >= at_first.len().saturating_sub(3).max(2),
+            "only after {after:?}; {vanished:?} vanished from the plan: {ran}"
         );
         ran
     }
@@ -449,6 +454,8 @@ impl TestLab {
         let begin = Instant::now();
         let mut child = self.start(words);
         loop {
+            // Asked first: the record of a process that has ended is complete.
+            let has_ended = child.try_wait().expect("a child").is_some();
             let runs = self.runs();
             let mut succeeded = runs[earlier..].iter().flat_map(|run| succeeded_steps(run));
             let step = succeeded.find_map(|(step, _)| (!known.contains(&step)).then_some(step));
@@ -457,7 +464,7 @@ impl TestLab {
                 child.wait().expect("it ends");
                 return Ok(step);
             }
-            if child.try_wait().expect("a child").is_some() {
+            if has_ended {
                 let output = child.wait_with_output().expect("its output");
                 return Err(FinishedCommand::of(&output, begin.elapsed()));
             }
@@ -466,22 +473,26 @@ impl TestLab {
     }
 }
 
-/// With names that tell the runs of one `recover` apart.
+/// Gives the steps of a run names that tell the runs of one `recover` apart.
+fn step_namer(run: &Path) -> impl Fn(&Value) -> String + use<> {
+    let meta = fs::read_to_string(run.join("meta.json")).unwrap_or_default();
+    let meta: Value = serde_json::from_str(&meta).unwrap_or_default();
+    move |id| format!("{} {} {id}", meta["command"], meta["options"]["node"]).replace('"', "")
+}
+
 fn succeeded_steps(run: &Path) -> Vec<(String, Value)> {
-    let read = |name| fs::read_to_string(run.join(name)).unwrap_or_default();
-    let meta: Value = serde_json::from_str(&read("meta.json")).unwrap_or_default();
-    let text = read("events.jsonl");
+    let text = fs::read_to_string(run.join("events.jsonl")).unwrap_or_default();
+    let name = step_namer(run);
     let lines = text.lines().filter(|line| line.contains("step_succeeded"));
     let events = lines.filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let name = |event: &Value| {
-        format!(
-            "{} {} {}",
-            meta["command"], meta["options"]["node"], event["step"]
-        )
-    };
-    events
-        .map(|event| (name(&event).replace('"', ""), event))
-        .collect()
+    events.map(|event| (name(&event["step"]), event)).collect()
+}
+
+fn planned_steps(run: &Path) -> BTreeSet<String> {
+    let (events, name) = (events(run), step_namer(run));
+    let plans = events.iter().filter(|event| event["event"] == "plan");
+    let steps = plans.filter_map(|plan| plan["steps"].as_array()).flatten();
+    steps.map(|step| name(&step["id"])).collect()
 }
 
 /// What a run has recorded so far.
