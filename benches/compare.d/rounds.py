@@ -123,6 +123,9 @@ class Bench:
                 known = [found for found in (first.get((tool.name, step.key)) for step in one.steps) if found]
                 if any(found.wall > self.options.slow for found in known) and turn >= self.options.slow_rounds:
                     continue
+                # Each build removes the other's agent from the hosts.
+                if self.options.before and isinstance(tool, tools.Kopsrun):
+                    self.once(tool, one.steps[0])
                 self.clean(tool)
                 for step in one.steps:
                     found = self.once(tool, step)
