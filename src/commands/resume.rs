@@ -124,7 +124,7 @@ fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
         runs[index + 1..].iter().any(|later| {
             later.state != RunState::Ended(RunEnd::Refused)
                 && (&later.meta.command, &later.meta.inventory) == (&meta.command, &meta.inventory)
-                && without_yes(&later.meta).eq(without_yes(meta))
+                && without_consent(&later.meta).eq(without_consent(meta))
         })
     };
     let unfinished = runs.iter().enumerate().filter(|(index, run)| {
@@ -135,10 +135,10 @@ fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
     unfinished.map(|(_, run)| run.meta.clone()).collect()
 }
 
-fn without_yes(meta: &RunMeta) -> impl Iterator<Item = &String> {
-    meta.arguments
-        .iter()
-        .filter(|word| !["--yes", "-y"].contains(&word.as_str()))
+fn without_consent(meta: &RunMeta) -> impl Iterator<Item = &String> {
+    meta.arguments.iter().filter(|word| {
+        !["--yes", "-y"].contains(&word.as_str()) && !word.starts_with("--shown-plan=")
+    })
 }
 
 /// An operation goes on where it began. What the environment names is for new ones.

@@ -10,10 +10,11 @@ pub(crate) fn require_same_steps(
     shown: &str,
     steps: &[PlannedStep],
 ) -> Result<(), StepFailure> {
-    let (_, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
+    let (meta, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
         StepFailure::new(format!("the plan that was shown can't be read: {error}"))
     })?;
-    let is_same = records.iter().any(|record| {
+    // `last` would name this very run.
+    let is_same = meta.id == shown && records.iter().any(|record| {
         matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
     });
     match is_same {
@@ -65,5 +66,6 @@ mod tests {
         assert!(!allows(&[drain, step("Remove etcd member node4", "")]));
         assert!(!allows(&[]));
         assert!(require_same_steps(runs.path(), "gone", &[]).is_err());
+        assert!(require_same_steps(runs.path(), "last", &[step("Drain node4", "")]).is_err());
     }
 }
