@@ -156,12 +156,8 @@ impl LiveEnvironment {
 /// The connection to a frozen host looks open, so the host has to run something. Else it would use up the time for etcd, and without
 /// a sight of the cluster lock no node is healed.
 async fn enter_live_host(site: ClusterSite, host: String) -> Option<Arc<dyn HostAccess>> {
-    let enter = async {
-        let remote = site.host(&host).await.ok()?;
-        remote.script("true").await.ok()?;
-        Some(remote)
-    };
-    let remote = timeout(ETCD, enter).await.ok()??;
+    let remote = site.host_within(&host, ETCD).await?.ok()?;
+    timeout(ETCD, remote.script("true")).await.ok()?.ok()?;
     Some(Arc::new(remote))
 }
 

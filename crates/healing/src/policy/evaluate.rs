@@ -147,9 +147,11 @@ pub fn evaluate(
             _ => Vec::new(),
         };
         let stands_still = |other: &NodeDecision| {
-            other.rule == observation.rule
-                && flying.iter().any(|s| s.node == other.node)
-                && (other.held_back().is_some() || matches!(other.verdict, Diagnosis::Unknown(_)))
+            let mut in_flight = flying.iter().filter(|s| s.node == other.node);
+            // Control-plane nodes wait for each other, whatever their rules.
+            in_flight.any(|s| {
+                other.rule == observation.rule || s.control_plane && observation.control_plane
+            }) && (other.held_back().is_some() || matches!(other.verdict, Diagnosis::Unknown(_)))
         };
         let decision = NodeDecision {
             queue_stalled: decisions.iter().any(stands_still),
