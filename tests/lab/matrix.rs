@@ -443,6 +443,49 @@ fn a_host_of_etcd_alone_becomes_no_node() {
     cell.assert_whole(&PLANES, &["node4"]);
 }
 
+/// Only files of the worker change, and only plans are made.
+#[test]
+#[ignore = "other ways to the API server: make test-long"]
+fn routes_are_compared_and_the_last_address_stays() {
+    let mut cell = MatrixCell::start("routes", Service, Healthy);
+    cell.add_machine();
+    let lab = cell.lab();
+    lab.sh(
+        "node4",
+        "sed -i s/10.99.0.12:/10.99.0.98:/ /etc/nginx/nginx.conf",
+    );
+    for command in ["doctor", "status"] {
+        let ran = lab.kopsrun(&[command]);
+        let problem = "its load balancer is missing the API server on node2";
+        assert!(ran.text().contains(problem), "{ran}");
+    }
+
+    lab.sh("node4", "sed -i s/127.0.0.1:6443/api.lab:6443/ /etc/kubernetes/kubelet.conf; echo 10.99.0.11 api.lab >>/etc/hosts");
+    let plan = [
+        "replace-node",
+        "node1",
+        "--with=node7",
+        "--without-backup",
+        "--plan",
+    ];
+    lab.kopsrun(&plan).says(
+        5,
+        &["node4 reaches the API server only at api.lab, which is node1"],
+    );
+
+    lab.sh(
+        "node4",
+        "sed -i 's/10.99.0.11 api/10.99.0.200 api/' /etc/hosts",
+    );
+    lab.kopsrun(&plan).says(
+        0,
+        &[
+            "remove 10.99.0.11 from the external load balancer",
+            "add 10.99.0.17 to the external load balancer",
+        ],
+    );
+}
+
 /// Kubernetes evicts the pods of a node that was silent for five minutes. An outage of etcd must not count as that.
 #[test]
 #[ignore = "it waits for six minutes: make test-long"]

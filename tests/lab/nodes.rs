@@ -440,13 +440,17 @@ fn a_node_whose_pods_reach_nobody_is_not_let_in() {
     lab.kopsrun(&["add-node", "node8", "--yes", "--ready-timeout", "25s"])
         .says(2, &["a test pod is not scheduled there", "odd:NoSchedule"]);
     edit_kubelets("/registerWithTaints/d");
+    // A scheduler that is down is no fault of the new node.
+    lab.sh("node1", "systemctl stop kube-scheduler");
     lab.kopsrun(&["add-node", "node8", "--yes"]).says(
         0,
         &[
+            "no scheduler has looked at a test pod",
             "resolved a name and reached another node",
             "local load balancer → node1",
         ],
     );
+    lab.sh("node1", "systemctl start kube-scheduler");
     is_whole(
         &cluster,
         &[&ONE_PLANE[..], &["node8"]].concat(),

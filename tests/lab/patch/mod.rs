@@ -7,6 +7,7 @@ use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE};
 use crate::nodes::while_a_service_goes_on;
 use serde_json::{Value, json};
 use std::fs;
+use std::time::Duration;
 
 const PATCH: [&str; 4] = ["patch", "--yes", "--soak=0", "--without-backup"];
 const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
@@ -27,7 +28,7 @@ spec:
 fn one_worker_reboots_and_one_restarts_its_services() {
     while_a_service_goes_on(KubeCluster::with_one_plane("patch"), &[], |cluster| {
         cluster.apply(RETURNS);
-        security_updates_are_installed(&cluster.0, &["node4", "node5"]);
+        security_updates_are_installed(cluster, &["node4", "node5"]);
         ClusterCheck::new(cluster, cluster.planes(), &ONE_PLANE).assert_healthy("patches");
     });
 }
@@ -37,7 +38,7 @@ fn one_worker_reboots_and_one_restarts_its_services() {
 fn six_nodes_are_patched() {
     while_a_service_goes_on(KubeCluster::new("patchall"), &[], |cluster| {
         let lab = &cluster.0;
-        security_updates_are_installed(lab, &NODES);
+        security_updates_are_installed(cluster, &NODES);
         lab.succeed(&[&PATCH[..], &["--limit=node5", "--packages=held"]].concat());
         assert_eq!(
             lab.sh(
@@ -52,7 +53,8 @@ fn six_nodes_are_patched() {
 }
 
 /// All but node5 get a kernel.
-fn security_updates_are_installed(lab: &TestLab, hosts: &[&str]) {
+fn security_updates_are_installed(cluster: &KubeCluster, hosts: &[&str]) {
+    let lab = &cluster.0;
     let (mut ssl, mut boots) = (String::new(), Vec::new());
     for host in hosts {
         ssl = lab.sh(
@@ -86,7 +88,15 @@ fn security_updates_are_installed(lab: &TestLab, hosts: &[&str]) {
     lab.kopsrun(&[&patch[..], &["--window=01:00-01:00"]].concat())
         .says(2, &["window is closed", "PENDING"]);
 
-    assert!(lab.kill_at(&patch, ("step_started", "patch-node5", 3000)));
+    // In the middle of the change, after the checks of the node.
+    let mut run = lab.start(&patch);
+    while !(lab.recorded("step_started", "patch-node5") && cluster.cordoned("node5")) {
+        assert!(run.try_wait().expect("a child").is_none(), "it has ended");
+        std::thread::sleep(Duration::from_millis(300));
+    }
+    std::thread::sleep(Duration::from_secs(2));
+    run.kill().expect("SIGKILL");
+    run.wait().expect("it ends");
     println!("{}", lab.kopsrun(&patch).says(0, &["held back: held"]));
     let report = fs::read(lab.runs().pop().expect("a run").join("patch.json"));
     let report: Value = serde_json::from_slice(&report.expect("a report")).expect("JSON");

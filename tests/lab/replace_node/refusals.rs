@@ -103,6 +103,12 @@ fn outdated_certificates_on_the_machine_count_as_none(cluster: &MemberCluster) {
         "node2",
         &format!("umask 077; echo {key} | base64 -d >{path}"),
     );
+    lab.write("host_vars/node3.yml", "kopsrun_host_key: SHA256:another\n");
+    cluster
+        .replace("node3", &[])
+        .says(5, &["a different host key than the confirmed one"]);
+    // That user is for the operator's own playbooks.
+    lab.write("host_vars/node3.yml", "ansible_become_user: ops\n");
     cluster
         .replace("node3", &[])
         .says(0, &["node2 issues new ones", "3 voters, all healthy"]);
