@@ -212,7 +212,7 @@ pub(super) fn status(args: &HealStatusArgs, context: &CommandContext) -> Result<
     })?;
     match context.format {
         OutputFormat::Json => {
-            context.print_json(&serde_json::to_value(&found).map_err(CliFailure::internal)?)?
+            context.print_json(&serde_json::to_value(&found).map_err(CliFailure::internal)?)?;
         }
         OutputFormat::Text => context.print_report(&draw(&found, Timestamp::now()))?,
     }
