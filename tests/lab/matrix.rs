@@ -160,7 +160,8 @@ fn replace(mut cell: MatrixCell) {
         cell.carry_out(line, 0);
     }
     assert_eq!(lab.sh("node2", "cat /root/left"), "node1");
-    let record = std::fs::read_to_string(lab.runs().pop().expect("a run").join("events.jsonl"));
+    // Only the first plan has all steps: a node that is deleted already isn't in later ones.
+    let record = std::fs::read_to_string(lab.runs()[0].join("events.jsonl"));
     let record = record.expect("a record");
     let place = |step: &str| {
         record
