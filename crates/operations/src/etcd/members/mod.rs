@@ -7,6 +7,7 @@ use crate::certs::etcd_member_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status;
+use crate::node::api_route::host_and_port;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::EventSink;
 use rules::{check_rules, describe_member};
@@ -79,11 +80,7 @@ pub fn of_host<'a>(
     let name = (site.variable)(host, "etcd_member_name");
     let lives_there = |seen: &&ObservedMember| {
         let mut urls = seen.member.peer_urls.iter();
-        urls.any(|url| {
-            let uri: Option<http::Uri> = url.parse().ok();
-            let at = uri.as_ref().and_then(http::Uri::host);
-            at.is_some_and(|at| addresses.contains(at.trim_matches(['[', ']'])))
-        })
+        urls.any(|url| host_and_port(url).is_some_and(|(at, _)| addresses.contains(at.as_str())))
     };
     let named = |seen: &&ObservedMember| seen.member.name == name.as_deref().unwrap_or(host);
     let mut members = view.members.iter();

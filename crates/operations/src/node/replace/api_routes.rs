@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 /// The host that is replaced, and the host that takes its place: the same one, or that of `--with`.
 type ReplacedHosts<'a> = (&'a str, &'a str);
 
-fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
+pub(super) fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
     node::planes(site).iter().any(|plane| plane == host)
 }
 

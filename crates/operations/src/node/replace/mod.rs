@@ -69,7 +69,7 @@ impl ReplaceOptions {
 
     /// `--before-node` runs before all steps. Else it runs when the old node is about to be drained.
     fn hook_comes_first(&self, site: &ClusterSite) -> bool {
-        node::planes(site).contains(&self.node)
+        api_routes::is_plane_host(site, &self.node)
     }
 
     fn key_consent(&self) -> host_key::KeyConsent {

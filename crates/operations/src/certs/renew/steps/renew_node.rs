@@ -6,7 +6,7 @@ use crate::certs::renew::processes;
 use crate::certs::renew::renew_context::RenewContext;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
 use crate::wording::count_of;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::BEFORE;
@@ -55,9 +55,7 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
         new.push((place, work.successor(target).await?));
     }
     work.health.gate(false).await?;
-    if work.stop.is_cancelled() {
-        return Err(StepFailure::stopped_by_operator());
-    }
+    check_cancelled(&work.stop)?;
     for (place, new) in &new {
         install(work, remote, place, new).await?;
     }
