@@ -20,6 +20,9 @@ struct TestFleet {
     fleet_state: FleetState,
 }
 
+#[path = "request_tests.rs"]
+mod requests;
+
 fn now() -> Timestamp {
     "2026-12-18T03:00:00Z".parse().expect("a time")
 }
@@ -306,17 +309,6 @@ fn who_cannot_see_the_lock_begins_nothing_and_still_takes_back() {
     assert_eq!(decision.blocked, []);
 }
 
-/// What a person has asked for is over when no step follows: the node is given back like any other.
-#[test]
-fn a_healing_that_was_asked_for_comes_to_an_end() {
-    let mut fleet = TestFleet::new();
-    let why = "pods can't leave".to_owned();
-    fleet.incident("worker1", IncidentPhase::NeedsHuman { why });
-    let record = fleet.records.get_mut("worker1").expect("a record");
-    (record.asked, record.well) = (true, Some(ago(20)));
-    assert_eq!(fleet.decide("worker1").course, NextAction::Forget);
-}
-
 #[test]
 fn lessons_14_and_15_the_sick_one_need_not_be_healthy() {
     let mut fleet = TestFleet::new();
@@ -365,63 +357,6 @@ fn lesson_19_what_does_not_last_is_not_tried_for_ever() {
     // A person who asks for it has his reasons.
     fleet.asked("worker1", 1);
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
-}
-
-/// `heal now` isn't kept for a day on which the node is well.
-#[test]
-fn what_a_person_asks_for_is_meant_for_now() {
-    let mut fleet = TestFleet::new();
-    fleet.asked("worker1", 11);
-    assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
-    fleet.asked("worker1", 9);
-    assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
-    // What older versions wrote has no time.
-    let old = serde_json::from_str::<FleetState>(r#"{"asked": {"worker1": "alice"}}"#);
-    assert_eq!(old.expect("a ledger"), FleetState::default());
-}
-
-#[test]
-fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
-    let mut fleet = TestFleet::new();
-    fleet.sick("worker1").cordon = CordonStatus::Ours;
-    let why = "no remediation step is left to try".to_owned();
-    for phase in [IncidentPhase::NeedsHuman { why }, IncidentPhase::Vetoed] {
-        fleet.incident("worker1", phase);
-        fleet.fleet_state = FleetState::default();
-        assert_eq!(fleet.decide("worker1").course, NextAction::Rest);
-        fleet.asked("worker1", 1);
-        let decision = fleet.decide("worker1");
-        let (record, act) = decision.allowed_action().expect("an act");
-        assert_eq!((act, record.asked), (HealingAction::Isolate, true));
-    }
-    // What is under way goes on.
-    fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
-    assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
-    // Where no step can help, one answer is enough.
-    fleet.sick("plane1").ssh = SshStatus::Closed("no route".to_owned());
-    fleet.asked("plane1", 1);
-    let NextAction::Keep(record) = fleet.decide("plane1").course else {
-        panic!("{:?}", fleet.decide("plane1"));
-    };
-    fleet.records.insert("plane1".to_owned(), record);
-    assert_eq!(fleet.decide("plane1").course, NextAction::Rest);
-}
-
-/// It was out of service until the window opened: the ledger had forgotten the wish with the first act.
-#[test]
-fn the_window_holds_up_nothing_that_a_person_has_asked_for() {
-    let mut fleet = TestFleet::new();
-    let window = r#"{"from": "12:00", "to": "13:00", "only": ["restart-service"]}"#;
-    fleet.settings.window = Some(serde_json::from_str(window).expect("a window"));
-    fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
-    fleet.sick("worker1");
-    fleet.blocked(
-        "worker1",
-        SafetyGuard::G2,
-        "the maintenance window for restart-service",
-    );
-    fleet.records.get_mut("worker1").expect("a record").asked = true;
-    assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
 }
 
 /// A script fails, and its node isn't ready for a moment, because its kubelet restarts: that is no reason to reboot it.
@@ -643,21 +578,6 @@ fn a_clock_that_was_set_back_keeps_nobody_out_of_service_for_hours() {
         NextAction::Keep(record) => assert_eq!(record.well, Some(now())),
         other => panic!("{other:?}"),
     }
-}
-
-#[test]
-fn in_a_storm_a_person_may_have_a_stopped_kubelet_started_and_nothing_more() {
-    let mut fleet = TestFleet::new();
-    for worker in 0..5 {
-        fleet.sick(&format!("worker{worker}"));
-    }
-    fleet.asked("worker1", 1);
-    assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
-    fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
-    assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
-    fleet.incident("worker1", IncidentPhase::Climbing { next: 1 });
-    fleet.blocked("worker1", SafetyGuard::G6, "5 of 13");
-    fleet.blocked("worker2", SafetyGuard::G6, "5 of 13");
 }
 
 #[test]
