@@ -165,6 +165,12 @@ impl KubeCluster {
         Self(lab, client)
     }
 
+    /// The cluster that was made in this lab.
+    pub fn of_lab(lab: TestLab) -> Self {
+        let client = KubectlClient::new(&lab);
+        Self(lab, client)
+    }
+
     pub fn with_one_plane(name: &str) -> Self {
         Self::on(name, NEW, &ONE_PLANE)
     }

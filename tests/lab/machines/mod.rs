@@ -6,6 +6,7 @@
 #![allow(clippy::print_stderr, reason = "people read what took long")]
 #![allow(dead_code, reason = "every test file uses a part of it")]
 
+pub mod empty;
 pub mod kubernetes;
 mod terminal;
 

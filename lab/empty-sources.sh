@@ -1,0 +1,199 @@
+# The packages and images that empty machines fetch (empty.sh), made once. Whoever changes this file waits for them to be made anew.
+
+EMPTY_VERSIONS="v1.35.11 v1.36.7"
+EMPTY_PODS=10.244.0.0/16
+FLANNEL=v0.27.4
+
+fetch_sources_once() {
+  local version
+  [ ! -d "$(sources_store)" ] || return 0
+  [ -x /usr/bin/gpg-agent ] && [ -x /usr/sbin/iptables ] || install_packages gpg gpg-agent iptables
+  fetch_kubernetes_once
+  fetch_etcd_once 36
+  for version in $EMPTY_VERSIONS; do build_once kubernetes "$version"; done
+  build_once coredns $NEW_COREDNS
+  build_once flannel $FLANNEL
+  locked "$BUILT/sources.lock" make_sources "$(sources_store)"
+}
+
+# One of its backends is written in C.
+build_flannel() {
+  go get -tool "github.com/flannel-io/flannel@$1" && CGO_ENABLED=1 go_build "" tool && mv bin/flannel bin/flanneld
+}
+
+make_sources() { # directory
+  local version
+  [ ! -d "$1" ] || return 0
+  echo "lab: making packages and images of Kubernetes $EMPTY_VERSIONS (once, a minute)" >&2
+  rm -rf "$1.new"
+  mkdir -p "$1.new"
+  own_apt "$(image_suite)" "$1.new/apt" deb
+  unpack_debs "$1.new/debian" busybox-static nginx libnginx-mod-stream docker-registry >&2
+  cp "$1.new/debian/bin/busybox" "$1.new/debian/usr/bin/docker-registry" "$1.new/"
+  install -d -m 700 "$1.new/gpg"
+  gpg --homedir "$1.new/gpg" --batch --quiet --passphrase '' --quick-generate-key lab rsa3072 sign never 9>&-
+  for version in $EMPTY_VERSIONS; do make_repository "$1.new" "$version"; done
+  gpgconf --homedir "$1.new/gpg" --kill all
+  (set -e; with_importer "$1.new" fill_registry) </dev/null >"$1.log" 2>&1 9>&- || die "images can't be made; the end of $1.log: $(tail -5 "$1.log")"
+  flannel_manifest >"$1.new/flannel.yml"
+  rm -rf "$1.new"/{apt,debian,gpg,containerd} "$1.log"
+  mv "$1.new" "$1"
+}
+
+# --- packages, with the names, paths and units of https://github.com/kubernetes/release/tree/master/cmd/krel/templates/latest
+
+make_repository() { # directory, version
+  local repository="$1/packages/core:/stable:/${2%.*}/deb" root=$1/package part
+  mkdir -p "$repository"
+  for part in kubeadm kubelet kubectl; do
+    install -D -m 755 "$(kubernetes_programs "$2")/$part" "$root/usr/bin/$part"
+    case $part in
+      kubelet) kubelet_unit | install -D -m 644 /dev/stdin "$root/usr/lib/systemd/system/kubelet.service"; install -d "$root/etc/kubernetes/manifests" ;;
+      kubeadm) kubeadm_drop_in | install -D -m 644 /dev/stdin "$root/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf" ;;
+    esac
+    make_package "$root" "$repository" "$part" "${2#v}-1.1"
+  done
+  install -D -m 755 -t "$root/opt/cni/bin" "$(image_dir)"/usr/lib/cni/{loopback,ptp,bridge,host-local,portmap}
+  make_package "$root" "$repository" kubernetes-cni 1.1.1-1.1
+  printf 'Date: %s\nSHA256:\n %s %s Packages\n' "$(LC_ALL=C date -Ru)" "$(sha256sum <"$repository/Packages" | cut -d' ' -f1)" \
+    "$(stat -c %s "$repository/Packages")" | gpg --homedir "$1/gpg" --clearsign >"$repository/InRelease" 9>&-
+  gpg --homedir "$1/gpg" --armor --export >"$repository/Release.key" 9>&-
+}
+
+make_package() { # its files, repository, name, version
+  local file=$3_$4_amd64.deb
+  mkdir -p "$1/DEBIAN"
+  printf 'Package: %s\nVersion: %s\nArchitecture: amd64\nMaintainer: lab\nDescription: Kubernetes\n' "$3" "$4" >"$1/DEBIAN/control"
+  [ "$3" != kubelet ] || echo 'Depends: iptables, kubernetes-cni, mount, util-linux, libc6' >>"$1/DEBIAN/control"
+  dpkg-deb --root-owner-group -Znone --build "$1" "$2/$file" >/dev/null
+  { cat "$1/DEBIAN/control"; printf 'Filename: ./%s\nSize: %s\nSHA256: %s\n\n' "$file" "$(stat -c %s "$2/$file")" \
+    "$(openssl sha256 -r "$2/$file" | cut -d' ' -f1)"; } >>"$2/Packages"
+  rm -r "$1"
+}
+
+kubelet_unit() {
+  cat <<TEXT
+[Unit]
+Description=kubelet: The Kubernetes Node Agent
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+ExecStart=/usr/bin/kubelet
+$(sparing)
+Restart=always
+StartLimitInterval=0
+RestartSec=10
+
+[Install]
+WantedBy=multi-user.target
+TEXT
+}
+
+kubeadm_drop_in() {
+  cat <<'TEXT'
+[Service]
+Environment="KUBELET_KUBECONFIG_ARGS=--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf"
+Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
+ExecStart=
+ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
+TEXT
+}
+
+# --- images
+
+registry_settings() { # directory, address
+  printf 'version: 0.1\nlog: {level: error, accesslog: {disabled: true}}\nstorage: {filesystem: {rootdirectory: %s}}\nhttp: {addr: "%s"}\n' "$1/registry" "$2"
+}
+
+fill_registry() { # directory
+  local debian=$1/debian version name at=127.0.0.1:15000
+  local ctr=("$(image_dir)/usr/bin/ctr" --address "$1/importer.sock" --namespace k8s.io images)
+  registry_settings "$1" $at >"$1/importer.yml"
+  "$1/docker-registry" serve "$1/importer.yml" &
+  # shellcheck disable=SC2064
+  trap "kill $!" EXIT
+  image_of "$1" '["/usr/local/bin/busybox", "sh", "-c", "trap exit TERM; while :; do sleep 9999 & wait; done"]' \
+    "registry.k8s.io/pause:3.10.1 registry.k8s.io/pause:3.10.2 docker.io/lab/idle:1" "$debian/bin/busybox"
+  # The published image has the module built in.
+  image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
+  image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag 36)" "$STORE"/etcd/36/etcd*
+  GARBAGE=100 image_of "$1" '["coredns"]' "registry.k8s.io/coredns/coredns:$NEW_COREDNS" "$BUILT/coredns-$NEW_COREDNS/coredns"
+  GARBAGE=100 image_of "$1" '[]' "docker.io/flannel/flannel:$FLANNEL" "$BUILT/flannel-$FLANNEL"/* "$debian/bin/busybox" /usr/sbin/{nft,ip{,6}tables}
+  for version in $EMPTY_VERSIONS; do
+    plane_images "$1" "$version" "$(kubernetes_programs "$version")"
+    image_of "$1" '[]' "registry.k8s.io/kube-proxy:$version" "$(kubernetes_programs "$version")/kube-proxy" /usr/sbin/nft
+  done
+  for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$at/${name#*/}" "$name" >/dev/null || exit 1; done
+}
+
+# flannel's own manifest, shortened. Routes instead of VXLAN, and no bridge: hosts can't load kernel modules.
+# The script `start` is a stand-in for flannel's CNI plugin, which no package registry has.
+flannel_manifest() {
+  cat <<TEXT
+apiVersion: v1
+kind: Namespace
+metadata: {name: kube-flannel}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: flannel, namespace: kube-flannel}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: flannel}
+rules:
+- {apiGroups: [""], resources: [pods], verbs: [get]}
+- {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: flannel}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: flannel}
+subjects: [{kind: ServiceAccount, name: flannel, namespace: kube-flannel}]
+---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: kube-flannel-cfg, namespace: kube-flannel}
+data:
+  start: |
+    trap exit TERM
+    flanneld --kube-subnet-mgr &
+    until [ -s /run/flannel/subnet.env ]; do kill -0 \$! || exit 1; busybox sleep 0.2; done
+    . /run/flannel/subnet.env
+    printf '{"cniVersion": "1.0.0", "name": "flannel", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
+      "routes": [{"dst": "0.0.0.0/0"}]}}]}' "\${FLANNEL_SUBNET%.*}.0/24" >/etc/cni/net.d/10-flannel.conflist
+    wait \$!
+  net-conf.json: '{"Network": "$EMPTY_PODS", "EnableNFTables": true, "Backend": {"Type": "host-gw"}}'
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: kube-flannel-ds, namespace: kube-flannel}
+spec:
+  selector: {matchLabels: {app: flannel}}
+  template:
+    metadata: {labels: {app: flannel}}
+    spec:
+      hostNetwork: true
+      priorityClassName: system-node-critical
+      serviceAccountName: flannel
+      tolerations: [{operator: Exists, effect: NoSchedule}]
+      containers:
+      - name: kube-flannel
+        image: docker.io/flannel/flannel:$FLANNEL
+        command: [sh, /etc/kube-flannel/start]
+        securityContext: {capabilities: {add: [NET_ADMIN, NET_RAW]}}
+        env:
+        - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+        - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+        volumeMounts:
+        - {name: cni, mountPath: /etc/cni/net.d}
+        - {name: flannel-cfg, mountPath: /etc/kube-flannel}
+      volumes:
+      - {name: cni, hostPath: {path: /etc/cni/net.d}}
+      - {name: flannel-cfg, configMap: {name: kube-flannel-cfg}}
+TEXT
+}

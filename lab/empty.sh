@@ -1,0 +1,88 @@
+# Empty machines, and what the internet is to them: a package repository laid out as Kubernetes' own, and a registry. The packages and images
+# hold the real programs, but the lab packs them: the published ones can't be had. Not in lib/, where every change makes all templates again.
+
+REGISTRY_PORT=5000
+REPOSITORY_PORT=8081
+
+# empty HOST...: these hosts lose the container runtime and the pod network that the lab's image has.
+empty_machines() {
+  local host
+  need_known "$@"
+  fetch_sources_once
+  locked "$STATE/lock" serve_sources
+  for host; do
+    booted "$host"
+    # CoreDNS doesn't start without another server to ask.
+    echo "nameserver $NET.1" >"$(host_dir "$host")/root/etc/resolv.conf"
+    inside "$host" sh -c 'rm -rf /etc/cni; dpkg --purge containerd runc containernetworking-plugins' >/dev/null 2>&1 || die "$host can't be emptied"
+  done
+  # For `lab etcdctl` and `lab kubectl`, once kubeadm has been there.
+  : >"$STATE/kubeadm"
+  echo 36 >"$STATE/etcd-version"
+  touch "$STATE/etcd"
+}
+
+# Variables with which `kopsrun apply` makes a cluster of them. Hosts share the kernel, the cgroups and the disk of this machine.
+empty_vars() {
+  fetch_sources_once
+  cat <<TEXT
+kube_version: ${EMPTY_VERSIONS%% *}
+kube_pods_subnet: $EMPTY_PODS
+kube_service_addresses: 10.233.0.0/18
+kube_network_manifest: $(sources_store)/flannel.yml
+kube_package_repository: "http://$NET.1:$REPOSITORY_PORT/core:/stable:"
+nginx_image_repo: docker.io/library/nginx
+nginx_image_tag: "1"
+containerd_registries_mirrors:
+  - {prefix: registry.k8s.io, mirrors: [{host: "http://$NET.1:$REGISTRY_PORT"}]}
+  - {prefix: docker.io, mirrors: [{host: "http://$NET.1:$REGISTRY_PORT"}]}
+kubeadm_cluster_configuration:
+  etcd: {local: {imageTag: $(etcd_tag 36)}}
+  dns: {imageTag: $NEW_COREDNS}
+$(machine_vars)
+  mode: nftables
+TEXT
+}
+
+# What any cluster needs on the lab's hosts. It ends inside of kube_proxy_configuration.
+machine_vars() {
+  cat <<TEXT
+containerd_restrict_oom_score_adj: true
+kubelet_cgroup_driver: cgroupfs
+kubeadm_ignore_preflight_errors: [SystemVerification, Swap, NumCPU]
+kubelet_configuration:
+  failSwapOn: false
+  failCgroupV1: false
+  makeIPTablesUtilChains: false
+  imageGCHighThresholdPercent: 100
+  evictionHard: {memory.available: 1Mi, nodefs.available: 1Mi, imagefs.available: 1Mi}
+kube_proxy_configuration:
+  conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
+TEXT
+}
+
+sources_store() { echo "$BUILT/sources-$(sha256sum "$HERE/empty-sources.sh" | cut -c1-8)"; }
+
+# Both listen at the address of the lab's bridge.
+serve_sources() {
+  local store
+  store=$(sources_store)
+  [ ! -e "$STATE/sources.pids" ] || return 0
+  registry_settings "$store" "$NET.1:$REGISTRY_PORT" >"$STATE/registry.yml"
+  in_background "$store/docker-registry" serve "$STATE/registry.yml"
+  in_background "$store/busybox" httpd -f -p "$NET.1:$REPOSITORY_PORT" -h "$store/packages"
+}
+
+in_background() {
+  setsid nsenter --net="/run/netns/$NETNS" "$@" </dev/null >/dev/null 2>&1 9>&- &
+  echo $! >>"$STATE/sources.pids"
+  disown
+}
+
+# Those of labs that were removed, however that happened: their network is gone.
+stop_orphaned_sources() {
+  local pid
+  for pid in $(pgrep -f "^$BUILT/sources-[0-9a-f]+/(docker-registry|busybox) " || true); do
+    [ -n "$(ip netns identify "$pid" 2>/dev/null)" ] || kill "$pid" 2>/dev/null || true
+  done
+}
