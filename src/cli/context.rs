@@ -10,7 +10,7 @@ use super::shared_args::{
     BecomeArgs, ColorWhen, ConnectionArgs, HostArgs, OutputArgs, OutputFormat, OutputStyle,
 };
 use super::warnings;
-use crate::backup::SetSigner;
+use crate::backup::{KeyDirectory, SetSigner};
 use crate::cli::vault_secrets::{self, VaultSecretArgs, WhenNoSecret};
 use crate::language::inventory::{self, BrokenSourcePolicy, GroupVarsSource, Inventory};
 use crate::language::python_modules::InstalledAnsible;
@@ -180,6 +180,11 @@ impl CommandContext {
         self.variable("XDG_STATE_HOME")
             .map_or_else(|| self.home.join(".local/state"), PathBuf::from)
             .join("kopsrun")
+    }
+
+    /// What encrypts and opens backup sets when no option says otherwise.
+    pub(crate) fn backup_key(&self) -> KeyDirectory {
+        KeyDirectory::new(self.state().join("backup-key"))
     }
 
     /// This controller's signature under backups.

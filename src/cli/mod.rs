@@ -13,6 +13,7 @@ pub(crate) mod command_line;
 pub(crate) mod config;
 pub(crate) mod connection_pool;
 pub(crate) mod context;
+pub(crate) mod encryption_args;
 pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;

@@ -5,6 +5,7 @@ mod local_etcd;
 #[path = "../oracle/mod.rs"]
 mod oracle;
 
+mod backup_keys;
 mod clouds;
 mod cluster_etcd;
 mod command_line;

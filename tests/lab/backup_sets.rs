@@ -76,7 +76,7 @@ fn a_set_holds_a_cluster_and_proves_it() {
     let lab = TestLab::with_etcd("sets", "35");
     an_etcd_without_any_key_is_proven_too(&lab);
     fill(&lab);
-    let plain = create(&lab, &[]);
+    let plain = create(&lab, &["--plain"]);
     a_set_is_complete(&lab, &plain);
     sets_are_looked_into(&lab, &plain);
     encrypted_sets_open_with_their_key_only(&lab);
@@ -85,14 +85,17 @@ fn a_set_holds_a_cluster_and_proves_it() {
     sets_of_other_clusters_are_never_verified(&lab, &plain);
     old_sets_go_by_rule(&lab, &plain);
     copies_lie_on_a_disk_and_on_another_host(&lab);
+    crate::backup_api_server::a_set_follows_the_api_servers_flags(&lab);
 }
 
 /// It is at revision 1, and nothing in its snapshot says so.
 fn an_etcd_without_any_key_is_proven_too(lab: &TestLab) {
-    lab.succeed(&["backup", "create"]).says(0, &["0 keys"]);
+    lab.succeed(&["backup", "create"])
+        .says(0, &["0 keys", "NEW BACKUP KEY"]);
+    let set = sets(lab).pop().expect("a set");
+    assert!(sealed(&backups(lab).join(&set)));
     lab.succeed(&["backup", "drill"])
         .says(0, &["VERIFIED", "0 keys"]);
-    let set = sets(lab).pop().expect("a set");
     fs::remove_dir_all(backups(lab).join(set)).expect("removed");
 }
 
@@ -592,7 +595,7 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     let copy = |file: &str| format!("/home/ops/sets/{set}/{file}");
     let modes = format!(
         "stat -c '%U %a' /home/ops/sets/{set} {}",
-        copy("node1.tar.zst")
+        copy("node1.tar.zst.age")
     );
     assert_eq!(lab.sh("node3", &modes), "ops 700\nops 600");
     lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
@@ -611,7 +614,11 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
     // One copy is damaged: the other one is taken.
     lab.sh(
         "node3",
-        &format!("cp {} {}", copy("node2.tar.zst"), copy("node1.tar.zst")),
+        &format!(
+            "cp {} {}",
+            copy("node2.tar.zst.age"),
+            copy("node1.tar.zst.age")
+        ),
     );
     lab.sh("node3", "rm /etc/kubernetes/ssl/sa.key");
     lab.succeed(&["restore", "certs", "node3", "--set", &set, "--yes"])

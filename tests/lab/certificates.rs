@@ -106,10 +106,10 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
     restore(&lab, &host, &["--yes", "--set", "nope"])
         .says(5, &["no backup set 'nope'", "available sets: certs-"]);
 
-    let archive = set.join(format!("{host}.tar"));
+    let archive = set.join(format!("{host}.tar.zst.age"));
     let whole = fs::read(&archive).expect("read");
     let mut damaged = whole.clone();
-    damaged[2000] ^= 1;
+    damaged[whole.len() / 2] ^= 1;
     fs::write(&archive, damaged).expect("written");
     restore(&lab, &host, &["--yes"]).says(5, &["changed or damaged", "--set NAME"]);
     fs::write(&archive, whole).expect("written");

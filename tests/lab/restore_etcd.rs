@@ -135,7 +135,7 @@ fn rke_clears_the_nodes_before_it_looks_at_the_snapshot(lab: &TestLab, set: &str
         .state()
         .join("backups")
         .join(set)
-        .join("snapshot.db.zst");
+        .join("snapshot.db.zst.age");
     let whole = fs::read(&path).expect("read");
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 1;

@@ -1,7 +1,7 @@
 //! `kopsrun schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab; required,
 //! never skipped.
 
-use crate::machines::TestLab;
+use crate::machines::{FinishedCommand, TestLab};
 
 /// The machine is its own controller and the only member.
 const INVENTORY: &str = "all:\n  children:\n    etcd:\n      hosts:\n        node1:\n          ansible_connection: local\n";
@@ -34,7 +34,10 @@ fn kubekey_never_runs_its_scheduled_backup() {
         .says(4, &["sets both a day of the month and a weekday"]);
     host(&format!("{add} --every 6h --print cron")).says(
         0,
-        &["0 */6 * * * '/usr/local/bin/kopsrun' schedule run etcd-backup --spread"],
+        &[
+            "0 */6 * * * '/usr/local/bin/kopsrun' schedule run etcd-backup --spread",
+            "NEW BACKUP KEY",
+        ],
     );
     // What cron's fields become is a calendar for systemd, too.
     host(&format!("{add} --cron '0,30 8-18/2 * jan,7 1-5' --print systemd | sed -n 's/^OnCalendar=//p' | xargs -d '\\n' systemd-analyze calendar"))
@@ -49,6 +52,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
             "schedule: \"0 */6 * * *\"",
             "concurrencyPolicy: Forbid",
             "='/root/inventory.yml'",
+            "='/root/.local/state/kopsrun/backup-key/identity.txt'",
         ],
     );
     host(&format!(
@@ -108,4 +112,19 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host("ls /etc/systemd/system/kopsrun-etcd-backup.timer").says(2, &[]);
     host("kopsrun schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
+    a_key_that_nobody_saw_fails_the_job(&host, add);
+}
+
+/// As after an upgrade from a version that didn't encrypt, or in a pod without the key.
+fn a_key_that_nobody_saw_fails_the_job(host: &dyn Fn(&str) -> FinishedCommand, add: &str) {
+    let add = format!("{add} --every 6h --print cron");
+    host(&format!(
+        "{add}; rm -r /root/.local/state/kopsrun/backup-key"
+    ))
+    .says(0, &[]);
+    let run = "kopsrun schedule run etcd-backup";
+    for _ in 0..2 {
+        host(run).says(2, &["VERIFIED", "a key that is new to this job"]);
+    }
+    host(&format!("{add} && {run}")).says(0, &["VERIFIED"]);
 }

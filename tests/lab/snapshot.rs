@@ -67,7 +67,7 @@ fn etcdutl_agrees(lab: &TestLab, file: &Path, told: &SnapshotManifest) {
 fn a_snapshot_is_what_etcd_says(version: &str) {
     let lab = TestLab::with_etcd(&format!("snapshot{version}"), version);
     fill(&lab);
-    let taken = lab.succeed(&["etcd", "snapshot"]);
+    let taken = lab.succeed(&["etcd", "snapshot", "--plain"]);
     taken.says(0, &[&format!("{LIVE} keys at revision"), "intact"]);
     let sets = snapshots(&lab);
     let (told, file) = of(&sets[0]);
@@ -200,7 +200,8 @@ fn a_survivor_is_still_worth_a_snapshot(lab: &TestLab) {
         0,
         &["quorum is lost", "may be missing", &format!("{LIVE} keys")],
     );
-    assert!(of(snapshots(lab).last().expect("a set")).0.without_majority);
+    let set = snapshots(lab).pop().expect("a set");
+    assert!(of(&set).0.without_majority && set.manifest.encryption().is_some());
     lab.sh("node1", "systemctl stop etcd");
     lab.kopsrun(&["etcd", "snapshot"])
         .says(2, &["no connection"]);
@@ -229,7 +230,7 @@ fn writes_go_on_meanwhile(lab: &TestLab) {
             }
         });
         for _ in 0..3 {
-            lab.succeed(&["etcd", "snapshot"]);
+            lab.succeed(&["etcd", "snapshot", "--plain"]);
             let sets = snapshots(lab);
             let (told, file) = of(sets.last().expect("a set"));
             assert!(told.summary.revision >= told.revision_before);

@@ -2,8 +2,10 @@
 
 use super::archive;
 use super::backup_set::{BackupSet, IncompleteSet, finish, private_file};
+use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::manifest::{MissingNode, NodeArchive, SetManifest};
+use super::seal::pack_set;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
@@ -29,16 +31,17 @@ pub async fn take(
     root: &Path,
     paths: &[String],
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    seal: &SetEncryption,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "certs", taken)?;
     let IncompleteSet { set, dir, part, .. } = &made;
-    let (archives, missing) = archive_all(part, paths, nodes, sink).await;
+    let (archives, missing) = archive_all(part, &|_| paths.to_vec(), nodes, sink).await;
     if archives.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
-    let manifest = SetManifest {
+    let mut manifest = SetManifest {
         version: 1,
         set: set.clone(),
         taken,
@@ -49,7 +52,11 @@ pub async fn take(
         cluster: None,
         kubernetes_version: None,
         stored: Vec::new(),
+        gaps: Vec::new(),
     };
+    if !seal.is_plain() {
+        manifest = pack_set(part, manifest, seal).await?;
+    }
     finish(root, part, dir, &manifest)?;
     Ok(BackupSet {
         dir: dir.clone(),
@@ -60,13 +67,13 @@ pub async fn take(
 /// One archive a node in `part`, all at once; and the nodes that couldn't be read.
 pub(super) async fn archive_all(
     part: &Path,
-    paths: &[String],
+    paths_of: &(dyn Fn(&str) -> Vec<String> + Sync),
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     sink: &dyn EventSink,
 ) -> (Vec<NodeArchive>, Vec<MissingNode>) {
     let read = join_all(nodes.into_iter().map(|(node, remote)| async move {
         let result = match remote {
-            Ok(remote) => archive_node(&remote, paths, part).await,
+            Ok(remote) => archive_node(&remote, &paths_of(&node), part).await,
             Err(error) => Err(error.into()),
         };
         (node, result)
@@ -133,5 +140,6 @@ fn describe(node: String, archive: String, path: &Path) -> Result<NodeArchive, B
         sha256,
         size,
         files,
+        named_files: Vec::new(),
     })
 }

@@ -4,12 +4,15 @@
 //! a set has a file a node. Everything can be read with the program `age` too: `age -d key.age`, then `age -d -i`.
 
 use super::error::BackupError;
+use super::key_directory::KeyDirectory;
 use age::secrecy::{ExposeSecret, SecretString};
 use age::{Decryptor, Encryptor, Identity, Recipient, scrypt, x25519};
 use kopsrun_safe_types::secret::Secret;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The file in a set that holds its own key, encrypted with a passphrase.
 pub const KEY_FILE: &str = "key.age";
@@ -20,12 +23,16 @@ const MOST_WORK: u8 = 22;
 pub use age::x25519::Recipient as PublicKey;
 
 /// How a new set is encrypted.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub enum SetEncryption {
-    #[default]
     Open,
     /// For these public keys (`age1…`).
     Recipients(Vec<x25519::Recipient>),
+    /// For secret keys that are at hand, so that the set can be read back, and for more public keys.
+    Identities {
+        keys: DecryptionKeys,
+        others: Vec<x25519::Recipient>,
+    },
     Passphrase(Secret<String>),
 }
 
@@ -34,7 +41,13 @@ pub enum SetEncryption {
 pub struct DecryptionKeys {
     pub identities: Vec<x25519::Identity>,
     pub passphrase: Option<Secret<String>>,
+    /// The controller's own key, which is tried too.
+    pub own: Option<KeyDirectory>,
+    opened: Arc<Mutex<OpenedKeyFiles>>,
 }
+
+/// What a passphrase has opened, by the content of the key file: it takes a second each time.
+type OpenedKeyFiles = HashMap<Vec<u8>, Vec<x25519::Identity>>;
 
 impl std::fmt::Debug for DecryptionKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -82,12 +95,47 @@ fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 impl SetEncryption {
+    pub fn for_identities(identities: Vec<x25519::Identity>, others: Vec<PublicKey>) -> Self {
+        let keys = DecryptionKeys {
+            identities,
+            ..DecryptionKeys::default()
+        };
+        Self::Identities { keys, others }
+    }
+
+    pub fn is_plain(&self) -> bool {
+        matches!(self, Self::Open)
+    }
+
+    /// Empty with a passphrase, where each set has a key of its own.
+    pub fn public_keys(&self) -> Vec<PublicKey> {
+        match self {
+            Self::Open | Self::Passphrase(_) => Vec::new(),
+            Self::Recipients(recipients) => recipients.clone(),
+            Self::Identities { keys, others } => {
+                let own = keys.identities.iter().map(x25519::Identity::to_public);
+                own.chain(others.iter().cloned()).collect()
+            }
+        }
+    }
+
+    /// What opens the new set. Empty where only the owners of public keys can.
+    pub(super) fn decryption_keys(&self) -> DecryptionKeys {
+        match self {
+            Self::Open | Self::Recipients(_) => DecryptionKeys::default(),
+            Self::Identities { keys, .. } => keys.clone(),
+            Self::Passphrase(passphrase) => DecryptionKeys {
+                passphrase: Some(passphrase.clone()),
+                ..DecryptionKeys::default()
+            },
+        }
+    }
+
     /// The public keys for the files of a new set in `dir`; empty: they stay open. A passphrase leaves the set's own key
     /// there.
     pub(super) fn begin(&self, dir: &Path) -> Result<Vec<x25519::Recipient>, BackupError> {
         match self {
-            Self::Open => Ok(Vec::new()),
-            Self::Recipients(recipients) => Ok(recipients.clone()),
+            Self::Open | Self::Recipients(_) | Self::Identities { .. } => Ok(self.public_keys()),
             Self::Passphrase(passphrase) => {
                 let key = x25519::Identity::generate();
                 let path = dir.join(KEY_FILE);
@@ -137,19 +185,53 @@ fn decrypt_error(error: age::DecryptError) -> io::Error {
 }
 
 impl DecryptionKeys {
+    /// Only the controller's own key.
+    pub fn of_controller(own: KeyDirectory) -> Self {
+        Self {
+            own: Some(own),
+            ..Self::default()
+        }
+    }
+
+    /// No key was given. The controller's own does not count.
     pub fn is_empty(&self) -> bool {
         self.identities.is_empty() && self.passphrase.is_none()
     }
 
-    /// The secret keys that open the set in `dir`: the ones that were given, or the one that the passphrase opens.
+    /// The secret keys that may open the set in `dir`: the one that a passphrase opens, or else all that are known.
     pub(super) fn identities_for_set(&self, dir: &Path) -> io::Result<Vec<x25519::Identity>> {
         let path = dir.join(KEY_FILE);
-        let Some(passphrase) = self.passphrase.as_ref().filter(|_| path.exists()) else {
-            return Ok(self.identities.clone());
+        if let Some(passphrase) = self.passphrase.as_ref().filter(|_| path.exists()) {
+            return self.open_key_file(&path, passphrase);
+        }
+        let own = self.own.as_ref().map(|own| match path.exists() {
+            // The set may have another passphrase, and the key inside may have been given.
+            true => Ok(own
+                .read_passphrase()?
+                .and_then(|known| self.open_key_file(&path, &known).ok())
+                .unwrap_or_default()),
+            false => own.read_identities(),
+        });
+        let own = match own.transpose() {
+            Err(error) if self.is_empty() => return Err(io::Error::other(error.to_string())),
+            own => own.ok().flatten().unwrap_or_default(),
         };
+        Ok(self.identities.iter().cloned().chain(own).collect())
+    }
+
+    fn open_key_file(
+        &self,
+        path: &Path,
+        passphrase: &Secret<String>,
+    ) -> io::Result<Vec<x25519::Identity>> {
+        let sealed = std::fs::read(path)?;
+        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = opened.get(&sealed) {
+            return Ok(known.clone());
+        }
         let mut key = scrypt::Identity::new(SecretString::from(passphrase.expose().clone()));
         key.set_max_work_factor(MOST_WORK);
-        let decryptor = Decryptor::new(File::open(&path)?).map_err(decrypt_error)?;
+        let decryptor = Decryptor::new(&sealed[..]).map_err(decrypt_error)?;
         let mut reader = decryptor
             .decrypt(std::iter::once(&key as &dyn Identity))
             .map_err(|error| match error {
@@ -161,6 +243,9 @@ impl DecryptionKeys {
         let mut text = String::new();
         reader.read_to_string(&mut text)?;
         let text = Secret::new(text);
-        identities(text.expose()).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))
+        let found = identities(text.expose())
+            .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+        opened.insert(sealed.clone(), found.clone());
+        Ok(found)
     }
 }

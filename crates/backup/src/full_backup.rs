@@ -1,21 +1,21 @@
-//! Complete sets: the snapshot, certificates and settings of all nodes, compressed, encrypted on request, read back.
+//! Complete sets: the snapshot, certificates and settings of all nodes, compressed, encrypted, read back.
 
+use super::added_files::{AddedFiles, add_files};
+use super::archive;
 use super::archive_certs::archive_all;
-use super::backup_set::{BackupSet, IncompleteSet, finish, private_file};
-use super::encryption::{DecryptionKeys, SetEncryption};
+use super::backup_set::{BackupSet, IncompleteSet, finish};
+use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::fingerprint::{ClusterFingerprint, authorities};
-use super::manifest::{
-    EntryKind, NodeArchive, SetManifest, SetRecipients, SnapshotManifest, StoredFile,
-};
+use super::manifest::{EntryKind, NodeArchive, SetManifest, SnapshotManifest};
+use super::seal::pack_set;
+use super::set_gaps::{find_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, snapshot_into};
-use super::{archive, compress};
 use jiff::Timestamp;
 use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
-use kopsrun_safe_types::foreign::FileName;
 use kopsrun_safe_types::foreign::JoinName;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 
 /// Where the snapshot of a set comes from.
@@ -38,6 +38,7 @@ pub struct FullBackup<'a> {
     pub paths: &'a [String],
     /// Hosts, or why they can't be entered.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    pub added: AddedFiles,
     pub kube_system_uid: Option<String>,
     pub seal: &'a SetEncryption,
 }
@@ -53,10 +54,27 @@ pub async fn take(
     let made = IncompleteSet::new(root, "cluster", taken)?;
     let IncompleteSet { set, dir, part, .. } = &made;
     // The machines first: what is in the snapshot then is at least as new.
-    let (nodes, missing) = archive_all(part, what.paths, what.nodes, sink).await;
+    let api_servers = list_named_files(&what.nodes, what.paths).await;
+    let paths_of = |node: &str| {
+        let named = api_servers
+            .get(node)
+            .into_iter()
+            .flat_map(|named| &named.entries);
+        let extra = named
+            .filter(|named| named.extra)
+            .map(|named| named.file.to_string());
+        what.paths.iter().cloned().chain(extra).collect()
+    };
+    let (mut nodes, missing) = archive_all(part, &paths_of, what.nodes, sink).await;
+    for node in &mut nodes {
+        if let Some(named) = api_servers.get(&node.node) {
+            node.named_files.clone_from(&named.entries);
+        }
+    }
     if nodes.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
+    add_files(part, &mut nodes, &what.added)?;
     let snapshot = match what.origin {
         SnapshotSource::Member { etcd, source } => snapshot_into(part, etcd, source, sink).await?,
         SnapshotSource::File { path, told } => {
@@ -88,96 +106,22 @@ pub async fn take(
         }),
         snapshot: Some(snapshot),
         stored: Vec::new(),
+        gaps: Vec::new(),
     };
-    let (within, seal) = (part.clone(), what.seal.clone());
-    manifest = tokio::task::spawn_blocking(move || pack_all(&within, manifest, &seal))
-        .await
-        .map_err(std::io::Error::other)
-        .map_err(BackupError::io(part))??;
+    manifest.gaps = find_gaps(part, &manifest, &api_servers).await?;
+    for gap in &manifest.gaps {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: gap.to_string(),
+            host: None,
+        });
+    }
+    manifest = pack_set(part, manifest, what.seal).await?;
     finish(root, part, dir, &manifest)?;
     Ok(BackupSet {
         dir: dir.clone(),
         manifest,
     })
-}
-
-/// Pack every file, read it back, remove the plain one.
-fn pack_all(
-    part: &Path,
-    mut manifest: SetManifest,
-    seal: &SetEncryption,
-) -> Result<SetManifest, BackupError> {
-    let recipients = seal.begin(part)?;
-    let encryption = match seal {
-        SetEncryption::Open => None,
-        SetEncryption::Recipients(_) => Some(SetRecipients::Recipients),
-        SetEncryption::Passphrase(_) => Some(SetRecipients::Passphrase),
-    };
-    let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
-    let nodes = manifest.nodes.iter().map(|n| (&n.archive, &n.sha256));
-    let files: Vec<(FileName, String)> = snapshot
-        .chain(nodes)
-        .map(|(name, sum)| (name.clone(), sum.clone()))
-        .collect();
-    for (name, _) in &files {
-        let plain = part.entry(name);
-        let file = match encryption {
-            None => format!("{name}.zst"),
-            Some(_) => format!("{name}.zst.age"),
-        };
-        let path = part.entry(&file);
-        let mut from = File::open(&plain).map_err(BackupError::io(&plain))?;
-        let written = compress::pack(&mut from, private_file(&path)?, &recipients)
-            .map_err(BackupError::io(&path))?;
-        fs::remove_file(&plain).map_err(BackupError::io(&plain))?;
-        manifest.stored.push(StoredFile {
-            of: name.clone(),
-            file: FileName::made_of(&file),
-            size: written.size,
-            sha256: written.sha256,
-            encryption,
-        });
-    }
-    let keys = match seal {
-        SetEncryption::Passphrase(passphrase) => DecryptionKeys {
-            identities: Vec::new(),
-            passphrase: Some(passphrase.clone()),
-        },
-        _ => DecryptionKeys::default(),
-    };
-    let set = BackupSet {
-        dir: part.to_owned(),
-        manifest,
-    };
-    read_back(&set, &files, &keys)?;
-    Ok(set.manifest)
-}
-
-/// Everything comes back as it was. For recipients only their keys, which aren't here, can open it: then the bytes on the
-/// disk are those that were written.
-fn read_back(
-    set: &BackupSet,
-    files: &[(FileName, String)],
-    keys: &DecryptionKeys,
-) -> Result<(), BackupError> {
-    for (name, sum) in files {
-        let Some(stored) = set.manifest.stored_file(name) else {
-            continue;
-        };
-        set.verify_stored(stored)?;
-        if stored.encryption == Some(SetRecipients::Recipients) {
-            continue;
-        }
-        let back = set.unpack(stored, keys, std::io::sink())?;
-        if back.sha256 != *sum {
-            return Err(BackupError::Damaged {
-                path: set.dir.entry(&stored.file),
-                reason: "the data read back differs from the data written: the disk may be faulty"
-                    .to_owned(),
-            });
-        }
-    }
-    Ok(())
 }
 
 /// The tag of the API server's image in the first manifest of it.

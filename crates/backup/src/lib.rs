@@ -1,5 +1,11 @@
 //! Backups: archives of certificates, snapshots of etcd. Taken, listed, verified, put back.
 
+mod added_files;
+mod api_server_files;
+mod api_server_flags;
+mod api_server_references;
+#[cfg(test)]
+mod api_server_tests;
 pub mod archive;
 mod archive_certs;
 mod archived_host;
@@ -11,13 +17,18 @@ mod error;
 pub mod find_certificates;
 pub mod fingerprint;
 mod full_backup;
+mod key_directory;
 mod known_clusters;
 pub mod manifest;
+mod node_files;
 mod progress;
 mod public_key;
 mod read_file;
 mod restore;
 pub mod retention;
+mod seal;
+mod secrets_at_rest;
+mod set_gaps;
 mod sign;
 pub mod snapshot;
 pub mod store;
@@ -25,6 +36,9 @@ pub mod store;
 mod tests;
 mod verification;
 
+pub use added_files::AddedFiles;
+pub use api_server_files::{ApiServerFile, ApiServerFiles};
+pub use api_server_flags::ApiServerCommand;
 pub use archive_certs::{PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
@@ -34,8 +48,9 @@ pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;
 pub use fingerprint::{ClusterFingerprint, FingerprintMatch};
 pub use full_backup::{FullBackup, SnapshotSource, take as take_complete};
+pub use key_directory::KeyDirectory;
 pub use known_clusters::{KnownCluster, KnownClusters};
 pub use read_file::PlainFile;
 pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, select_entries};
 pub use sign::{SetSigner, is_fingerprint};
-pub use verification::DrillVerification;
+pub use verification::{ApiServerReads, DrillVerification, RecoveryTime};

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use kopsrun_safe_types::foreign::{self, FileName, HostPath};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt;
 
 /// `manifest.json` of one set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +35,50 @@ pub struct SetManifest {
     /// Files that are compressed or encrypted; what isn't named here lies as it is.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored: Vec<StoredFile>,
+    /// What the API servers need and the set doesn't have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<SetGap>,
+}
+
+/// Something that the API servers need and a set doesn't have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum SetGap {
+    /// A file that a node's API server names.
+    File { node: String, problem: String },
+    /// A key with which objects in the snapshot are encrypted, as `PROVIDER:NAME`.
+    Key { key: String, objects: u64 },
+    /// Keys that an external service holds.
+    Kms { provider: String },
+}
+
+impl fmt::Display for SetGap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File { node, problem } => write!(f, "{node}: {problem}"),
+            Self::Key { key, objects } => write!(
+                f,
+                "no encryption configuration in the backup set has the key {key}: {objects} of the snapshot's objects (Secrets) can't be read without it"
+            ),
+            Self::Kms { provider } => write!(
+                f,
+                "the keys of the KMS provider {provider} are not in the backup set: restored Secrets can be read only while that KMS has them"
+            ),
+        }
+    }
+}
+
+/// A file that a node's API server needs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedFileEntry {
+    /// The flag that leads to it. Empty for the manifest, the unit and its environment files.
+    pub flag: String,
+    /// On the node.
+    pub path: HostPath,
+    /// In the archive: where links lead.
+    pub file: HostPath,
+    /// It is outside the set's `paths`: only the node's own word put it into the archive.
+    pub extra: bool,
 }
 
 /// How a file of the set lies on the disk.
@@ -127,6 +172,8 @@ pub struct NodeArchive {
     pub sha256: String,
     pub size: u64,
     pub files: Vec<FileEntry>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub named_files: Vec<NamedFileEntry>,
 }
 
 /// One file, directory or link in an archive.
@@ -185,6 +232,13 @@ impl SetManifest {
         files.find(open).map(FileName::as_str)
     }
 
+    /// The snapshot has objects that nothing in the set decrypts.
+    pub fn lacks_keys(&self) -> bool {
+        self.gaps
+            .iter()
+            .any(|gap| matches!(gap, SetGap::Key { .. }))
+    }
+
     /// Nodes are missing.
     pub fn partial(&self) -> bool {
         !self.missing.is_empty()
@@ -196,12 +250,21 @@ impl NodeArchive {
         self.files.iter().find(|f| *f.path == *path)
     }
 
+    /// The file is in the archive only because the node's API server names it.
+    pub fn is_extra(&self, path: &str) -> bool {
+        self.named_files
+            .iter()
+            .any(|named| named.extra && *named.file == *path)
+    }
+
     /// Public keys of the certificate authorities in the archive, by the path of their certificate.
     pub fn authorities(&self) -> BTreeMap<&str, &str> {
         self.files
             .iter()
             .filter_map(|f| Some((&*f.path, f.certificate.as_ref()?)))
             .filter(|(path, c)| c.ca && !path.starts_with("/usr/"))
+            // The CA of a webhook or of an identity provider says nothing about the cluster.
+            .filter(|(path, _)| !self.is_extra(path))
             .map(|(path, c)| (path, c.spki_sha256.as_str()))
             .collect()
     }

@@ -61,26 +61,27 @@ impl BackupSet {
         into: impl io::Write,
     ) -> Result<compress::StreamDigest, BackupError> {
         let path = self.dir.entry(&stored.file);
-        let locked = |reason: String| BackupError::Refused {
+        let locked = |reason: String| {
+            BackupError::Refused {
             message: format!("{} can't be opened: {reason}", path.display()),
             hints: vec![
                 "specify the key: --identity FILE (an age identity file), or --passphrase-file FILE"
                     .to_owned(),
+                "a key that kopsrun made is with the user who took the set: ~/.local/state/kopsrun/backup-key (the service: /var/lib/kopsrun/backup-key)".to_owned(),
             ],
+        }
         };
-        let keys = match stored.encryption {
-            None => None,
-            Some(_) if keys.is_empty() => {
-                return Err(locked(
-                    "the set is encrypted and no key was given".to_owned(),
-                ));
-            }
-            Some(_) => Some(
-                keys.identities_for_set(&self.dir)
-                    .map_err(|error| locked(error.to_string()))?,
+        let identities = stored
+            .encryption
+            .map(|_| keys.identities_for_set(&self.dir));
+        let identities = identities
+            .transpose()
+            .map_err(|error| locked(error.to_string()))?;
+        compress::unpack(&path, identities.as_deref(), into).map_err(|error| match error.kind() {
+            io::ErrorKind::PermissionDenied if keys.is_empty() && identities.is_some() => locked(
+                "the set is encrypted and no key was given (the controller has none that opens it)"
+                    .to_owned(),
             ),
-        };
-        compress::unpack(&path, keys.as_deref(), into).map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => locked(error.to_string()),
             _ => BackupError::io(&path)(error),
         })

@@ -20,6 +20,8 @@ pub struct RestoreOptions {
     pub check: bool,
     /// Only what is at or below these paths; empty: everything.
     pub only: Vec<String>,
+    /// The operator typed `only`: it also selects files that the set has because the node's API server names them.
+    pub api_server_files: bool,
     /// Go on although the certificate authority isn't the live one.
     pub force_ca: bool,
     /// What opens the set when it is encrypted.
@@ -61,9 +63,25 @@ pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a 
         .files
         .iter()
         .filter(|f| only.is_empty() || only.iter().any(|o| Path::new(&*f.path).starts_with(o)))
+        .filter(|f| !archive.is_extra(&f.path))
         .collect();
     chosen.sort_by(|a, b| a.path.cmp(&b.path));
     chosen
+}
+
+/// Files that the archive has only because the node's API server names them. A host can name any path, so these are chosen only
+/// by `only`, never by default.
+pub(crate) fn select_extra_files<'a>(
+    archive: &'a NodeArchive,
+    only: &[String],
+) -> Vec<&'a FileEntry> {
+    let files = archive
+        .files
+        .iter()
+        .filter(|f| f.kind == EntryKind::File && archive.is_extra(&f.path));
+    files
+        .filter(|f| only.iter().any(|o| Path::new(&*f.path).starts_with(o)))
+        .collect()
 }
 
 /// Why a restore ended early, and what it had written by then. Every file is either as it was or as in the backup.
@@ -105,11 +123,14 @@ async fn write(
     if !options.force_ca {
         same_authorities(archive, live)?;
     }
-    let chosen = select_entries(archive, &options.only);
+    let mut chosen = select_entries(archive, &options.only);
+    if options.api_server_files {
+        chosen.extend(select_extra_files(archive, &options.only));
+    }
     // A host that was asked for its certificates may have sent anything.
     let asked = |path: &str| {
         let asked = &set.manifest.paths;
-        asked.iter().any(|asked| Path::new(path).starts_with(asked))
+        archive.is_extra(path) || asked.iter().any(|asked| Path::new(path).starts_with(asked))
     };
     if let Some(entry) = chosen.iter().find(|entry| !asked(&entry.path)) {
         return Err(BackupError::Refused {

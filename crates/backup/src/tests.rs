@@ -66,12 +66,14 @@ fn set(root: &Path, ca: &str) -> BackupSet {
             sha256,
             size,
             files: super::archive::entries(&path).expect("read"),
+            named_files: Vec::new(),
         }],
         missing: Vec::new(),
         snapshot: None,
         cluster: None,
         kubernetes_version: None,
         stored: Vec::new(),
+        gaps: Vec::new(),
     };
     fs::write(
         dir.join("manifest.json"),
@@ -239,7 +241,14 @@ async fn what_a_killed_backup_left_is_swept_away_and_a_running_one_is_not() {
     }
     let lock = fs::File::open(&live).expect("opened");
     lock.lock().expect("locked");
-    let error = take(root.path(), &[], Vec::new(), &NoEvents).await;
+    let error = take(
+        root.path(),
+        &[],
+        Vec::new(),
+        &super::SetEncryption::Open,
+        &NoEvents,
+    )
+    .await;
     assert!(matches!(error, Err(BackupError::Nothing(_))));
     assert!(!dead.exists() && live.exists());
     let left: Vec<_> = fs::read_dir(root.path()).expect("read").collect();

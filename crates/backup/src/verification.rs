@@ -23,6 +23,32 @@ pub struct DrillVerification {
     pub hash_compared: bool,
     /// From the set to the first read, in seconds.
     pub seconds: f64,
+    /// None: only etcd was checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api_server: Option<ApiServerReads>,
+    /// None: no full drill has succeeded with this set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryTime>,
+}
+
+/// What an API server read from the restored etcd.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiServerReads {
+    pub version: String,
+    pub secrets: u64,
+    pub custom_resources: u64,
+    pub webhooks: u64,
+    /// Custom resources that need their conversion webhook, or of which no version is served.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread_kinds: Vec<String>,
+}
+
+/// How long it took from empty machines to the set's cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct RecoveryTime {
+    pub at: Timestamp,
+    pub seconds: f64,
+    pub nodes: usize,
 }
 
 impl DrillVerification {
@@ -37,6 +63,17 @@ impl BackupSet {
         let text = fs::read(self.dir.join(FILE)).ok()?;
         let mark: DrillVerification = serde_json::from_slice(&text).ok()?;
         (self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
+    }
+
+    /// The snapshot has objects of Kubernetes, under its usual prefix.
+    pub fn has_kubernetes(&self) -> bool {
+        let snapshot = self.manifest.snapshot.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.summary.resources.contains_key("namespaces"))
+    }
+
+    /// It has Kubernetes, and the drill that verified it ran without an API server.
+    pub fn lacks_api_check(&self, mark: &DrillVerification) -> bool {
+        self.has_kubernetes() && mark.api_server.is_none()
     }
 
     /// SHA-256 of the manifest as it lies there, in hexadecimal.

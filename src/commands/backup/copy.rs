@@ -25,6 +25,9 @@ replaced if it is damaged.";
 pub(super) struct CopyBackupArgs {
     #[arg(value_name = "SET", required = true)]
     sets: Vec<String>,
+    /// Also copy sets that are not encrypted
+    #[arg(long)]
+    plain: bool,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -41,7 +44,7 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         for name in &args.sets {
             let set = backup_locations::find_set(&places, name, &record).await?;
             let set = set.ok_or_else(|| set_not_found(name))?;
-            let copies = backup_locations::copy(&places, &set, &record).await;
+            let copies = backup_locations::copy(&places, &set, args.plain, &record).await;
             let (line, well) = describe_copies(&copies);
             failed |= !well;
             lines.push(format!("{name}: {line}"));

@@ -1,15 +1,16 @@
 //! `kopsrun backup create`: a complete set.
 
 use super::{begin, finish, hosts};
-use crate::backup::{BackupSet, PublicKey, SetEncryption, encryption};
+use crate::backup::BackupSet;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
+use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::{OperationArgs, file_failure};
+use crate::cli::operation_args::OperationArgs;
 use crate::operations::backup;
+use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::wording::count_of;
 use clap::Args;
-use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -21,10 +22,12 @@ Examples:
 
 A backup set contains an etcd snapshot and an archive of each node. An archive
 has the certificates and keys, etcd settings and service, static pod manifests,
-kubeconfigs and encryption configuration. The set is compressed, and is listed
-only after it has been read back.
+kubeconfigs and every file that the API server's flags name. The set is
+compressed, and is listed only after it has been read back.
 
-A backup set contains private keys. Encrypt it if others can read its location.
+A backup set contains private keys, so it is encrypted unless you give --plain.
+On a terminal, you are asked once how. Otherwise a key is created in
+~/.local/state/kopsrun/backup-key. Keep a copy of it outside the controller.
 
 The set is copied to the stores (--store, or the inventory variable
 kopsrun_stores) and read back from there.";
@@ -33,20 +36,8 @@ kopsrun_stores) and read back from there.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CreateBackupArgs {
-    /// Encrypt for this age public key (can be repeated)
-    #[arg(
-        long = "recipient",
-        value_name = "KEY",
-        conflicts_with = "passphrase_file"
-    )]
-    recipients: Vec<String>,
-    /// Encrypt for the age public keys in this file (one per line)
-    #[arg(
-        long = "recipients-file",
-        value_name = "FILE",
-        conflicts_with = "passphrase_file"
-    )]
-    recipients_file: Option<PathBuf>,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
     /// Also archive this file or directory of the nodes (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     more: Vec<String>,
@@ -55,48 +46,54 @@ pub(super) struct CreateBackupArgs {
 }
 
 pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let seal = seal(args, context)?;
     let site = args.operation.site(context)?;
-    let what = backup::CreateBackupOptions {
-        hosts: hosts(&site, &args.operation)?,
-        more: args.more.clone(),
-        seal,
-    };
+    let hosts = hosts(&site, &args.operation)?;
+    let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;
     block_on(context, async {
-        let taken = backup::create(&site, &what, &record).await;
-        finish(&record, &site.places(), taken, sentence).await
-    })
-}
-
-fn seal(args: &CreateBackupArgs, context: &CommandContext) -> Result<SetEncryption, CliFailure> {
-    let mut recipients: Vec<PublicKey> = Vec::new();
-    for key in &args.recipients {
-        let found = encryption::recipients(key).map_err(|_| {
-            CliFailure::new(ExitKind::Input, format!("'{key}' is not an age public key")).hint(
-                "an age public key begins with age1 (SSH keys and plugin keys are not supported)",
-            )
-        })?;
-        recipients.extend(found);
-    }
-    if let Some(file) = &args.recipients_file {
-        let path = context.path(file);
-        let text = std::fs::read_to_string(&path)
-            .map_err(|error| file_failure(&path, &error.to_string()))?;
-        recipients.extend(encryption::recipients(&text).map_err(|why| file_failure(&path, &why))?);
-        if recipients.is_empty() {
-            return Err(file_failure(&path, "there is no public key in it"));
+        let replaces_key = matches!(key, KeyChoice::New(_))
+            && !context.interactive
+            && has_sets_of_other_keys(&site).await;
+        let taken = async {
+            let what = backup::CreateBackupOptions {
+                hosts,
+                more: args.more.clone(),
+                seal: key.encryption(&record)?,
+            };
+            backup::create(&site, &what, &record).await
+        };
+        let code = finish(&record, &site.places(), taken.await, |set| {
+            sentence(set, &key)
+        })
+        .await?;
+        if code == 0 && replaces_key {
+            let file = context.backup_key().identity_file();
+            let why = format!(
+                "the backup set was copied, but only the new key {} opens it, and the store has sets of another key",
+                file.display()
+            );
+            return Err(CliFailure::new(ExitKind::Failed, why)
+                .hint("copy the key to a place outside the controller and the cluster")
+                .hint("where each run begins with an empty home directory, as in a container, give --recipient KEY"));
         }
-    }
-    let passphrase = args.operation.backup_keys(context)?.passphrase;
-    Ok(match (recipients.is_empty(), passphrase) {
-        (false, _) => SetEncryption::Recipients(recipients),
-        (true, Some(passphrase)) => SetEncryption::Passphrase(passphrase),
-        (true, None) => SetEncryption::Open,
+        Ok(code)
     })
 }
 
-fn sentence(set: &BackupSet) -> String {
+/// The sign of a job whose key is lost after each run. Sets that another controller has signed can't be read, and count too.
+async fn has_sets_of_other_keys(site: &ClusterSite) -> bool {
+    let listed = backup::backup_locations::list_locations(&site.places()).await;
+    let listings = listed.map(|(listings, _)| listings).unwrap_or_default();
+    listings
+        .iter()
+        .filter(|one| one.store.is_some())
+        .any(|one| {
+            let mut sets = one.found.sets.iter();
+            !one.found.damaged.is_empty() || sets.any(|set| set.manifest.encryption().is_some())
+        })
+}
+
+fn sentence(set: &BackupSet, key: &KeyChoice) -> String {
     let manifest = &set.manifest;
     let size: u64 = manifest.stored.iter().map(|s| s.size).sum();
     let keys = manifest.snapshot.as_ref().map_or_else(String::new, |s| {
@@ -106,14 +103,11 @@ fn sentence(set: &BackupSet) -> String {
             s.summary.revision
         )
     });
-    let encrypted = match manifest.encryption() {
-        Some(_) => ", encrypted",
-        None => "",
-    };
     format!(
-        "{keys}{}, {:.1} MiB{encrypted}; read back: {}",
+        "{keys}{}, {:.1} MiB, {}; read back: {}",
         count_of(manifest.nodes.len(), "node"),
         size as f64 / 1_048_576.0,
+        key.describe(),
         set.dir.display()
     )
 }

@@ -2,9 +2,11 @@
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
+use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::cli::stderr_progress::StderrProgress;
 use crate::operations::etcd::snapshot;
 use clap::Args;
 use std::path::PathBuf;
@@ -15,7 +17,8 @@ Examples:
 
 The file is copied and checked. The age of the backup set is taken from the
 Kubernetes leases in the snapshot, or else from the file. The set has no
-certificates, is not encrypted, and is not copied to stores.";
+certificates and is not copied to stores. It is encrypted unless you give
+--plain.";
 
 /// Import a file from `etcdctl snapshot save` as a backup set
 #[derive(Debug, Args)]
@@ -24,13 +27,17 @@ pub(super) struct ImportSnapshotArgs {
     /// Snapshot file on the controller
     file: PathBuf,
     #[command(flatten)]
+    encryption: EncryptionArgs,
+    #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
+    let key = args.encryption.choose_key(&args.operation, context)?;
+    let seal = key.encryption(&StderrProgress)?;
     let set = block_on(context, async {
-        Ok(snapshot::import(&site, context.path(&args.file)).await?)
+        Ok(snapshot::import(&site, context.path(&args.file), seal).await?)
     })?;
     let name = &set.manifest.set;
     match context.format {

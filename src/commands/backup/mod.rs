@@ -4,6 +4,7 @@ mod copy;
 mod create;
 mod diff;
 mod drill;
+mod full_drill;
 mod import;
 mod list;
 mod prune;
@@ -14,6 +15,7 @@ use crate::backup::store::CopyOutcome;
 use crate::backup::{self, BackupError, BackupSet};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
+use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
@@ -67,6 +69,8 @@ struct BackupCertsArgs {
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
     #[command(flatten)]
+    encryption: EncryptionArgs,
+    #[command(flatten)]
     operation: OperationArgs,
 }
 
@@ -97,13 +101,17 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
     } else {
         args.paths.clone()
     };
+    let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup", &args.operation, context)?;
     block_on(context, async {
-        let taken = backup_certs::take(&site, &hosts, &paths, &record).await;
-        finish(&record, &site.places(), taken, |set| {
+        let taken = async {
+            backup_certs::take(&site, &hosts, &paths, &key.encryption(&record)?, &record).await
+        };
+        finish(&record, &site.places(), taken.await, |set| {
             format!(
-                "{} in {}",
+                "{}, {}, in {}",
                 count_of(set.manifest.nodes.len(), "node"),
+                key.describe(),
                 set.dir.display()
             )
         })
@@ -143,7 +151,7 @@ fn begin(
 /// The file of a run that says where the set is that it has taken.
 pub(super) const TAKEN: &str = "set";
 
-/// Copy the new set into the stores, and write the end into the record. A set that lacks nodes, or isn't in every store, is
+/// Copy the new set into the stores, and write the end into the record. A set that lacks nodes or keys, or isn't in every store, is
 /// a failure that leaves something.
 async fn finish(
     record: &RecordedRun,
@@ -157,10 +165,13 @@ async fn finish(
             let place = set.dir.display().to_string();
             let kept = record.write_file(TAKEN, place.as_bytes());
             kept.map_err(run_record::unwritable)?;
+            // A new set is plain only with --plain.
+            let is_plain = set.manifest.encryption().is_none();
             let (copies, everywhere) =
-                describe_copies(&backup_locations::copy(places, set, record).await);
+                describe_copies(&backup_locations::copy(places, set, is_plain, record).await);
             if !everywhere {
-                next.push(format!("kopsrun backup copy {}", set.manifest.set));
+                let plain = if is_plain { " --plain" } else { "" };
+                next.push(format!("kopsrun backup copy {}{plain}", set.manifest.set));
             }
             let missing = set.manifest.missing.iter();
             let missing: Vec<_> = missing
@@ -177,7 +188,16 @@ async fn finish(
             if !copies.is_empty() {
                 message = format!("{message}; {copies}");
             }
-            match missing.is_empty() && everywhere {
+            if let Some(gap) = set.manifest.gaps.first() {
+                message = match set.manifest.gaps.len() - 1 {
+                    0 => format!("{message}; INCOMPLETE: {gap}"),
+                    more => format!("{message}; INCOMPLETE: {gap} (and {more} more)"),
+                };
+            }
+            if set.manifest.lacks_keys() {
+                next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
+            }
+            match missing.is_empty() && everywhere && !set.manifest.lacks_keys() {
                 true => (RunEnd::Done, 0, message),
                 false => (RunEnd::Failed, ExitKind::Failed.code(), message),
             }

@@ -3,6 +3,7 @@
 use crate::backup::BackupSet;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
+use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
@@ -14,18 +15,22 @@ use clap::Args;
 const EXAMPLES: &str = "\
 Examples:
   kopsrun etcd snapshot -i inventory.yml
-  kopsrun etcd snapshot -i inventory.yml --backups-dir /srv/backups
+  kopsrun etcd snapshot -i inventory.yml --backups-dir /srv/backups --plain
   kopsrun backup verify etcd-20261121-093000
 
-The file has the same format as from `etcdctl snapshot save`. It is taken over
-SSH from the most up-to-date healthy follower. The nodes do not need etcdctl.
-The snapshot is listed only after its checksum, all pages and all keys have
-been checked.";
+The snapshot is taken over SSH from the most up-to-date healthy follower. The
+nodes do not need etcdctl. It is listed only after its checksum, all pages and
+all keys have been checked.
+
+It is encrypted like every backup set. With --plain, or after `kopsrun backup
+fetch`, the file has the same format as from `etcdctl snapshot save`.";
 
 /// Save an etcd snapshot as a new backup set
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct SnapshotArgs {
+    #[command(flatten)]
+    encryption: EncryptionArgs,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -34,6 +39,7 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
     let operation = &args.operation;
     let site = operation.site(context)?;
     let sources = context.sources(&operation.hosts)?;
+    let key = args.encryption.choose_key(operation, context)?;
     let run = run_record::create(
         "etcd snapshot",
         &context.typed,
@@ -42,9 +48,9 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
         context,
     )?;
     block_on(context, async {
-        let taken = snapshot::take(&site, &run).await;
+        let taken = async { snapshot::take(&site, &key.encryption(&run)?, &run).await }.await;
         let (end, exit_code, message, next) = match &taken {
-            Ok(set) => (RunEnd::Done, 0, sentence(set), Vec::new()),
+            Ok(set) => (RunEnd::Done, 0, sentence(set, &key), Vec::new()),
             Err(why) => {
                 let (message, hints) = (why.message.clone(), why.hints.clone());
                 (RunEnd::Failed, ExitKind::Failed.code(), message, hints)
@@ -61,16 +67,17 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
     })
 }
 
-fn sentence(set: &BackupSet) -> String {
+fn sentence(set: &BackupSet, key: &KeyChoice) -> String {
     let Some(snapshot) = &set.manifest.snapshot else {
         return set.dir.display().to_string();
     };
     let summary = &snapshot.summary;
     format!(
-        "{} at revision {}, {:.1} MiB, intact, in {}",
+        "{} at revision {}, {:.1} MiB, {}, intact, in {}",
         count_of(summary.keys, "key"),
         summary.revision,
         snapshot.size as f64 / 1_048_576.0,
+        key.describe(),
         set.dir.display()
     )
 }

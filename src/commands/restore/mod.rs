@@ -92,6 +92,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             options: RestoreOptions {
                 check: args.check,
                 only: args.only.clone(),
+                api_server_files: true,
                 force_ca: args.force_ca,
                 keys: site.backup_keys.clone(),
             },

@@ -1,6 +1,6 @@
 //! One run of a job: take a set, prove it, let old ones go, tell how it went.
 
-use super::{find_job, jobs};
+use super::{find_job, job_key, jobs};
 use crate::backup::{self, BackupSet};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -116,6 +116,7 @@ fn work(
         history.verified = Some(Timestamp::now());
     }
     taken?;
+    job_key::check_key(job, context).map_err(|why| (ExitKind::Failed.code(), why))?;
     // Old ones go only after a new one was taken, and proven where that was asked for.
     if let Some(words) = &job.prune {
         command(words)?;

@@ -1,9 +1,11 @@
 //! `kopsrun schedule`: backups at their times.
 
 mod job;
+mod job_key;
 
 use crate::backup::store::BackupStore;
 use crate::cli::context::CommandContext;
+use crate::cli::encryption_args::EncryptionArgs;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
@@ -68,9 +70,8 @@ struct AddScheduleArgs {
     /// Verify each backup set with a restore drill
     #[arg(long)]
     drill: bool,
-    /// Encrypt for this age public key (can be repeated)
-    #[arg(long = "recipient", value_name = "KEY")]
-    recipients: Vec<String>,
+    #[command(flatten)]
+    encryption: EncryptionArgs,
     /// Remove old backup sets, keeping the newest N
     #[arg(long, value_name = "N")]
     keep_last: Option<usize>,
@@ -159,17 +160,21 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     // What is wrong with the inventory or a key is told now, not at night.
     let stores = args.operation.site(context)?.stores;
     check_self_contained(&stores, context)?;
-    let job = describe(args, context)?;
+    let mut job = describe(args, context)?;
     job.check_conflicts(&jobs(context).list().map_err(CliFailure::internal)?)?;
+    job.key = job_key::settle_key(args, context)?;
     let program = std::env::current_exe().map_err(CliFailure::internal)?;
     let writable = writable(args, &stores, context);
     let units = schedule::units(&job, &program, &state_directory(context)?, &writable);
     match args.print {
         Some(PrintFormat::Kubernetes) => {
+            // The pod would make a key of its own, on a volume in the cluster.
+            let mut files = implicit_files(context);
+            files.extend(job.key.as_ref().and(context.backup_key().active_file()));
             let pod = PodOptions {
                 image: args.image.as_deref().unwrap_or_default(),
                 home: &state_directory(context)?,
-                files: &implicit_files(context),
+                files: &files,
                 state: &context.state(),
             };
             let manifest = cronjob(&job, &pod);
@@ -309,20 +314,16 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
             .cloned()
             .collect()
     };
-    let recipients: Vec<String> = args
-        .recipients
-        .iter()
-        .map(|key| format!("--recipient={key}"))
-        .collect();
     Ok(ScheduledJob {
         name: args.name.clone(),
         timing,
         directory: context.directory.clone(),
-        create: words("create", &recipients),
+        create: words("create", &args.encryption.words(context)?),
         drill: args.drill.then(|| words("drill", &[])),
         prune: (!keeps.is_empty()).then(|| words("prune", &keeps)),
         metrics: args.metrics.as_deref().map(|file| context.path(file)),
         ping: args.ping.clone(),
+        key: None,
     })
 }
 

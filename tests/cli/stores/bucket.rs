@@ -28,12 +28,17 @@ fn free() -> u16 {
 impl BucketServer {
     /// With the buckets `sets` and `locked`, and the users `owner` and `writer`, who may remove nothing.
     pub fn start() -> Self {
+        Self::start_with(&|program| Command::new(program))
+    }
+
+    /// The same in another network: `launch` runs a program there.
+    pub fn start_with(launch: &dyn Fn(&Path) -> Command) -> Self {
         let python = oracle::python_with(include_str!("requirements.txt"));
         let dir = tempfile::tempdir().expect("a directory");
         certificate(dir.path());
         let port = free();
         let log = fs::File::create(dir.path().join("log")).expect("a file");
-        let child = Command::new(python.with_file_name("moto_server"))
+        let child = launch(&python.with_file_name("moto_server"))
             .args(["-H", "127.0.0.1", "-p", &port.to_string()])
             .args(["-s", "-c", "server.pem", "-k", "server.key"])
             .current_dir(dir.path())
@@ -48,8 +53,11 @@ impl BucketServer {
             port,
         };
         let begin = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+        loop {
             let log = fs::read_to_string(server.dir.path().join("log")).unwrap_or_default();
+            if log.contains("Running on") {
+                break;
+            }
             assert!(
                 begin.elapsed() < Duration::from_secs(120),
                 "no server: {log}"
@@ -57,7 +65,7 @@ impl BucketServer {
             std::thread::sleep(Duration::from_millis(50));
         }
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/stores/buckets.py");
-        let users = Command::new(&server.python)
+        let users = launch(&server.python)
             .args(["-W", "ignore"])
             .arg(script)
             .arg(server.url(port))

@@ -32,6 +32,8 @@ impl<'a> BackupController<'a> {
         command
             .arg("backup")
             .args(words)
+            // The sets that are made here are not encrypted.
+            .args((words[0] == "copy").then_some("--plain"))
             .env_clear()
             .env("HOME", self.home.path())
             .env("PATH", "/usr/bin:/bin")

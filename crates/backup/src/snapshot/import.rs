@@ -4,7 +4,8 @@ use super::objects::{self, ObjectLookup};
 use super::{FILE, check};
 use crate::backup_set::{IncompleteSet, finish, private_file};
 use crate::manifest::{MemberThen, SetManifest, SnapshotManifest};
-use crate::{BackupError, BackupSet, ClusterFingerprint};
+use crate::seal::pack_all;
+use crate::{BackupError, BackupSet, ClusterFingerprint, SetEncryption};
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::{kube_object, wal::WalIdentity};
 use kopsrun_safe_types::foreign::FileName;
@@ -17,7 +18,12 @@ use std::path::Path;
 ///
 /// # Errors
 /// The file is no sound snapshot, or the set can't be written.
-pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupSet, BackupError> {
+pub fn import(
+    root: &Path,
+    file: &Path,
+    disks: &[WalIdentity],
+    seal: &SetEncryption,
+) -> Result<BackupSet, BackupError> {
     let mut from = File::open(file).map_err(BackupError::io(file))?;
     let written = from
         .metadata()
@@ -72,7 +78,7 @@ pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupS
         summary: checked.summary,
         hash_kv: None,
     };
-    let manifest = SetManifest {
+    let mut manifest = SetManifest {
         version: 1,
         set: made.set.clone(),
         taken,
@@ -87,7 +93,11 @@ pub fn import(root: &Path, file: &Path, disks: &[WalIdentity]) -> Result<BackupS
         }),
         kubernetes_version: None,
         stored: Vec::new(),
+        gaps: Vec::new(),
     };
+    if !seal.is_plain() {
+        manifest = pack_all(&made.part, manifest, seal)?;
+    }
     finish(root, &made.part, &made.dir, &manifest)?;
     Ok(BackupSet {
         dir: made.dir.clone(),

@@ -13,4 +13,4 @@ pub use check::{CheckedSnapshot, StoredDatabase, check, read_database};
 pub use import::import;
 pub use keyspace::{SnapshotSummary, StoredCluster, StoredMember};
 pub(super) use save::snapshot_into;
-pub use save::{FILE, SnapshotMember, member_entry, take};
+pub use save::{FILE, SnapshotMember, member_entry, take, take_with_encryption};

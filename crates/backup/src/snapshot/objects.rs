@@ -3,6 +3,7 @@
 use super::bbolt::{BoltError, BoltFile, BoltVisitor};
 use super::check::SEAL;
 use super::keyspace::{KEYS, read, resource};
+use crate::secrets_at_rest::{ProviderKey, key_of_value};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -165,6 +166,41 @@ impl BoltVisitor for LatestKeys {
         let mut half = [0; 16];
         half.copy_from_slice(&hash[..16]);
         self.values.insert(change.key, half);
+        Ok(())
+    }
+}
+
+/// How many objects at the latest revision each key of the API servers has encrypted.
+pub(crate) fn count_encrypted(path: &Path) -> Result<BTreeMap<ProviderKey, u64>, BoltError> {
+    let mut all = EncryptedObjects::default();
+    walk(path, &mut all)?;
+    let mut counts = BTreeMap::new();
+    for key in all.objects.into_values() {
+        *counts.entry(key).or_default() += 1;
+    }
+    Ok(counts)
+}
+
+#[derive(Default)]
+struct EncryptedObjects {
+    keys: bool,
+    objects: BTreeMap<Vec<u8>, ProviderKey>,
+}
+
+impl BoltVisitor for EncryptedObjects {
+    fn bucket(&mut self, name: &[u8]) {
+        self.keys = name == KEYS;
+    }
+
+    fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoltError> {
+        let Some(change) = (if self.keys { read(key, value)? } else { None }) else {
+            return Ok(());
+        };
+        // A deletion has no value.
+        match key_of_value(&change.value()?.value) {
+            Some(provider) => self.objects.insert(change.key, provider),
+            None => self.objects.remove(&change.key),
+        };
         Ok(())
     }
 }

@@ -2,9 +2,11 @@
 
 use super::check::check;
 use crate::backup_set::{BackupSet, IncompleteSet, finish, private_file};
+use crate::encryption::SetEncryption;
 use crate::error::BackupError;
 use crate::manifest::{HashKv, MemberThen, SetManifest, SnapshotManifest};
 use crate::progress::ProgressMeter;
+use crate::seal::pack_set;
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
@@ -80,18 +82,29 @@ pub fn member_entry(seen: &ObservedMember) -> MemberThen {
     }
 }
 
-/// Take a snapshot from the member into a new set under `root`. The set appears only when the file is on the disk and was
-/// found sound.
+/// [`take_with_encryption`] for a playbook, whose later tasks read the file: it is not encrypted.
 pub async fn take(
     root: &Path,
     etcd: &EtcdCluster,
     source: &SnapshotMember,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
+    take_with_encryption(root, etcd, source, &SetEncryption::Open, sink).await
+}
+
+/// Take a snapshot from the member into a new set under `root`. The set appears only when the file is on the disk and was
+/// found sound.
+pub async fn take_with_encryption(
+    root: &Path,
+    etcd: &EtcdCluster,
+    source: &SnapshotMember,
+    seal: &SetEncryption,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "etcd", taken)?;
     let IncompleteSet { set, dir, part, .. } = &made;
-    let manifest = SetManifest {
+    let mut manifest = SetManifest {
         version: 1,
         set: set.clone(),
         taken,
@@ -102,7 +115,11 @@ pub async fn take(
         cluster: None,
         kubernetes_version: None,
         stored: Vec::new(),
+        gaps: Vec::new(),
     };
+    if !seal.is_plain() {
+        manifest = pack_set(part, manifest, seal).await?;
+    }
     finish(root, part, dir, &manifest)?;
     Ok(BackupSet {
         dir: dir.clone(),

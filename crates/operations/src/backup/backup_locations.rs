@@ -69,13 +69,28 @@ pub async fn list_locations(
 pub async fn copy(
     places: &BackupLocations,
     set: &BackupSet,
+    allow_plain: bool,
     sink: &dyn EventSink,
 ) -> Vec<(String, Result<CopyOutcome, StepFailure>)> {
     if !places.stores.is_empty() && set.manifest.encryption().is_none() {
+        let risk = "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys";
+        if !allow_plain {
+            let refuse = |name: &str| {
+                let failure = StepFailure::new(format!("{name}: {risk}"));
+                (
+                    name.to_owned(),
+                    Err(failure.hint("to copy it anyway, add: --plain")),
+                )
+            };
+            return places
+                .stores
+                .iter()
+                .map(|store| refuse(store.name()))
+                .collect();
+        }
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
-            text: "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys (encrypt with --recipient)"
-                .to_owned(),
+            text: risk.to_owned(),
             host: None,
         });
     }

@@ -2,11 +2,15 @@
 
 pub mod backup_locations;
 pub mod drill;
+mod drill_api_server;
+mod drill_host;
 pub mod fetch;
 pub mod inspect_backup;
 pub mod prune;
+pub mod safety_set;
 pub mod schedule;
 
+use crate::cluster::rebuild::record;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::{checks::cluster_identity, etcd::snapshot};
@@ -16,7 +20,7 @@ use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
 /// What a complete set holds of each node, beside the certificates: settings of etcd and its service, manifests of static
-/// pods, kubeconfigs, and what encrypts secrets inside of etcd.
+/// pods, kubeconfigs, and the usual places of the encryption configuration. The files that an API server names are added.
 pub const SETTINGS: &[&str] = &[
     "/etc/etcd.env",
     "/etc/etcd/etcd.env",
@@ -40,7 +44,7 @@ pub const SETTINGS: &[&str] = &[
 ];
 
 /// What `backup create` is asked to do.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct CreateBackupOptions {
     pub hosts: Vec<String>,
     /// More files and directories than the usual ones.
@@ -75,6 +79,9 @@ pub(crate) async fn take_set(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
     let connected = join_all(what.hosts.iter().map(|host| site.host(host))).await;
+    let remotes = Vec::from_iter(connected.iter().flatten());
+    let is_serving = matches!(origin, SnapshotSource::Member { .. });
+    let added = record::collect_files(site, &remotes, is_serving, sink).await;
     let nodes = what
         .hosts
         .iter()
@@ -95,6 +102,7 @@ pub(crate) async fn take_set(
         origin,
         paths: &paths,
         nodes,
+        added,
         kube_system_uid,
         seal: &what.seal,
     };

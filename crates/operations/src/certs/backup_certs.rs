@@ -7,11 +7,12 @@ use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions};
+use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions, SetEncryption};
 use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
-use std::collections::BTreeMap;
+use kopsrun_journal::{EventSink, LockError, LockHolder, MessageLevel, NullSink, RunEvent};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 impl From<BackupError> for StepFailure {
     fn from(error: BackupError) -> Self {
@@ -40,6 +41,7 @@ pub async fn take(
     site: &ClusterSite,
     hosts: &[String],
     paths: &[String],
+    seal: &SetEncryption,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
@@ -53,7 +55,7 @@ pub async fn take(
             })
         }))
         .collect();
-    Ok(kopsrun_backup::take(&site.backups, paths, nodes, sink).await?)
+    Ok(kopsrun_backup::take(&site.backups, paths, nodes, seal, sink).await?)
 }
 
 /// What `restore certs` is asked to do.
@@ -133,6 +135,7 @@ pub async fn restore(
             .map(|&path| path.to_owned())
             .collect();
     }
+    warn_of_left_out_files(&set, &what.node, &options.only, sink);
     let live = match what.options.force_ca {
         true => BTreeMap::new(),
         false => live_authorities(site, &set, &what.node)
@@ -173,6 +176,30 @@ pub async fn restore(
         .await
         .map_err(|halfway| partial_restore_failure(halfway, changed.len()))?;
     Ok(restored(false))
+}
+
+/// An API server doesn't start from its manifest or unit without the files that it names.
+fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &dyn EventSink) {
+    let named = set
+        .manifest
+        .node(node)
+        .into_iter()
+        .flat_map(|archive| &archive.named_files);
+    let (chosen, left_out): (Vec<_>, Vec<_>) = named.partition(|named| {
+        only.iter()
+            .any(|path| Path::new(&*named.file).starts_with(path))
+    });
+    let paths: BTreeSet<&str> = left_out.iter().map(|named| named.file.as_str()).collect();
+    if !paths.is_empty() && chosen.iter().any(|named| named.flag.is_empty()) {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: format!(
+                "the API server also needs files that --only does not select: {}",
+                Vec::from_iter(paths).join(", ")
+            ),
+            host: Some(node.to_owned()),
+        });
+    }
 }
 
 fn lock_failure(error: &LockError) -> StepFailure {

@@ -279,6 +279,7 @@ mod tests {
                 cluster: uid.map(print),
                 kubernetes_version: None,
                 stored: Vec::new(),
+                gaps: Vec::new(),
             },
         }
     }

@@ -7,24 +7,32 @@ use crate::etcd::status;
 use crate::etcd::stored_data;
 use futures::future::join_all;
 use kopsrun_backup::snapshot::{self, SnapshotMember, check};
-use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, manifest};
+use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, SetEncryption, manifest};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use std::path::PathBuf;
 
 /// Take a snapshot into a new set.
-pub async fn take(site: &ClusterSite, sink: &dyn EventSink) -> Result<BackupSet, StepFailure> {
+pub async fn take(
+    site: &ClusterSite,
+    seal: &SetEncryption,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, StepFailure> {
     let (etcd, source) = choose(site, sink).await?;
     let (set, _) = tokio::join!(
-        snapshot::take(&site.backups, &etcd, &source, sink),
+        snapshot::take_with_encryption(&site.backups, &etcd, &source, seal, sink),
         cluster_identity::note_seen(site, &etcd, &source, sink)
     );
     Ok(set?)
 }
 
 /// Make a set of a snapshot that another program took. The cluster may be down.
-pub async fn import(site: &ClusterSite, file: PathBuf) -> Result<BackupSet, StepFailure> {
+pub async fn import(
+    site: &ClusterSite,
+    file: PathBuf,
+    seal: SetEncryption,
+) -> Result<BackupSet, StepFailure> {
     let remotes = status::remotes(site).await;
     let members = join_all(remotes.iter().map(stored_data::member_with_data)).await;
     let disks: Vec<_> = members
@@ -35,7 +43,7 @@ pub async fn import(site: &ClusterSite, file: PathBuf) -> Result<BackupSet, Step
         .collect();
     let root = site.backups.clone();
     let imported =
-        tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks)).await;
+        tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks, &seal)).await;
     Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
 }
 

@@ -40,6 +40,9 @@ pub struct ScheduledJob {
     /// Asked for after each success; whoever waits for it notices when it doesn't come.
     #[serde(default)]
     pub ping: Option<String>,
+    /// The controller's key that the operator was shown when the job was added. None where `create` says how to encrypt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 impl ScheduledJob {
@@ -262,6 +265,7 @@ mod tests {
             prune: None,
             metrics: None,
             ping: None,
+            key: None,
         }
     }
 

@@ -92,6 +92,7 @@ mod tests {
             prune: None,
             metrics: None,
             ping: None,
+            key: None,
         };
         let program = Path::new("/opt/100%/kops run");
         let [service, timer] = units(&job, program, Path::new("/root"), &["/var/$x".into()]);

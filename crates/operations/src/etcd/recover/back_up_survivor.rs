@@ -1,7 +1,7 @@
 //! From the data of a stopped member to a proven set.
 
+use super::RecoverOptions;
 use super::select_survivor::SurvivingData;
-use super::{RecoverOptions, seal};
 use crate::backup::drill;
 use crate::backup::{self, CreateBackupOptions};
 use crate::engine::StepFailure;
@@ -113,7 +113,7 @@ pub(super) async fn rescue(
     let create = CreateBackupOptions {
         hosts: survivor.hosts.clone(),
         more: Vec::new(),
-        seal: seal(site),
+        seal: backup::safety_set::choose_encryption(site, run.as_ref())?,
     };
     let origin = SnapshotSource::File {
         path: &path,

@@ -16,7 +16,6 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::etcd::GROUP;
 use crate::etcd::restore_etcd::{self, RestoreOverrides};
-use kopsrun_backup::SetEncryption;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
@@ -45,19 +44,6 @@ pub struct RecoverOptions {
     pub plan_only: bool,
     /// Don't ask before the first change.
     pub yes: bool,
-}
-
-/// How the set that is made is encrypted: as the passphrase of the site says.
-pub(crate) fn seal(site: &ClusterSite) -> SetEncryption {
-    match &site.backup_keys.passphrase {
-        Some(passphrase) => SetEncryption::Passphrase(passphrase.clone()),
-        None => match site.backup_keys.identities.as_slice() {
-            [] => SetEncryption::Open,
-            keys => SetEncryption::Recipients(
-                keys.iter().map(age::x25519::Identity::to_public).collect(),
-            ),
-        },
-    }
 }
 
 /// Recover, or go on with a recovery that was interrupted.

@@ -14,6 +14,7 @@ mod restored_cluster;
 mod steps;
 
 pub use facts::RestoreOverrides;
+pub(crate) use plan::raised_revision;
 
 use crate::backup::drill;
 use crate::checks::run_identity::lock_machines;

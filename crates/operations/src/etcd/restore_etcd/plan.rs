@@ -256,8 +256,7 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
     let (bump, revision) = match all {
         true => {
             let seen = facts.seen_revision.max(facts.set_revision);
-            let by_clock = facts.clock.saturating_mul(A_SECOND);
-            let revision = seen.saturating_add(BEYOND).max(by_clock);
+            let revision = raised_revision(seen, facts.clock);
             let bump = revision.saturating_sub(facts.set_revision);
             (Some(bump.unsigned_abs()), revision)
         }
@@ -276,6 +275,11 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
         bump,
         revision,
     }
+}
+
+/// Beyond any revision that a client may have seen. `clock` is in seconds since 1970.
+pub(crate) fn raised_revision(seen: i64, clock: i64) -> i64 {
+    (seen.saturating_add(BEYOND)).max(clock.saturating_mul(A_SECOND))
 }
 
 fn notes(

@@ -4,9 +4,8 @@ use crate::backup as sets;
 use crate::backup::drill;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::etcd::recover;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
-use kopsrun_backup::{BackupSet, SetEncryption};
+use kopsrun_backup::BackupSet;
 use kopsrun_journal::MessageLevel;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
@@ -34,10 +33,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let seal = match work.set.manifest.encryption() {
-        None => SetEncryption::Open,
-        Some(_) => recover::seal(&work.site),
-    };
+    let seal = sets::safety_set::choose_encryption(&work.site, work.run.as_ref())?;
     let create = sets::CreateBackupOptions {
         hosts: work
             .hosts

@@ -142,6 +142,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     let options = RestoreOptions {
         check: false,
         only,
+        api_server_files: false,
         // Whose set it is was judged before, by more than the authority.
         force_ca: true,
         keys: work.site.backup_keys.clone(),

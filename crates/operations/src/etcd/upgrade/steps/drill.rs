@@ -6,7 +6,6 @@ use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::etcd::recover;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::upgrade::v2_data::{self, V2Data};
 use crate::etcd::upgrade::{UpgradedMember, stored_members};
@@ -64,7 +63,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             .map(|member| member.host.remote.name.clone())
             .collect(),
         more: Vec::new(),
-        seal: recover::seal(site),
+        seal: backup::safety_set::choose_encryption(site, work.run.as_ref())?,
     };
     let set = backup::create(site, &create, work.run.as_ref()).await?;
     let programs = drill::DrillPrograms {

@@ -1,0 +1,236 @@
+//! The flags of a node's API server and every file that they lead to: read from the node for a new set, and from a set for
+//! a drill or a rebuild. The API server need not run.
+//!
+//! Flags and paths are that node's text. Any node can claim to have an API server: ask only for a control-plane node.
+
+use super::api_server_flags::{ApiServerCommand, unit_values};
+use super::api_server_references::{clean_path, paths_in_file, paths_of_flag};
+use super::backup_set::BackupSet;
+use super::encryption::DecryptionKeys;
+use super::error::BackupError;
+use super::node_files::NodeFiles;
+use futures::future::join_all;
+use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+
+const UNIT: &str = "kube-apiserver.service";
+/// In systemd's order of precedence.
+const UNIT_DIRECTORIES: [&str; 4] = [
+    "/etc/systemd/system",
+    "/run/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+/// An API server with every option names about 40.
+const MOST_FILES: usize = 100;
+/// Each file is read by a process on the host.
+const AT_ONCE: usize = 8;
+
+/// A file that an API server needs.
+#[derive(Debug, Clone)]
+pub struct ApiServerFile {
+    /// The flag that names it, or that names the file which does. Empty for the manifest, the unit and its environment files.
+    pub flag: String,
+    /// As the API server sees it: absolute, without `..`.
+    pub path: HostPath,
+    /// Where the node has to have it: differs from `path` when a pod mounts it elsewhere.
+    pub host_path: HostPath,
+    /// Its entry in the archive, with mode and owner: differs from `host_path` when that is a link.
+    pub archive_path: HostPath,
+    pub content: Secret<Vec<u8>>,
+}
+
+/// The API server of one node.
+#[derive(Debug, Clone, Default)]
+pub struct ApiServerFiles {
+    pub command: ApiServerCommand,
+    /// A file that several flags name is listed once for each.
+    pub files: Vec<ApiServerFile>,
+    /// One sentence for each file that is named and is not among `files`.
+    pub problems: Vec<String>,
+}
+
+impl BackupSet {
+    /// The API server of `node` when the set was taken. None: the node had none.
+    ///
+    /// # Errors
+    /// The node is not in the set, or its archive is damaged or can't be opened.
+    pub async fn read_api_server(
+        &self,
+        node: &str,
+        keys: &DecryptionKeys,
+    ) -> Result<Option<ApiServerFiles>, BackupError> {
+        let (tar, archive) = self.read_verified_archive(node, keys)?;
+        Ok(ApiServerFiles::read(&NodeFiles::Archived(tar.path(), archive)).await)
+    }
+}
+
+impl ApiServerFiles {
+    /// The file that a flag names itself.
+    pub fn file_of_flag(&self, flag: &str) -> Option<&ApiServerFile> {
+        let path = clean_path(&self.command.directory, self.command.flag(flag)?)?;
+        self.files.iter().find(|file| *file.path == *path)
+    }
+
+    pub(crate) async fn read(node: &NodeFiles<'_>) -> Option<Self> {
+        let mut found = Self::default();
+        let pods = ["/etc/kubernetes/manifests", MANIFESTS_ASIDE]
+            .map(|directory| format!("{directory}/kube-apiserver.yaml"));
+        let units = UNIT_DIRECTORIES.map(|directory| format!("{directory}/{UNIT}"));
+        let drop_ins = units.clone().map(|unit| format!("{unit}.d/*.conf"));
+        let present = match node.list(&[&pods[..], &units, &drop_ins].concat()).await {
+            Ok(present) => present,
+            Err(why) => {
+                found
+                    .problems
+                    .push(format!("the search for an API server failed: {why}"));
+                return Some(found);
+            }
+        };
+        let pod = pods.iter().find(|pod| present.contains(pod));
+        let unit = units.iter().find(|unit| present.contains(unit));
+        let source = pod.or(unit)?;
+        let mut command = None;
+        if let Some(pod) = pod {
+            let manifest = found.add_setting(node, pod, false).await;
+            command = manifest.and_then(|manifest| ApiServerCommand::from_pod(&manifest));
+        }
+        if let (None, Some(unit)) = (&command, unit) {
+            command = found.read_unit(node, unit, &present).await;
+        }
+        match command.filter(|command| !command.flags.is_empty()) {
+            Some(command) => found.command = command,
+            None => found
+                .problems
+                .push(format!("no API server flags were found in {source}")),
+        }
+        found.follow_flags(node).await;
+        Some(found)
+    }
+
+    async fn read_unit(
+        &mut self,
+        node: &NodeFiles<'_>,
+        unit: &str,
+        present: &[String],
+    ) -> Option<ApiServerCommand> {
+        // By their names; of two with one name, the one in the directory that has precedence.
+        let mut drop_ins = BTreeMap::new();
+        for directory in UNIT_DIRECTORIES {
+            let directory = format!("{directory}/{UNIT}.d/");
+            for path in present {
+                if let Some(name) = path.strip_prefix(&directory) {
+                    drop_ins.entry(name).or_insert(path);
+                }
+            }
+        }
+        let mut text = self.add_setting(node, unit, false).await?;
+        for path in drop_ins.into_values().take(16) {
+            text.push('\n');
+            text.extend(self.add_setting(node, path, false).await);
+        }
+        let mut environment = Vec::new();
+        for file in unit_values(&text, "EnvironmentFile").iter().take(16) {
+            let path = file.trim_start_matches('-');
+            environment.extend(self.add_setting(node, path, file.starts_with('-')).await);
+        }
+        ApiServerCommand::from_unit(&text, &environment)
+    }
+
+    /// The text of a file that says how the API server is started.
+    async fn add_setting(
+        &mut self,
+        node: &NodeFiles<'_>,
+        path: &str,
+        optional: bool,
+    ) -> Option<String> {
+        match read_file(node, &ApiServerCommand::default(), "", path).await {
+            Ok(Some(file)) => {
+                let text = String::from_utf8_lossy(file.content.expose()).into_owned();
+                self.files.push(file);
+                return Some(text);
+            }
+            Ok(None) if optional => {}
+            Ok(None) => self.add_problem("", path, "it does not exist"),
+            Err(why) => self.add_problem("", path, &why),
+        }
+        None
+    }
+
+    fn add_problem(&mut self, flag: &str, path: &str, why: &str) {
+        let shorten = |text: &str| text.chars().take(200).collect::<String>();
+        let (path, why) = (shorten(path), shorten(why));
+        self.problems.push(match flag {
+            "" => format!("{path} (API server settings) is not in the backup set: {why}"),
+            flag => format!(
+                "{path} (--{}) is not in the backup set: {why}",
+                shorten(flag)
+            ),
+        });
+    }
+
+    async fn follow_flags(&mut self, node: &NodeFiles<'_>) {
+        let command = self.command.clone();
+        let resolve = |directory: &str, path: &str| {
+            clean_path(directory, path).unwrap_or_else(|| path.to_owned())
+        };
+        let mut pending: Vec<(&str, String)> = Vec::new();
+        for (flag, value) in &command.flags {
+            let paths = paths_of_flag(flag, value).into_iter();
+            pending.extend(paths.map(|path| (flag.as_str(), resolve(&command.directory, path))));
+        }
+        let mut seen = BTreeSet::new();
+        while !pending.is_empty() {
+            let mut batch: Vec<_> = pending.drain(..pending.len().min(AT_ONCE)).collect();
+            batch.retain(|named| seen.insert(named.clone()));
+            if seen.len() > MOST_FILES {
+                let problem = format!(
+                    "the API server names more than {MOST_FILES} files: the rest is not in the backup set"
+                );
+                return self.problems.push(problem);
+            }
+            let reads = batch
+                .iter()
+                .map(|(flag, path)| read_file(node, &command, flag, path));
+            let results = join_all(reads).await;
+            for ((flag, path), result) in batch.into_iter().zip(results) {
+                match result {
+                    Ok(Some(file)) => {
+                        let directory =
+                            path.rsplit_once('/').map_or("", |(directory, _)| directory);
+                        let inner = paths_in_file(flag, file.content.expose());
+                        let inner = inner.iter().take(MOST_FILES + 1);
+                        pending.extend(inner.map(|inner| (flag, resolve(directory, inner))));
+                        self.files.push(file);
+                    }
+                    Ok(None) => self.add_problem(flag, &path, "it does not exist"),
+                    Err(why) => self.add_problem(flag, &path, &why),
+                }
+            }
+        }
+    }
+}
+
+async fn read_file(
+    node: &NodeFiles<'_>,
+    command: &ApiServerCommand,
+    flag: &str,
+    path: &str,
+) -> Result<Option<ApiServerFile>, String> {
+    let validate = |path: &str| {
+        let valid = clean_path("/", path).and_then(|path| HostPath::new(&path));
+        valid.ok_or("its path is not valid in a backup")
+    };
+    let path = validate(path)?;
+    let host_path = command.host_path(&path);
+    let host_path = validate(&host_path.ok_or("the pod has no hostPath volume for it")?)?;
+    Ok(node.read(&host_path).await?.map(|file| ApiServerFile {
+        flag: flag.to_owned(),
+        path,
+        host_path,
+        archive_path: file.path,
+        content: file.content,
+    }))
+}

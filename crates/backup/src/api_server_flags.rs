@@ -1,0 +1,223 @@
+//! The flags of an API server, out of its static pod or its systemd unit. All of it is a host's text.
+
+use kopsrun_language::yaml::{self, YamlNode};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+const PROGRAM: &str = "kube-apiserver";
+
+/// How an API server is started.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ApiServerCommand {
+    /// Of a static pod.
+    pub image: Option<String>,
+    /// Of a service: the program's path.
+    pub program: Option<String>,
+    /// Names without the leading dashes, in their order. A flag without a value has `true`.
+    pub flags: Vec<(String, String)>,
+    /// Relative paths start from it.
+    pub(crate) directory: String,
+    /// Of a static pod: where volumes are in the container, and where on the host if they are a `hostPath`.
+    pub(crate) mounts: Option<Vec<(String, Option<String>)>>,
+}
+
+impl ApiServerCommand {
+    /// The value that counts: the last one.
+    pub fn flag(&self, name: &str) -> Option<&str> {
+        let found = self.flags.iter().rfind(|(flag, _)| flag == name);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// Where the host has a file that the API server sees at `path`.
+    pub(crate) fn host_path(&self, path: &str) -> Option<String> {
+        let Some(mounts) = &self.mounts else {
+            return Some(path.to_owned());
+        };
+        let below = mounts.iter().filter_map(|(inside, outside)| {
+            let rest = Path::new(path).strip_prefix(inside).ok()?;
+            Some((rest.to_str()?, outside))
+        });
+        let (rest, outside) = below.min_by_key(|(rest, _)| rest.len())?;
+        Some(match rest {
+            "" => outside.clone()?,
+            rest => format!("{}/{rest}", outside.as_ref()?.trim_end_matches('/')),
+        })
+    }
+
+    /// None: it is no pod with an API server.
+    pub(crate) fn from_pod(manifest: &str) -> Option<Self> {
+        let pod = parse_yaml(manifest)?;
+        let spec = pod.get("spec")?;
+        let containers = items(spec, "containers");
+        let is_api_server = |container: &&YamlNode| text(container, "name") == Some(PROGRAM);
+        let container = containers
+            .iter()
+            .find(is_api_server)
+            .or(containers.first())?;
+        let variables: Vec<(&str, &str)> = items(container, "env")
+            .iter()
+            .filter_map(|entry| Some((text(entry, "name")?, text(entry, "value")?)))
+            .collect();
+        let mut words = Vec::new();
+        let written = items(container, "command").iter();
+        for word in written
+            .chain(items(container, "args"))
+            .filter_map(YamlNode::as_str)
+        {
+            let lookup = |name: &str| Some(variables.iter().rfind(|(known, _)| *known == name)?.1);
+            let word = expand(word, ("$(", ')'), lookup);
+            // `sh -c 'exec kube-apiserver --flag'`
+            match !word.starts_with('-') && word.contains(" --") {
+                true => words.extend(split_words(&word)),
+                false => words.push(word),
+            }
+        }
+        let mounts = items(container, "volumeMounts").iter().filter_map(|mount| {
+            let mut volumes = items(spec, "volumes").iter();
+            let volume = volumes.find(|volume| text(volume, "name") == text(mount, "name"));
+            let outside = volume.and_then(|volume| text(volume.get("hostPath")?, "path"));
+            let outside = outside.map(|outside| match text(mount, "subPath") {
+                None | Some("") => outside.to_owned(),
+                Some(below) => format!("{}/{below}", outside.trim_end_matches('/')),
+            });
+            Some((text(mount, "mountPath")?.to_owned(), outside))
+        });
+        Some(Self {
+            image: text(container, "image").map(str::to_owned),
+            program: None,
+            flags: parse_flags(&words),
+            directory: text(container, "workingDir").unwrap_or("/").to_owned(),
+            mounts: Some(mounts.collect()),
+        })
+    }
+
+    /// `unit` is the unit followed by its drop-ins; `environment` are the contents of its environment files.
+    pub(crate) fn from_unit(unit: &str, environment: &[String]) -> Option<Self> {
+        let inline = unit_values(unit, "Environment");
+        let inline = inline.iter().flat_map(|line| split_words(line));
+        let of_files = environment.iter().flat_map(|text| assignments(text));
+        let variables: BTreeMap<String, String> = inline
+            .chain(of_files)
+            .filter_map(|pair| {
+                let (name, value) = pair.split_once('=')?;
+                Some((name.trim().to_owned(), value.to_owned()))
+            })
+            .collect();
+        let lookup = |name: &str| Some(variables.get(name).map_or("", String::as_str));
+        let mut words = Vec::new();
+        for word in split_words(unit_values(unit, "ExecStart").last()?) {
+            match word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
+                Some(name) => words.extend(split_words(lookup(name)?)),
+                None if !word.starts_with('-') && word.contains(" --") => {
+                    words.extend(split_words(&expand(&word, ("${", '}'), lookup)));
+                }
+                None => words.push(expand(&word, ("${", '}'), lookup)),
+            }
+            if words.iter().map(String::len).sum::<usize>() > LONGEST_COMMAND {
+                return None;
+            }
+        }
+        let directory = unit_values(unit, "WorkingDirectory").pop();
+        Some(Self {
+            image: None,
+            program: words.iter().find(|word| word.ends_with(PROGRAM)).cloned(),
+            flags: parse_flags(&words),
+            directory: directory.unwrap_or_else(|| "/".to_owned()),
+            mounts: None,
+        })
+    }
+}
+
+/// Variables could multiply a host's text.
+const LONGEST_COMMAND: usize = 64 << 10;
+
+/// The first document. An error isn't kept, because it would quote a file with keys.
+pub(crate) fn parse_yaml(text: &str) -> Option<YamlNode> {
+    let documents = yaml::parse(text, &Arc::from(Path::new("a file of a host")));
+    documents.ok()?.into_iter().next()
+}
+
+/// The list under a key; empty where there is none.
+pub(crate) fn items<'a>(node: &'a YamlNode, key: &str) -> &'a [YamlNode] {
+    let all = node.get(key).and_then(YamlNode::as_seq).unwrap_or_default();
+    // Aliases make a short text into long lists.
+    &all[..all.len().min(512)]
+}
+
+pub(crate) fn text<'a>(node: &'a YamlNode, key: &str) -> Option<&'a str> {
+    node.get(key)?.as_str()
+}
+
+fn split_words(line: &str) -> Vec<String> {
+    host::words::split(&line.replace("\\\n", " ")).unwrap_or_default()
+}
+
+fn expand<'a>(
+    word: &str,
+    (open, close): (&str, char),
+    lookup: impl Fn(&str) -> Option<&'a str>,
+) -> String {
+    let mut parts = word.split(open);
+    let mut whole = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let known = part.split_once(close);
+        match known.and_then(|(name, rest)| Some((lookup(name)?, rest))) {
+            Some((value, rest)) if whole.len() < LONGEST_COMMAND => whole.extend([value, rest]),
+            _ => whole.extend([open, part]),
+        }
+    }
+    whole
+}
+
+/// The values of a setting, as systemd collects them: an empty one drops those before it.
+pub(crate) fn unit_values(unit: &str, name: &str) -> Vec<String> {
+    let mut values = Vec::new();
+    for line in logical_lines(unit).lines() {
+        match line.split_once('=').filter(|(key, _)| key.trim() == name) {
+            Some((_, value)) if value.trim().is_empty() => values.clear(),
+            Some((_, value)) => values.push(value.trim().to_owned()),
+            None => {}
+        }
+    }
+    values
+}
+
+/// Without comments, and with continued lines joined.
+fn logical_lines(text: &str) -> String {
+    let lines = text.lines().map(str::trim);
+    let lines: Vec<&str> = lines.filter(|line| !line.starts_with(['#', ';'])).collect();
+    lines.join("\n").replace("\\\n", " ")
+}
+
+/// `NAME=value` of an environment file. A quoted value may span lines.
+fn assignments(file: &str) -> Vec<String> {
+    let file = logical_lines(file);
+    let (mut rest, mut found) = (file.as_str(), Vec::new());
+    while let Some((before, after)) = rest.split_once('=') {
+        let name = before.lines().last().unwrap_or_default();
+        let (end, after) = match after.chars().next() {
+            Some(quote @ ('"' | '\'')) => (quote, &after[1..]),
+            _ => ('\n', after),
+        };
+        let (value, after) = after.split_once(end).unwrap_or((after, ""));
+        found.push(format!("{name}={value}"));
+        rest = after;
+    }
+    found
+}
+
+fn parse_flags(words: &[String]) -> Vec<(String, String)> {
+    let (mut words, mut flags) = (words.iter().peekable(), Vec::new());
+    while let Some(word) = words.next() {
+        let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) else {
+            continue;
+        };
+        let (name, value) = flag.split_once('=').unwrap_or_else(|| {
+            let value = words.next_if(|next| !next.starts_with('-'));
+            (flag, value.map_or("true", String::as_str))
+        });
+        flags.push((name.replace('_', "-"), value.to_owned()));
+    }
+    flags
+}

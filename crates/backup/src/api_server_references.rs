@@ -1,0 +1,90 @@
+//! Which flags of an API server name files, and which files those files name.
+
+use super::api_server_flags::parse_yaml;
+use kopsrun_language::yaml::YamlNode;
+
+/// By the name and not by the value: `--etcd-prefix=/registry` names no file, and a new flag keeps to these endings.
+const ENDINGS: [&str; 5] = ["file", "config", "-certificate", "-authority", "-key"];
+/// These end so too, and name no file that the API server reads.
+const EXCEPTIONS: [&str; 2] = ["runtime-config", "log-file"];
+const ADMISSION: &str = "admission-control-config-file";
+
+/// Keys whose value is a file: in kubeconfigs, in the admission and authorization configuration, and in the egress selector's.
+const FILE_KEYS: [&str; 8] = [
+    "kubeConfigFile",
+    "certificate-authority",
+    "client-certificate",
+    "client-key",
+    "tokenFile",
+    "caBundle",
+    "clientCert",
+    "clientKey",
+];
+/// Aliases make a short text into a huge tree.
+const MOST_NODES: usize = 20_000;
+
+/// The paths in the value of a flag.
+pub(crate) fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
+    let paths = match name {
+        // `a.crt,a.key:example.org`
+        "tls-sni-cert-key" => value
+            .split(':')
+            .take(1)
+            .flat_map(|pair| pair.split(','))
+            .collect(),
+        _ if EXCEPTIONS.contains(&name) => Vec::new(),
+        _ if ENDINGS.iter().any(|ending| name.ends_with(ending)) => vec![value],
+        _ => Vec::new(),
+    };
+    paths.into_iter().filter(|path| !path.is_empty()).collect()
+}
+
+/// The paths in a file that `flag` leads to, as they are written. Certificates and the like have none.
+pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
+    let is_settings = flag.ends_with("config") || flag.ends_with("config-file");
+    let text = std::str::from_utf8(content).ok().filter(|_| is_settings);
+    let Some(document) = text.and_then(parse_yaml) else {
+        return Vec::new();
+    };
+    let mut pending: Vec<&YamlNode> = vec![&document];
+    let (mut paths, mut next) = (Vec::new(), 0);
+    while let Some(node) = pending
+        .get(next)
+        .filter(|_| pending.len() < MOST_NODES)
+        .copied()
+    {
+        next += 1;
+        pending.extend(node.as_seq().unwrap_or_default());
+        for (key, value) in node.as_map().unwrap_or_default() {
+            let key = key.as_str().unwrap_or_default();
+            let names_file = FILE_KEYS.contains(&key) || key == "path" && flag == ADMISSION;
+            match value.as_str() {
+                Some(path) if names_file && (1..=LONGEST_PATH).contains(&path.len()) => {
+                    paths.push(path.to_owned());
+                }
+                _ => pending.push(value),
+            }
+        }
+    }
+    paths
+}
+
+const LONGEST_PATH: usize = 1024;
+
+/// An absolute path without `.` and `..`, as Go's `filepath.Join` makes it. None for what modules would expand, and for
+/// the kernel's own files.
+pub(crate) fn clean_path(directory: &str, path: &str) -> Option<String> {
+    let directory = if path.starts_with('/') { "" } else { directory };
+    let mut parts = Vec::new();
+    for part in directory.split('/').chain(path.split('/')) {
+        match part {
+            "" | "." => {}
+            ".." => drop(parts.pop()),
+            name => parts.push(name),
+        }
+    }
+    let path = format!("/{}", parts.join("/"));
+    let is_plain =
+        path.len() <= LONGEST_PATH && !path.contains(|c: char| c == '$' || c.is_control());
+    (is_plain && !["proc", "sys", "dev"].contains(parts.first()?)).then_some(path)
+}

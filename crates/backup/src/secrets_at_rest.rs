@@ -1,0 +1,89 @@
+//! Whether a set has the keys with which the API servers encrypted objects in its snapshot.
+
+use super::api_server_flags::{items, parse_yaml, text};
+use super::manifest::SetGap;
+use super::node_files::LARGEST_FILE;
+use kopsrun_safe_types::secret::Secret;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+const KMS: &str = "kms";
+
+/// A provider such as `aescbc`, and the name of one of its keys.
+pub(crate) type ProviderKey = (String, String);
+
+/// An encrypted value begins with `k8s:enc:PROVIDER:VERSION:NAME:`.
+pub(crate) fn key_of_value(value: &[u8]) -> Option<ProviderKey> {
+    let rest = value.strip_prefix(b"k8s:enc:")?;
+    let mut parts = rest[..rest.len().min(300)].split(|byte| *byte == b':');
+    let (provider, name) = (parts.next()?, parts.nth(1)?);
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    Some((text(provider), text(name)))
+}
+
+/// The keys of every encryption configuration in a node's archive, however it came there.
+pub(crate) fn keys_in_archive(tar: &Path) -> io::Result<BTreeSet<ProviderKey>> {
+    let mut keys = BTreeSet::new();
+    for entry in tar::Archive::new(File::open(tar)?).entries()? {
+        let mut entry = entry?;
+        if entry.size() <= LARGEST_FILE {
+            let mut bytes = Vec::new();
+            entry.read_to_end(&mut bytes)?;
+            let bytes = Secret::new(bytes);
+            keys.extend(keys_in_file(
+                std::str::from_utf8(bytes.expose()).unwrap_or_default(),
+            ));
+        }
+    }
+    Ok(keys)
+}
+
+pub(crate) fn keys_in_file(content: &str) -> BTreeSet<ProviderKey> {
+    let mut keys = BTreeSet::new();
+    let Some(Some(settings)) = content
+        .contains("EncryptionConfig")
+        .then(|| parse_yaml(content))
+    else {
+        return keys;
+    };
+    let providers = items(&settings, "resources")
+        .iter()
+        .flat_map(|resource| items(resource, "providers"));
+    for (provider, options) in providers
+        .flat_map(|one| one.as_map().unwrap_or_default())
+        .take(512)
+    {
+        let provider = provider.as_str().unwrap_or_default();
+        // A KMS provider has a name itself, the others have a name for each key.
+        let names = items(options, "keys").iter().chain([options]);
+        for name in names.filter_map(|key| text(key, "name")) {
+            // A colon ends the name in a value too.
+            let name = name.chars().take_while(|c| *c != ':').take(253).collect();
+            keys.insert((provider.chars().take(32).collect(), name));
+        }
+    }
+    keys
+}
+
+/// `used` counts the objects in the snapshot by their key; `held` are the keys in the set.
+pub(crate) fn find_gaps(
+    used: &BTreeMap<ProviderKey, u64>,
+    held: &BTreeSet<ProviderKey>,
+) -> Vec<SetGap> {
+    let missing = used.iter().filter(|(key, _)| !held.contains(*key));
+    let missing = missing.map(|((provider, name), objects)| SetGap::Key {
+        key: format!("{provider}:{name}"),
+        objects: *objects,
+    });
+    let external: BTreeSet<_> = used
+        .keys()
+        .chain(held)
+        .filter(|(provider, _)| provider == KMS)
+        .collect();
+    let external = external.into_iter().map(|(_, name)| SetGap::Kms {
+        provider: name.clone(),
+    });
+    missing.take(16).chain(external.take(16)).collect()
+}

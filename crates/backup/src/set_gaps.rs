@@ -1,0 +1,101 @@
+//! What the API servers need: which files go into a new set for them, and what the set lacks in the end.
+
+use super::api_server_files::ApiServerFiles;
+use super::error::BackupError;
+use super::manifest::{EntryKind, NamedFileEntry, SetGap, SetManifest};
+use super::node_files::NodeFiles;
+use super::secrets_at_rest::{self, keys_in_archive};
+use super::snapshot::objects::count_encrypted;
+use futures::future::join_all;
+use kopsrun_cluster::{RemoteHost, RemoteHostError};
+use kopsrun_safe_types::foreign::JoinName;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// What the API server of one node names.
+pub(crate) struct NamedFiles {
+    pub(crate) entries: Vec<NamedFileEntry>,
+    problems: Vec<String>,
+}
+
+/// By node. A path is read only from the node that named it. `paths` are archived anyway.
+pub(crate) async fn list_named_files(
+    nodes: &[(String, Result<RemoteHost, RemoteHostError>)],
+    paths: &[String],
+) -> BTreeMap<String, NamedFiles> {
+    let found = nodes.iter().map(|(node, remote)| async move {
+        let found = ApiServerFiles::read(&NodeFiles::Live(remote.as_ref().ok()?)).await?;
+        let entries = found.files.into_iter().map(|file| NamedFileEntry {
+            extra: !paths
+                .iter()
+                .any(|path| Path::new(&*file.archive_path).starts_with(path)),
+            flag: file.flag.chars().take(100).collect(),
+            path: file.host_path,
+            file: file.archive_path,
+        });
+        let (entries, problems) = (entries.collect(), found.problems);
+        Some((node.clone(), NamedFiles { entries, problems }))
+    });
+    join_all(found).await.into_iter().flatten().collect()
+}
+
+/// The files of the set lie in `part`, not yet packed.
+pub(crate) async fn find_gaps(
+    part: &Path,
+    manifest: &SetManifest,
+    api_servers: &BTreeMap<String, NamedFiles>,
+) -> Result<Vec<SetGap>, BackupError> {
+    let snapshot = manifest
+        .snapshot
+        .as_ref()
+        .map(|snapshot| part.entry(&snapshot.file));
+    let tars: Vec<PathBuf> = manifest
+        .nodes
+        .iter()
+        .map(|node| part.entry(&node.archive))
+        .collect();
+    let compare = move || -> io::Result<Vec<SetGap>> {
+        let used = snapshot.as_deref().map(count_encrypted).transpose();
+        let used = used.map_err(|why| io::Error::other(why.to_string()))?;
+        let mut held = BTreeSet::new();
+        for tar in &tars {
+            held.extend(keys_in_archive(tar)?);
+        }
+        Ok(secrets_at_rest::find_gaps(&used.unwrap_or_default(), &held))
+    };
+    let compared = tokio::task::spawn_blocking(compare).await;
+    let mut gaps = compared
+        .map_err(io::Error::other)
+        .flatten()
+        .map_err(BackupError::io(part))?;
+    for archive in &manifest.nodes {
+        let Some(named) = api_servers.get(&archive.node) else {
+            continue;
+        };
+        let is_there = |path: &str| {
+            archive
+                .file(path)
+                .is_some_and(|file| file.kind == EntryKind::File)
+        };
+        let gone = named.entries.iter().filter(|named| !is_there(&named.file));
+        let gone = gone.map(|named| {
+            format!(
+                "{} is not in the backup set: it was removed during the backup",
+                named.path
+            )
+        });
+        gaps.extend(
+            named
+                .problems
+                .iter()
+                .cloned()
+                .chain(gone)
+                .map(|problem| SetGap::File {
+                    node: archive.node.clone(),
+                    problem,
+                }),
+        );
+    }
+    Ok(gaps)
+}

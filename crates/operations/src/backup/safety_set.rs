@@ -1,0 +1,53 @@
+//! How a set is encrypted that an operation takes for itself. The operation must be able to open it, also at night.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use kopsrun_backup::{KeyDirectory, SetEncryption};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+
+/// With the key that the operation was given, or else with the controller's own. It never asks.
+pub(crate) fn choose_encryption(
+    site: &ClusterSite,
+    sink: &dyn EventSink,
+) -> Result<SetEncryption, StepFailure> {
+    let keys = &site.backup_keys;
+    if let Some(passphrase) = &keys.passphrase {
+        return Ok(SetEncryption::Passphrase(passphrase.clone()));
+    }
+    if !keys.identities.is_empty() {
+        return Ok(SetEncryption::for_identities(
+            keys.identities.clone(),
+            Vec::new(),
+        ));
+    }
+    let own = keys
+        .own
+        .as_ref()
+        .ok_or_else(|| StepFailure::new("there is no key to encrypt the backup set"))?;
+    Ok(match own.read_choice()? {
+        // Their secret keys are elsewhere, so the controller becomes one more recipient.
+        Some(SetEncryption::Recipients(others)) => {
+            SetEncryption::for_identities(own.create_identity()?, others)
+        }
+        Some(chosen) => chosen,
+        None => create_identity(own, sink)?,
+    })
+}
+
+/// Makes the controller's key, and says where to keep it.
+pub fn create_identity(
+    own: &KeyDirectory,
+    sink: &dyn EventSink,
+) -> Result<SetEncryption, StepFailure> {
+    let identities = own.create_identity()?;
+    sink.emit(RunEvent::Note {
+        level: MessageLevel::Warning,
+        text: format!(
+            "NEW BACKUP KEY in {}: copy it now to a place outside the controller and the cluster, such as a password manager. \
+             Without it, no backup set can be restored",
+            own.identity_file().display()
+        ),
+        host: None,
+    });
+    Ok(SetEncryption::for_identities(identities, Vec::new()))
+}

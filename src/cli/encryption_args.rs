@@ -1,0 +1,187 @@
+//! How a new backup set is encrypted: as the options say, else as was chosen once.
+
+use super::context::CommandContext;
+use super::failure::{CliFailure, ExitKind};
+use super::operation_args::{OperationArgs, file_failure};
+use super::prompt;
+use crate::backup::{KeyDirectory, PublicKey, SetEncryption, encryption};
+use crate::journal::EventSink;
+use crate::operations::backup::safety_set;
+use crate::operations::engine::StepFailure;
+use crate::secret::Secret;
+use clap::Args;
+use std::io;
+use std::path::PathBuf;
+
+const QUESTION: &str = "\
+Backup sets hold all Secrets and private keys, so they are encrypted. You are asked only once.
+  1  create a key on the controller (you keep a copy of it elsewhere)
+  2  use a passphrase (the controller stores it, for drills and schedules)
+  3  use your age public key (drills, restores and replace-node then need --identity)
+Choose [1]: ";
+
+/// What every command takes that creates a backup set.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct EncryptionArgs {
+    /// Encrypt for this age public key (can be repeated)
+    #[arg(
+        long = "recipient",
+        value_name = "KEY",
+        conflicts_with = "passphrase_file"
+    )]
+    recipients: Vec<String>,
+    /// Encrypt for the age public keys in this file (one per line)
+    #[arg(
+        long = "recipients-file",
+        value_name = "FILE",
+        conflicts_with = "passphrase_file"
+    )]
+    recipients_file: Option<PathBuf>,
+    /// Do not encrypt: anyone who can read the set gets all keys and Secrets
+    #[arg(long, conflicts_with_all = ["recipients", "recipients_file", "passphrase_file"])]
+    plain: bool,
+}
+
+/// The outcome of the options and of the question.
+pub(crate) enum KeyChoice {
+    /// By an option.
+    Given(SetEncryption),
+    Own(SetEncryption, KeyDirectory),
+    /// The controller's identity is yet to be made.
+    New(KeyDirectory),
+}
+
+impl EncryptionArgs {
+    /// Asks on a terminal, if nothing was ever chosen.
+    pub(crate) fn choose_key(
+        &self,
+        operation: &OperationArgs,
+        context: &CommandContext,
+    ) -> Result<KeyChoice, CliFailure> {
+        let recipients = self.read_recipients(context)?;
+        if !recipients.is_empty() {
+            return Ok(KeyChoice::Given(SetEncryption::Recipients(recipients)));
+        }
+        if self.plain {
+            return Ok(KeyChoice::Given(SetEncryption::Open));
+        }
+        if let Some(passphrase) = operation.backup_keys(context)?.passphrase {
+            return Ok(KeyChoice::Given(SetEncryption::Passphrase(passphrase)));
+        }
+        let own = context.backup_key();
+        if context.interactive && own.active_file().is_none() {
+            ask_for_key(&own)?;
+        }
+        Ok(match own.read_choice().map_err(StepFailure::from)? {
+            Some(chosen) => KeyChoice::Own(chosen, own),
+            None => KeyChoice::New(own),
+        })
+    }
+
+    /// The same once more, for another process.
+    pub(crate) fn words(&self, context: &CommandContext) -> Result<Vec<String>, CliFailure> {
+        let recipients = self.read_recipients(context)?;
+        let recipients = recipients.iter().map(|key| format!("--recipient={key}"));
+        Ok(recipients
+            .chain(self.plain.then(|| "--plain".to_owned()))
+            .collect())
+    }
+
+    fn read_recipients(&self, context: &CommandContext) -> Result<Vec<PublicKey>, CliFailure> {
+        let mut recipients: Vec<PublicKey> = Vec::new();
+        for key in &self.recipients {
+            let found = encryption::recipients(key)
+                .ok()
+                .filter(|found| !found.is_empty());
+            recipients.extend(found.ok_or_else(|| {
+                CliFailure::new(ExitKind::Input, format!("'{key}' is not an age public key")).hint(
+                    "an age public key begins with age1 (SSH keys and plugin keys are not supported)",
+                )
+            })?);
+        }
+        if let Some(file) = &self.recipients_file {
+            let path = context.path(file);
+            let text = std::fs::read_to_string(&path)
+                .map_err(|error| file_failure(&path, &error.to_string()))?;
+            recipients
+                .extend(encryption::recipients(&text).map_err(|why| file_failure(&path, &why))?);
+            if recipients.is_empty() {
+                return Err(file_failure(&path, "there is no public key in it"));
+            }
+        }
+        Ok(recipients)
+    }
+}
+
+impl KeyChoice {
+    /// A new identity is announced to `sink`, so that the run record has it when nobody watches.
+    pub(crate) fn encryption(&self, sink: &dyn EventSink) -> Result<SetEncryption, StepFailure> {
+        match self {
+            Self::Given(chosen) | Self::Own(chosen, _) => Ok(chosen.clone()),
+            Self::New(own) => safety_set::create_identity(own, sink),
+        }
+    }
+
+    /// For the end of a run. The controller's key is named each time: it is lost together with the controller.
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::Given(SetEncryption::Open) => "not encrypted".to_owned(),
+            Self::Own(SetEncryption::Identities { .. }, own) | Self::New(own) => {
+                format!(
+                    "encrypted (keep a copy of {})",
+                    own.identity_file().display()
+                )
+            }
+            _ => "encrypted".to_owned(),
+        }
+    }
+}
+
+/// Stores a passphrase or a recipient. For an identity it stores nothing.
+fn ask_for_key(own: &KeyDirectory) -> Result<(), CliFailure> {
+    let unanswered = |why: io::Error| {
+        CliFailure::new(ExitKind::Input, format!("no backup key was chosen: {why}"))
+            .hint("to run without the question, add one of: --recipient KEY, --passphrase-file FILE, --plain")
+    };
+    let mut question = QUESTION;
+    let stored = loop {
+        match prompt::ask_line(question).map_err(unanswered)?.trim() {
+            "" | "1" => return Ok(()),
+            "2" => break own.remember_passphrase(&ask_for_passphrase().map_err(unanswered)?),
+            "3" => break own.remember_recipient(&ask_for_recipient().map_err(unanswered)?),
+            _ => question = "Answer 1, 2 or 3: ",
+        }
+    };
+    stored.map_err(StepFailure::from)?;
+    if let Some(file) = own.active_file() {
+        eprintln!(
+            "Stored in {}. Keep the passphrase or secret key outside the controller and the cluster: no backup set can be restored without it.",
+            file.display()
+        );
+    }
+    Ok(())
+}
+
+fn ask_for_passphrase() -> io::Result<Secret<String>> {
+    let mut question = "Passphrase: ";
+    loop {
+        let first = Secret::new(prompt::ask_hidden(question)?);
+        if first.expose().is_empty() {
+            question = "The passphrase can't be empty. Passphrase: ";
+        } else if Secret::new(prompt::ask_hidden("Repeat it: ")?).expose() == first.expose() {
+            return Ok(first);
+        } else {
+            question = "The two differ. Passphrase: ";
+        }
+    }
+}
+
+fn ask_for_recipient() -> io::Result<PublicKey> {
+    let mut question = "age public key: ";
+    loop {
+        match prompt::ask_line(question)?.trim().parse() {
+            Ok(key) => return Ok(key),
+            Err(_) => question = "An age public key begins with age1. age public key: ",
+        }
+    }
+}
