@@ -5,6 +5,9 @@ kubernetes_packages: []
 # Preflight checks of `kubeadm join` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
 
+# kopsrun sets this if it has installed the packages from `kube_bundle`.
+node_has_bundle: false
+
 # kopsrun sets these from a healthy node.
 # Binaries to copy from the controller to the host: {src, dest}
 node_programs: []

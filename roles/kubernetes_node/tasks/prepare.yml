@@ -67,7 +67,7 @@
     name: "{{ kubernetes_packages }}"
     state: present
     update_cache: true
-  when: kubernetes_packages | length > 0
+  when: kubernetes_packages | length > 0 and not node_has_bundle
 
 - name: Create directories for binaries and symlinks
   file:

@@ -9,3 +9,12 @@ kubernetes_package_version: "{{ kube_version | regex_replace('^v', '') }}"
 kubeadm_ignore_preflight_errors: []
 # Where control-plane manifests are saved by version, for a rollback.
 kubernetes_kept: /var/lib/kopsrun/kubernetes
+
+# Has a directory for each minor version. Used only on machines whose packages kopsrun has installed.
+# If empty, the machine's own package sources must have the packages.
+kube_package_repository: "https://pkgs.k8s.io/core:/stable:"
+kubernetes_minor: "v{{ kubernetes_package_version.split('.')[:2] | join('.') }}"
+kubernetes_repository: "{{ kube_package_repository | regex_replace('/$', '') }}/{{ kubernetes_minor }}"
+kubernetes_repository_name: "kopsrun-kubernetes-{{ kubernetes_minor }}"
+# With `kube_bundle`, kopsrun puts the packages of a version here, with this script. They stay, for a rollback.
+kubernetes_bundle_installer: "/var/lib/kopsrun/bundle/{{ kube_version }}/install"

@@ -9,6 +9,44 @@
     kubernetes_of: "{{ ('=' if ansible_pkg_mgr == 'apt' else '-') ~ kubernetes_package_version ~ ('-*' if ansible_pkg_mgr == 'apt' else '') }}"
   tags: [stage, swap, stage-back, back, follow]
 
+- name: Check whether kopsrun has installed the packages
+  stat:
+    path: /var/lib/kopsrun/prepared
+    get_checksum: false
+  register: kubernetes_prepared
+  tags: [stage, swap, stage-back, back, follow]
+
+# Their keys expire, and then every update of the package lists fails. A rollback adds its repository again.
+- name: Remove the repositories of versions before the kubelet's
+  shell: |
+    minor=$(kubelet --version | cut -d. -f2)
+    for file in /etc/apt/sources.list.d/kopsrun-kubernetes-v1.* /etc/apt/keyrings/kopsrun-kubernetes-v1.* /etc/yum.repos.d/kopsrun-kubernetes-v1.*; do
+      own=${file##*-v1.}
+      if [ -e "$file" ] && [ "${own%%.*}" -lt "$minor" ]; then rm -v "$file"; fi
+    done
+  register: kubernetes_removed
+  changed_when: kubernetes_removed.stdout | length > 0
+  when: kubernetes_prepared.stat.exists
+  tags: stage
+
+- name: Look for the packages of a bundle
+  stat:
+    path: "{{ kubernetes_bundle_installer }}"
+  register: kubernetes_bundle
+  tags: [stage, swap, stage-back, back, follow]
+
+- name: Add the package repository
+  import_tasks: repository.yml
+  when: kubernetes_prepared.stat.exists and not kubernetes_bundle.stat.exists
+  tags: [stage, stage-back]
+
+- name: Check that the bundle's packages can be installed
+  command:
+    argv: [sh, "{{ kubernetes_bundle_installer }}", --check, kubeadm, kubelet, kubectl]
+  changed_when: false
+  when: kubernetes_bundle.stat.exists
+  tags: [stage, stage-back]
+
 # A package source that is broken matters only if the packages can't be had.
 - name: Download the packages without installing
   shell: |
@@ -21,6 +59,7 @@
   environment:
     DEBIAN_FRONTEND: noninteractive
   changed_when: false
+  when: not kubernetes_bundle.stat.exists
   tags: [stage, stage-back]
 
 - name: Upgrade the node

@@ -123,6 +123,38 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../roles/kubernetes_node/tasks/join.yml"),
     ),
     (
+        "playbooks/create-cluster.yml",
+        include_str!("../../../../playbooks/create-cluster.yml"),
+    ),
+    (
+        "roles/kubeadm_machine/defaults/main.yml",
+        include_str!("../../../../roles/kubeadm_machine/defaults/main.yml"),
+    ),
+    (
+        "roles/kubeadm_machine/tasks/main.yml",
+        include_str!("../../../../roles/kubeadm_machine/tasks/main.yml"),
+    ),
+    (
+        "roles/kubeadm_machine/tasks/packages.yml",
+        include_str!("../../../../roles/kubeadm_machine/tasks/packages.yml"),
+    ),
+    (
+        "roles/kubeadm_machine/tasks/containerd.yml",
+        include_str!("../../../../roles/kubeadm_machine/tasks/containerd.yml"),
+    ),
+    (
+        "roles/kubeadm_machine/templates/config.toml.j2",
+        include_str!("../../../../roles/kubeadm_machine/templates/config.toml.j2"),
+    ),
+    (
+        "roles/kubeadm_machine/templates/hosts.toml.j2",
+        include_str!("../../../../roles/kubeadm_machine/templates/hosts.toml.j2"),
+    ),
+    (
+        "roles/kubernetes_packages/tasks/repository.yml",
+        include_str!("../../../../roles/kubernetes_packages/tasks/repository.yml"),
+    ),
+    (
         "playbooks/remove-node.yml",
         include_str!("../../../../playbooks/remove-node.yml"),
     ),

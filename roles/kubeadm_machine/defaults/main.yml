@@ -1,0 +1,14 @@
+---
+# kopsrun sets these three. The version is like v1.35.1.
+kube_version: ""
+kube_image_repo: registry.k8s.io
+kubelet_cgroup_driver: systemd
+# kopsrun sets this if it has copied the packages of `kube_bundle` to the machine.
+node_has_bundle: false
+
+# Installed unless the machine has a containerd service. Red Hat's systems get containerd.io from Docker's repository.
+container_runtime_packages: [containerd]
+# [{prefix: docker.io, mirrors: [{host: "https://mirror.example.org", capabilities: [pull, resolve], skip_verify: false}]}]
+containerd_registries_mirrors: []
+# For machines that are containers themselves, and may not protect processes from the OOM killer.
+containerd_restrict_oom_score_adj: false
