@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 /// Variable of the inventory: another image, or `none`.
 const IMAGE: &str = "kopsrun_probe_image";
 /// Each host is asked for its own: none chooses what another runs.
-const SANDBOX_IMAGE: &str = r#"{ containerd config dump || crio config; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
+pub(crate) const SANDBOX_IMAGE: &str = r#"{ containerd config dump || crio config; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
 const DOUBT: Duration = Duration::from_secs(30);

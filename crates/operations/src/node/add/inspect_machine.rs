@@ -16,7 +16,7 @@ const CONNECT: Duration = Duration::from_secs(10);
 
 /// What one look at a machine gives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct NewMachineInspection {
+pub(crate) struct NewMachineInspection {
     pub(super) id: String,
     /// How many seconds its clock is away from ours.
     pub(super) skew: i64,
@@ -35,7 +35,7 @@ sed -n 's/^ *certificate-authority-data: */authority /p' /etc/kubernetes/kubelet
 exit 0"#;
 
 impl NewMachineInspection {
-    pub(super) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
         let text = remote
             .script(&[clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))
@@ -72,7 +72,7 @@ impl NewMachineInspection {
     }
 
     /// Why it can't become a node; each with what helps. `peer_swaps`: the other nodes live with swap.
-    pub(super) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
+    pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
         let mut problems = Vec::new();
         let twin = all
             .iter()

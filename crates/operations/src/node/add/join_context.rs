@@ -3,6 +3,7 @@
 use super::kubeconfig::{self, KubeconfigCluster};
 use super::labels_taints::NodeMarks;
 use super::template_node::TemplateNode;
+use crate::cluster::bundle::supply::BundleSupply;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -46,7 +47,8 @@ pub(super) struct JoinContext {
     /// They are of the control plane.
     pub(super) plane: bool,
     pub(super) new_nodes: Vec<NewNode>,
-    /// Programs are brought here once, whoever needs them.
+    pub(super) bundles: BundleSupply,
+    /// Programs and images are brought here once, whoever needs them.
     pub(super) bringing: tokio::sync::Mutex<()>,
     /// How long a node may take until it is fit for work.
     pub(super) patience: Duration,

@@ -8,10 +8,10 @@ pub(super) const CERTIFICATE: &str = "/var/lib/kubelet/pki/kubelet-client-curren
 
 /// How a kubeconfig names a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct KubeconfigCluster {
-    pub(super) server: String,
+pub(crate) struct KubeconfigCluster {
+    pub(crate) server: String,
     /// The certificate of the authority, PEM in base64.
-    pub(super) authority: String,
+    pub(crate) authority: String,
 }
 
 impl KubeconfigCluster {
@@ -29,7 +29,7 @@ impl KubeconfigCluster {
     }
 
     /// A kubeconfig for this user, whose credentials are lines of YAML.
-    pub(super) fn kubeconfig(&self, user: &str, credentials: &[String]) -> String {
+    pub(crate) fn kubeconfig(&self, user: &str, credentials: &[String]) -> String {
         let credentials: String = credentials
             .iter()
             .map(|line| format!("    {line}\n"))
@@ -54,7 +54,7 @@ pub(super) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'
 }
 
 /// A URL, a path or base64: it means nothing to YAML or to sed, wherever it is put.
-pub(super) fn is_plain(text: &str) -> bool {
+pub(crate) fn is_plain(text: &str) -> bool {
     text.chars()
         .all(|c| c.is_ascii_alphanumeric() || "+/=:.-_@%[]".contains(c))
 }

@@ -32,12 +32,12 @@ const PLANE: [&str; 2] = [
 const WORKER: [&str; 2] = ["worker", "node"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct NodeMarks {
-    pub(super) labels: BTreeMap<String, String>,
-    pub(super) taints: Vec<NodeTaint>,
+pub(crate) struct NodeMarks {
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) taints: Vec<NodeTaint>,
 }
 
-fn is_temporary(taint: &NodeTaint) -> bool {
+pub(crate) fn is_temporary(taint: &NodeTaint) -> bool {
     OWN_TAINTS.iter().any(|own| taint.key.starts_with(own))
 }
 
@@ -97,7 +97,7 @@ impl NodeMarks {
     }
 
     /// With those that the inventory gives the host, as kubespray's do: `node_labels`, `node_taints`.
-    pub(super) fn with_inventory(
+    pub(crate) fn with_inventory(
         mut self,
         site: &ClusterSite,
         host: &str,
@@ -133,11 +133,11 @@ impl NodeMarks {
         (!lacks.labels.is_empty() || !lacks.taints.is_empty()).then_some(lacks)
     }
 
-    pub(super) fn are_on(&self, node: &Node) -> bool {
+    pub(crate) fn are_on(&self, node: &Node) -> bool {
         self.missing_on(node).is_none()
     }
 
-    pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
+    pub(crate) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let Some(lacks) = self.missing_on(&node) else {

@@ -5,12 +5,14 @@ mod choose_template;
 mod collect_facts;
 mod compare_nodes;
 pub(crate) mod credentials;
-mod inspect_machine;
+pub(crate) mod inspect_machine;
+mod install_packages;
 mod join_context;
 pub(crate) mod kubeconfig;
-mod labels_taints;
+pub(crate) mod labels_taints;
 pub(crate) mod node_files;
 mod node_names;
+mod offline_supply;
 mod plan;
 mod replaced_node;
 mod serving_certificate;
@@ -20,6 +22,8 @@ mod undo;
 
 pub(crate) use replaced_node::{ReplacedNode, state_before_replacement};
 
+use crate::cluster::bundle::supply::{BundleSupply, BundleVersion};
+use crate::cluster::create::prepare::has_own_packages;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
@@ -58,6 +62,9 @@ pub struct AddOptions {
     /// How old a proven backup may be; none: there needn't be one.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
+    /// Empty machines first get the runtime and kubeadm's packages, so that they can be upgraded as the others are.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub installs_packages: bool,
     pub plan_only: bool,
     pub yes: bool,
 }
@@ -174,7 +181,14 @@ async fn node_steps(
             is_unconfirmed,
         };
         let joining = build_steps(site, request, all, (run, stop), kube).await?;
-        steps.before = joining.machine.followed_by(joining.kubelet);
+        if options.installs_packages && !is_unconfirmed && !has_own_packages(site) {
+            steps.before =
+                install_packages::plan_part(site, &options.nodes, &joining.version, run).await?;
+        }
+        steps.before = steps
+            .before
+            .followed_by(joining.machine)
+            .followed_by(joining.kubelet);
         steps.after = joining.node;
     }
     let planes = node::planes(site);
@@ -236,6 +250,8 @@ pub(crate) struct JoinParts {
     pub(crate) kubelet: PlanPart,
     /// They take pods.
     pub(crate) node: PlanPart,
+    /// Of the template node's kubelet.
+    pub(crate) version: String,
 }
 
 /// The steps by which hosts become nodes. The cluster notices nothing of the first ones.
@@ -299,12 +315,17 @@ pub(crate) async fn build_steps(
         provisioner: &provisioner,
         machines,
     })?;
-    let notes = [vec![how], compared].concat();
+    let version = kubelet_version(&peer_node).to_owned();
+    let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
+    let wanted = BundleVersion::Preferred(&version);
+    let bundles = BundleSupply::find(site, run, &inspected, wanted).await?;
+    let notes = [vec![how], compared, bundles.notes()].concat();
     let work = Arc::new(JoinContext {
         site: site.clone(),
         run: Arc::clone(run),
         kube: kube.clone(),
-        version: kubelet_version(&peer_node).to_owned(),
+        version,
+        bundles,
         socket: join_context::socket(&peer_node),
         peer,
         provisioner,
@@ -315,5 +336,10 @@ pub(crate) async fn build_steps(
         stop: stop.clone(),
     });
     work.check_step_file()?;
-    Ok(steps::parts(&work, hosts, notes))
+    let mut parts = steps::parts(&work, hosts, notes);
+    if has_own_packages(site) && !request.is_unconfirmed {
+        let packages = install_packages::plan_part(site, hosts, &work.version, run).await?;
+        parts.machine = packages.followed_by(parts.machine);
+    }
+    Ok(parts)
 }

@@ -55,7 +55,12 @@ pub(crate) fn files_to_copy(
         let is = |other: &String| called_after(path, other);
         others.iter().any(is)
     };
-    for (path, content) in files.iter().filter(|(path, _)| !foreign(path)) {
+    // They name registries, which stay where they are, also if that is on the template node.
+    let is_verbatim = |path: &str| path.starts_with("/etc/containerd/certs.d/");
+    for (path, content) in files
+        .iter()
+        .filter(|(path, _)| !foreign(path) && !is_verbatim(path))
+    {
         let bytes = content.bytes.expose();
         let Some(issued) = IssuedCertificate::read(bytes).filter(|issued| !issued.ca) else {
             continue;
@@ -93,9 +98,17 @@ pub(crate) fn files_to_copy(
     }
     let rest = files
         .iter()
-        .filter(|(path, _)| !foreign(path) && !keys.contains(path));
+        .filter(|(path, _)| is_verbatim(path) || !foreign(path) && !keys.contains(path));
     for (path, content) in rest {
         let bytes = content.bytes.expose();
+        if is_verbatim(path) {
+            shares.push(NodeFile::File {
+                path: path.clone(),
+                content: Secret::new(bytes.clone()),
+                rights: content.rights(),
+            });
+            continue;
+        }
         let text = std::str::from_utf8(bytes).ok();
         let settings = text.filter(|text| !text.contains("-----BEGIN"));
         let content_now = match settings {

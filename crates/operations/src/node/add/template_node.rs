@@ -23,6 +23,7 @@ pub(super) const PLANE: &[&str] = &[
 /// Settings that no other one names.
 const MORE: &[&str] = &[
     "/etc/containerd/config.toml",
+    "/etc/containerd/certs.d",
     "/etc/crictl.yaml",
     "/var/lib/kubelet/instance-config.yaml",
 ];

@@ -3,12 +3,15 @@
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
 use super::{collect_facts, follow_step};
+use crate::cluster::bundle::supply::{BundleSupply, BundleVersion};
 use crate::engine::{OperationStep, StepFailure};
+use crate::node;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::kube::is_ready;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// What the cluster knows of how kubeadm has made it.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
@@ -27,6 +30,7 @@ pub(super) struct KubernetesChange {
     waves: Vec<Vec<UpgradeTarget>>,
     /// Workers that leave this version out, and have a kubeadm.
     followers: Vec<UpgradeTarget>,
+    bundles: OnceLock<BundleSupply>,
 }
 
 impl KubernetesChange {
@@ -52,6 +56,7 @@ impl KubernetesChange {
             followers: followers
                 .filter(|one| one.provisioner == NodeProvisioner::Kubeadm)
                 .collect(),
+            bundles: OnceLock::new(),
             version,
             back,
         }
@@ -79,6 +84,34 @@ impl KubernetesChange {
                 .push(&target.node.host);
         }
         hosts
+    }
+
+    /// Finds the bundles of this version, and returns notes for the plan.
+    ///
+    /// All nodes get the images, also those that are not selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
+    pub(super) async fn find_bundles(
+        &self,
+        work: &RollingContext,
+    ) -> Result<Vec<String>, StepFailure> {
+        let mut hosts: Vec<String> = self
+            .targets()
+            .chain(&self.followers)
+            .map(|one| one.node.host.clone())
+            .collect();
+        if self.targets().any(|one| one.node.plane) {
+            let nodes = work.kube.nodes().await?;
+            let is_other = |host: &String| {
+                !hosts.contains(host) && node::find(&work.site, &nodes, host).is_some_and(is_ready)
+            };
+            let others: Vec<String> = node::planes_and_workers(&work.site)
+                .into_iter()
+                .filter(is_other)
+                .collect();
+            hosts.extend(others);
+        }
+        let version = BundleVersion::Required(&self.version);
+        let found = BundleSupply::find(&work.site, &work.run, &hosts, version).await?;
+        Ok(self.bundles.get_or_init(|| found).notes())
     }
 
     /// The step that brings the software to all machines, if any. What is wrong with step files is found now.
@@ -131,6 +164,10 @@ impl NodeChange for KubernetesChange {
                 true => UpgradePart::StageBack,
                 false => UpgradePart::Stage,
             };
+            if let Some(bundles) = self.bundles.get() {
+                bundles.copy_packages().await?;
+                bundles.import_images().await?;
+            }
             for (provisioner, hosts) in self.hosts_by_provisioner() {
                 provisioner
                     .run(part, &hosts.join(","), self.software(work, false))

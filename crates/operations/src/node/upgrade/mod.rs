@@ -144,8 +144,9 @@ async fn run_locked(
     let mut notes = plan.notes.clone();
     if !options.back {
         let nodes = kube.nodes().await.map_err(StepFailure::from)?;
-        for (change, _) in &rolls {
+        for (change, work) in &rolls {
             programs::check(site, &nodes, change, change.version == goal.version)?;
+            notes.extend(change.find_bundles(work).await?);
         }
         let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
         notes.extend(inspect_machines::check(site, kube, &nodes, &targets, &route).await?);

@@ -1,5 +1,6 @@
 //! Other software for a node: brought to it, put in place, taken back.
 
+use crate::cluster::create::prepare::has_own_packages;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -58,9 +59,12 @@ pub(super) fn kubespray_rollback_refusal() -> StepFailure {
 impl NodeProvisioner {
     /// The one that can bring another version.
     pub(super) fn for_upgrade(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        Self::for_host(site, host, CHOICES)?.ok_or_else(|| {
-            StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
-        })
+        let own = || has_own_packages(site).then_some(Self::Kubeadm);
+        Self::for_host(site, host, CHOICES)?
+            .or_else(own)
+            .ok_or_else(|| {
+                StepFailure::new(format!("no provisioner is set for {host}")).hint(CHOICES)
+            })
     }
 
     /// Run a part on these hosts (`node1,node2`).

@@ -21,6 +21,7 @@ pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String
         machine: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
         kubelet: PlanPart::default().ends_with(kubelet),
         node: PlanPart::default().ends_with(first).ends_with(others),
+        version: work.version.clone(),
     }
 }
 

@@ -105,6 +105,7 @@ impl JoinContext {
             return Ok(());
         }
         let shares = self.files_to_copy(new_node)?;
+        self.install_from_bundle(new_node).await?;
         let mut programs = Vec::new();
         for program in self.lacks_programs(new_node).await? {
             let local = self.fetch_binary(program).await?;
@@ -124,6 +125,10 @@ impl JoinContext {
         let vars = [
             ("node_programs", json!(programs)),
             ("node_links", json!(links.collect::<Vec<_>>())),
+            (
+                "node_has_bundle",
+                json!(self.bundles.for_host(&new_node.host).is_some()),
+            ),
             ("node_users", owners(1)),
             ("node_groups", owners(2)),
             (
@@ -138,7 +143,8 @@ impl JoinContext {
 
     /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
     async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
-        if has_packages(&self.site, &new_node.host) {
+        let host = &new_node.host;
+        if has_packages(&self.site, host) && self.bundles.for_host(host).is_none() {
             return Ok(Vec::new());
         }
         let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();

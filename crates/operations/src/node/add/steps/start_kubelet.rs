@@ -93,6 +93,7 @@ impl JoinContext {
             let args = json!({ "name": format!("{runtime}.service"), "state": "restarted" });
             let task = new_node.remote.task("systemd", args);
             new_node.remote.run(task, IndexMap::new()).await?;
+            self.provide_images(new_node).await?;
         }
         match &self.provisioner {
             NodeProvisioner::Kubeadm => {

@@ -1,0 +1,90 @@
+//! The kind of machine that a bundle's packages and images are for.
+
+use crate::engine::StepFailure;
+use kopsrun_cluster::RemoteHost;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Minor releases of an RPM distribution share their packages. Ubuntu's 24.04 and 24.10 do not.
+const SCRIPT: &str = r#". /etc/os-release; release=${VERSION_ID:-${VERSION_CODENAME:-unknown}}
+case " $ID ${ID_LIKE:-} " in *" debian "*) manager=apt ;; *) manager=$(command -v dnf >/dev/null && echo dnf); release=${release%%.*} ;; esac
+echo "$ID $release $(uname -m) $manager""#;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum BundleFormat {
+    Apt,
+    Dnf,
+}
+
+impl BundleFormat {
+    pub(super) fn manager(self) -> &'static str {
+        match self {
+            Self::Apt => "apt",
+            Self::Dnf => "dnf",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct MachinePlatform {
+    pub(super) distribution: String,
+    pub(super) release: String,
+    /// As Kubernetes calls it: `amd64`.
+    pub(super) architecture: String,
+    pub(super) format: BundleFormat,
+}
+
+impl MachinePlatform {
+    pub(super) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        Self::parse(&remote.script(SCRIPT).await?).ok_or_else(|| {
+            StepFailure::new(format!(
+                "{}: bundles need a distribution with apt or dnf",
+                remote.name
+            ))
+        })
+    }
+
+    /// The words become part of a file name on the controller.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+        let words: Vec<&str> = text.split_whitespace().collect();
+        let [distribution, release, machine, manager] = words[..] else {
+            return None;
+        };
+        let architecture = match machine {
+            "x86_64" => "amd64",
+            "aarch64" => "arm64",
+            other => other,
+        };
+        let mut formats = [BundleFormat::Apt, BundleFormat::Dnf].into_iter();
+        let platform = Self {
+            distribution: distribution.to_owned(),
+            release: release.to_owned(),
+            architecture: architecture.to_owned(),
+            format: formats.find(|format| format.manager() == manager)?,
+        };
+        words.concat().chars().all(is_plain).then_some(platform)
+    }
+}
+
+impl fmt::Display for MachinePlatform {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (distribution, release) = (&self.distribution, &self.release);
+        write!(f, "{distribution} {release} {}", self.architecture)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_words_and_known_managers_are_a_platform() {
+        let read = |text| MachinePlatform::parse(text).map(|found| found.to_string());
+        let found = read("rocky 9 aarch64 dnf\n");
+        assert_eq!(found.as_deref(), Some("rocky 9 arm64"));
+        assert_eq!(read("alpine 3 x86_64 "), None);
+        assert_eq!(read("../etc 12 x86_64 apt"), None);
+    }
+}
