@@ -1,0 +1,167 @@
+//! Empty machines and a backup set become the cluster that the set was taken of.
+//!
+//! It is a creation with a seed: kubeadm finds the old CAs and keys, and an etcd that has the old data. What the data says of the old
+//! machines is corrected before the first other machine joins.
+
+mod configuration;
+mod differences;
+mod old_cluster;
+pub(crate) mod record;
+mod seed_files;
+mod set_contents;
+mod steps;
+
+use super::create::{self, ClusterPresence, ClusterSeed};
+use super::spec::ClusterSpec;
+use crate::backup::backup_locations;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::driver::{self, PlanPart, RunManner};
+use crate::engine::locks;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::node::readiness::ReadyTimeout;
+use crate::wording::{count_of, format_duration};
+use configuration::RebuildConfiguration;
+use jiff::Timestamp;
+use kopsrun_backup::BackupSet;
+use kopsrun_journal::RecordedRun;
+use serde::{Deserialize, Serialize};
+use set_contents::SetContents;
+use std::sync::{Arc, OnceLock};
+use steps::RebuildContext;
+use tokio_util::sync::CancellationToken;
+
+/// The verb, as runs record it.
+pub const COMMAND: &str = "rebuild";
+
+/// What the person asked for. Kept in the run, so that it can be resumed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RebuildOptions {
+    /// Name of the set.
+    pub set: String,
+    /// The old cluster may live where the controller reaches it. The new machines must still not reach it.
+    pub isolated: bool,
+    /// How long pods may take to become ready.
+    pub workload_timeout: ReadyTimeout,
+    pub plan_only: bool,
+    pub yes: bool,
+}
+
+/// Rebuild, or finish a rebuild from the same set.
+pub async fn run(
+    site: &ClusterSite,
+    options: &RebuildOptions,
+    run: &Arc<RecordedRun>,
+    stop: &CancellationToken,
+) -> Result<OperationReport, OperationStop> {
+    let _lock = locks::lock_controller(site, run, options.plan_only)?;
+    let declared = ClusterSpec::read(site)?;
+    let set = backup_locations::find_set(&site.places(), &options.set, run.as_ref()).await?;
+    let set = set.ok_or_else(|| {
+        StepFailure::new(format!("there is no backup set {}", options.set))
+            .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
+            .hint("list the sets: kopsrun backup list")
+    })?;
+    let contents = SetContents::open(set, site.backup_keys.clone()).await?;
+    let presence = create::find_cluster(site).await?;
+    if let ClusterPresence::Exists { evidence } = &presence {
+        return Err(refuse_existing_cluster(evidence).into());
+    }
+    let is_declared = |name: &str| (site.variable)(&declared.planes[0], name).is_some();
+    let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
+    let spec = configuration.spec;
+    old_cluster::require_silence(site, &spec, &contents, &presence, options.isolated).await?;
+    seed_files::require_named_files(site, &spec, &contents).await?;
+    let notes = [
+        describe_loss(&contents.set, &spec, Timestamp::now()),
+        configuration.notes,
+        contents.notes.clone(),
+        differences::compare_manifests(&spec, &contents),
+    ];
+    let files = seed_files::select_files(&contents);
+    let work = Arc::new(RebuildContext {
+        site: site.clone(),
+        run: Arc::clone(run),
+        init_host: create::choose_init_host(&spec, &presence),
+        spec,
+        contents,
+        workload_timeout: options.workload_timeout.0,
+        workloads: OnceLock::new(),
+        stop: stop.clone(),
+    });
+    let seed = ClusterSeed {
+        origin: options.set.clone(),
+        init_host: work.init_host.clone(),
+        cluster_configuration: Some(configuration.cluster),
+        kubelet_configuration: configuration.kubelet,
+        proxy_configuration: work.contents.cluster.proxy.clone(),
+        files,
+        before_init: steps::before_init(&work),
+        after_init: steps::after_init(&work),
+        after_joins: steps::after_joins(&work),
+    };
+    let creation = create::build_steps(site, &work.spec, Some(seed), run, stop).await?;
+    let part = PlanPart::new(notes.concat(), Vec::new()).followed_by(creation);
+    let manner = RunManner {
+        plan_only: options.plan_only,
+        yes: options.yes,
+    };
+    let title = format!("Rebuild the cluster from {}", options.set);
+    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
+    let undone = "the machines keep what was installed";
+    Ok(driver::report(run, ended, describe_result(&work), undone))
+}
+
+/// A half-made cluster of another origin is refused by the creation.
+fn refuse_existing_cluster(evidence: &str) -> StepFailure {
+    StepFailure::new(format!("a rebuild needs empty machines, but {evidence}"))
+        .hint("if the cluster is down, bring it back with the least data loss: kopsrun recover")
+        .hint("to see whether it runs: kopsrun status")
+}
+
+fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<String> {
+    let manifest = &set.manifest;
+    let age = now.duration_since(manifest.taken).as_secs_f64();
+    let mut notes = vec![
+        format!(
+            "all changes since {} will be lost: the backup set is {} old",
+            format_time(manifest.taken),
+            format_duration(age.max(0.0))
+        ),
+        "the contents of volumes are not in a backup set".to_owned(),
+        "the old machines must stay powered off: they have the same CAs and names".to_owned(),
+    ];
+    let hosts = spec.hosts();
+    let old = manifest.nodes.iter().map(|archive| &archive.node);
+    let old = old.chain(manifest.missing.iter().map(|missing| &missing.node));
+    let gone = Vec::from_iter(old.filter(|node| !hosts.contains(node)).cloned());
+    if !gone.is_empty() {
+        notes.push(format!(
+            "nodes that are not in the inventory will be deleted, with their labels and unmanaged pods: {}",
+            gone.join(", ")
+        ));
+    }
+    if set.mark().is_none() {
+        notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
+    }
+    notes
+}
+
+fn format_time(time: Timestamp) -> String {
+    time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+fn describe_result(work: &RebuildContext) -> (String, Vec<String>) {
+    let done = format!(
+        "the cluster is back as it was at {}: {}, {}",
+        format_time(work.contents.set.manifest.taken),
+        count_of(work.spec.hosts().len(), "node"),
+        work.workloads.get().map_or("", String::as_str)
+    );
+    let next = [
+        "restore the contents of volumes from their own backups",
+        "back up the new machines: kopsrun backup create",
+    ];
+    (done, next.map(str::to_owned).into())
+}
