@@ -35,7 +35,8 @@ pub(crate) struct LabArgs {
     words: Vec<OsString>,
 }
 
-pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+/// The lab's script, unpacked.
+pub(super) fn unpack_script(context: &CommandContext) -> Result<PathBuf, CliFailure> {
     if !host::platform::IS_LINUX {
         return Err(CliFailure::new(ExitKind::Input, "the lab needs Linux")
             .hint("run it in a virtual machine with Debian 12 or newer"));
@@ -48,7 +49,11 @@ pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFai
             format!("the lab scripts can't be unpacked to {dir}: {error}"),
         )
     })?;
-    let mut lab = Command::new(dir.join("lab"));
+    Ok(dir.join("lab"))
+}
+
+pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let mut lab = Command::new(unpack_script(context)?);
     lab.args(&args.words);
     // The machines are to be worked on by this very program.
     if let Ok(program) = std::env::current_exe() {

@@ -12,7 +12,7 @@ use crate::operations::checks::cluster_status::{
 };
 use crate::operations::etcd::status::EtcdStatus as Etcd;
 use crate::operations::node::api_route;
-use crate::operations::wording::count_of;
+use crate::operations::wording::{count_of, format_duration};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, TextSpan};
 use crate::output::table::TextTable;
@@ -219,7 +219,13 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan 
         false => LineTone::Good,
     };
     let (set, age) = (&backup.newest, ago(backup.taken, now));
-    (tone, format!("{set} taken {age} ago{old}{proven}"))
+    let depth = if backup.etcd_only { " (etcd only)" } else { "" };
+    let recovery = backup.recovery.map_or_else(String::new, |time| {
+        let (took, age) = (format_duration(time.seconds), ago(time.at, now));
+        format!(", recovery time {took} (full drill {age} ago)")
+    });
+    let text = format!("{set} taken {age} ago{old}{proven}{depth}{recovery}");
+    (tone, text)
 }
 
 fn ago(then: Timestamp, now: Timestamp) -> String {

@@ -12,7 +12,9 @@ pub fn proven_set(lab: &TestLab) -> String {
 }
 
 pub fn drilled_set(lab: &TestLab) -> String {
-    lab.succeed(&["backup", "drill"]).says(0, &["VERIFIED"]);
+    // An API server costs seconds, and these scenarios are about what comes after the drill.
+    lab.succeed(&["backup", "drill", "--etcd-only"])
+        .says(0, &["VERIFIED"]);
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
     let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
     list[0]["set"].as_str().expect("a name").to_owned()

@@ -143,6 +143,9 @@ spec:
 fn a_cluster_of_kubeadm_is_restored() {
     let lab = cluster("kubeadm-restore", &HOSTS);
     let set = crate::disasters::proven_set(&lab);
+    // The API server's program comes out of the node's container.
+    lab.succeed(&["backup", "drill"])
+        .says(0, &["VERIFIED", &format!("API server {OLD} read")]);
     // With an empty disk, a member that its kubelet starts again may find its way back.
     for host in &HOSTS[1..3] {
         lab.sh(

@@ -101,7 +101,7 @@ fn what_would_break_is_refused(cluster: &KubeCluster) {
     lab.succeed(&["backup", "create"]);
     lab.kopsrun(&upgrade(&[]))
         .says(5, &["no verified backup of this cluster"]);
-    lab.succeed(&["backup", "drill"]);
+    lab.succeed(&["backup", "drill", "--etcd-only"]);
     // kured restarts a machine.
     cluster.apply(r#"
 apiVersion: apps/v1

@@ -1,7 +1,8 @@
 //! `kopsrun backup drill`: proves that a set can be restored.
 
+use super::full_drill::FullDrill;
 use super::{begin, set_not_found};
-use crate::backup::DrillVerification;
+use crate::backup::{BackupSet, DrillVerification};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -10,19 +11,24 @@ use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, RunEnd, RunEvent};
 use crate::operations::backup::backup_locations;
-use crate::operations::backup::drill::{self, DrillPrograms};
-use crate::operations::wording::count_of;
+use crate::operations::backup::drill::{self, DrillDepth, DrillPrograms};
+use crate::operations::engine::StepFailure;
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::wording::{count_of, format_duration};
 use clap::Args;
+use std::fmt::Write as _;
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
   kopsrun backup drill -i inventory.yml
   kopsrun backup drill -i inventory.yml cluster-20261121-093000 --programs /opt/etcd-v3.5.16
+  kopsrun backup drill -i inventory.yml --full --bundle bundles
 
-A temporary etcd is started on the controller from the backup set. Only you can
-open its sockets. It must answer a linearizable read and have the revision, key
-count and hash recorded in the set.
+A temporary etcd is started from the backup set. It must have the revision, key
+count and hash recorded in the set. Then a temporary API server must read all
+Secrets, custom resources and webhook definitions from it. It listens only on
+the loopback address, and calls nothing in the cluster.
 
 The set is then VERIFIED: `backup list` shows that, `backup prune` keeps the
 newest verified sets, and `restore etcd` accepts them. A failed drill removes
@@ -34,11 +40,22 @@ an earlier verification and has exit code 2.";
 pub(super) struct DrillArgs {
     /// Backup set [default: this cluster's newest set with a snapshot]
     set: Option<String>,
-    /// Directory with etcd and etcdutl (before 3.5: etcdctl)
+    /// Directory with etcd, etcdutl and kube-apiserver
     ///
-    /// By default the binaries come from PATH, or else from a node.
+    /// Before etcd 3.5, etcdctl replaces etcdutl. By default the binaries come from PATH, or else from a node.
     #[arg(long, value_name = "DIR", env = "KOPSRUN_ETCD_PROGRAMS")]
     programs: Option<PathBuf>,
+    /// Check only etcd's data, and start no API server
+    #[arg(long)]
+    etcd_only: bool,
+    /// Also rebuild the cluster in a lab, and measure the recovery time
+    ///
+    /// Creates a control-plane node and a worker on the controller, in a closed network, and removes them. Requires root and Debian. The cluster's pods share the controller's kernel.
+    #[arg(long, conflicts_with = "etcd_only")]
+    full: bool,
+    /// Bundle with the packages and images for --full [default: kube_bundle]
+    #[arg(long, value_name = "PATH", requires = "full")]
+    bundle: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -62,21 +79,36 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
     })?;
     let wanted = DrillPrograms {
         release: None,
-        configured: args.programs.as_deref().map(|dir| context.path(dir)),
+        // The programs run in another directory.
+        configured: (args.programs.as_deref()).map(|dir| context.directory.join(context.path(dir))),
         path: context
             .variable("PATH")
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
     };
+    let inputs = (&set, args.bundle.as_deref());
+    let full = (args.full).then(|| FullDrill::prepare(&site, inputs, &args.operation, context));
+    let full = full.transpose()?;
     let record = begin("backup drill", &args.operation, context)?;
     block_on(context, async {
         let name = &set.manifest.set;
-        let proven = drill::drill(&site, &set, &wanted, &record).await;
+        let depth = match args.etcd_only {
+            true => DrillDepth::EtcdData,
+            false => DrillDepth::ApiServer(&context.cancel),
+        };
+        let proven = drill::verify_set(&site, &set, (&wanted, depth), &record).await;
+        let proven = match (proven, &full) {
+            (Ok(mark), Some(full)) => {
+                let measured = measure_recovery(full, &site, (&set, mark), &record).await;
+                measured.map_err(|why| ("is VERIFIED, but the full drill failed", why))
+            }
+            (proven, _) => proven.map_err(|why| ("is NOT verified", why)),
+        };
         let (end, exit_code, message, next) = match &proven {
-            Ok(mark) => (RunEnd::Done, 0, sentence(name, mark), Vec::new()),
-            Err(why) => (
+            Ok(mark) => (RunEnd::Done, 0, sentence(&set, mark), Vec::new()),
+            Err((state, why)) => (
                 RunEnd::Failed,
                 ExitKind::Failed.code(),
-                format!("{name} is NOT verified: {}", why.message),
+                format!("{name} {state}: {}", why.message),
                 why.hints.clone(),
             ),
         };
@@ -92,16 +124,58 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
     })
 }
 
-fn sentence(name: &str, mark: &DrillVerification) -> String {
+/// A failure removes an earlier recovery time, but not the verification: it may be the lab's or the bundle's fault.
+async fn measure_recovery(
+    full: &FullDrill<'_>,
+    site: &ClusterSite,
+    (set, mut mark): (&BackupSet, DrillVerification),
+    sink: &dyn EventSink,
+) -> Result<DrillVerification, StepFailure> {
+    let measured = full.run(sink).await;
+    if measured.as_ref().err() != Some(&StepFailure::stopped_by_operator()) {
+        mark.recovery = measured.as_ref().ok().copied();
+        set.set_mark(&mark)?;
+        backup_locations::sync_verification(&site.places(), set, sink).await;
+    }
+    measured.map(|_| mark)
+}
+
+fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
     let hash = match mark.hash_compared {
         true => "hash matches",
         false => "no hash recorded",
     };
     format!(
-        "VERIFIED {name}: etcd {} served {} at revision {}, {hash}, ready after {:.1} s",
+        "VERIFIED {}: etcd {} served {} at revision {}, {hash}, ready after {:.1} s{}",
+        set.manifest.set,
         mark.etcd_version,
         count_of(mark.keys, "key"),
         mark.revision,
-        mark.seconds
+        mark.seconds,
+        describe_depth(set, mark)
     )
+}
+
+/// What was checked beyond etcd's data, to follow the sentence about those.
+pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> String {
+    let mut text = match &mark.api_server {
+        None if set.has_kubernetes() => "; etcd only, no API server read it".to_owned(),
+        None => String::new(),
+        Some(reads) => format!(
+            "; API server {} read {}, {} and {}{}",
+            reads.version,
+            count_of(reads.secrets, "Secret"),
+            count_of(reads.custom_resources, "custom resource"),
+            count_of(reads.webhooks, "webhook definition"),
+            match reads.unread_kinds.join(", ").as_str() {
+                "" => String::new(),
+                kinds => format!(", but NOT {kinds} (conversion webhook needed, or not served)"),
+            }
+        ),
+    };
+    if let Some(time) = mark.recovery {
+        let (took, nodes) = (format_duration(time.seconds), count_of(time.nodes, "node"));
+        let _infallible = write!(text, "; recovery time {took} for {nodes}");
+    }
+    text
 }

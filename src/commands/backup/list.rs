@@ -10,7 +10,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::backup::backup_locations::{self, LocationListing};
 use crate::operations::backup::fetch;
-use crate::operations::wording::count_of;
+use crate::operations::wording::{count_of, format_duration};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
@@ -137,9 +137,9 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
     for CatalogueEntry { set, places, mark } in entries {
         let manifest = &set.manifest;
         let (tone, state) = match (&manifest.snapshot, mark) {
-            (None, _) => (LineTone::Plain, ""),
-            (Some(_), None) => (LineTone::ATTENTION, "unverified"),
-            (Some(_), Some(_)) => (LineTone::Good, "VERIFIED"),
+            (None, _) => (LineTone::Plain, String::new()),
+            (Some(_), None) => (LineTone::ATTENTION, "unverified".to_owned()),
+            (Some(_), Some(mark)) => (LineTone::Good, describe_state(set, mark)),
         };
         table.row([
             manifest.set.clone(),
@@ -147,7 +147,7 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
             manifest.nodes.len().to_string(),
             of_snapshot(set, |s| s.summary.revision.to_string()),
             of_snapshot(set, |s| s.summary.keys.to_string()),
-            state.to_owned(),
+            state,
             places.join(", "),
         ]);
         table.set_tone("STATE", tone);
@@ -161,6 +161,14 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
         }
     }
     report
+}
+
+fn describe_state(set: &BackupSet, mark: &DrillVerification) -> String {
+    match mark.recovery {
+        Some(time) => format!("VERIFIED, recovery time {}", format_duration(time.seconds)),
+        None if set.lacks_api_check(mark) => "VERIFIED (etcd only)".to_owned(),
+        None => "VERIFIED".to_owned(),
+    }
 }
 
 fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) -> String {
@@ -252,10 +260,11 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             match &entry.mark {
                 None => "unverified, to verify it: kopsrun backup drill".to_owned(),
                 Some(mark) => format!(
-                    "VERIFIED {} with etcd {}, ready after {:.1} s",
+                    "VERIFIED {} with etcd {}, ready after {:.1} s{}",
                     mark.at.strftime("%Y-%m-%d %H:%M:%S UTC"),
                     mark.etcd_version,
-                    mark.seconds
+                    mark.seconds,
+                    super::drill::describe_depth(entry.set, mark)
                 ),
             },
         )?;
@@ -266,6 +275,12 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             "node",
             format!("{}: {} files and directories", node.node, node.files.len()),
         )?;
+        for named in node.named_files.iter().filter(|named| named.extra) {
+            line(&mut out, "", format!("for its API server: {}", named.file))?;
+        }
+    }
+    for gap in &manifest.gaps {
+        line(&mut out, "INCOMPLETE", gap.to_string())?;
     }
     for node in &manifest.missing {
         line(

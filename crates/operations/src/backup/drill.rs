@@ -1,19 +1,21 @@
 //! `backup drill`: a throwaway etcd is started from a set and asked; only then the set is VERIFIED.
 
+use super::drill_api_server::ApiServerDrill;
+pub(crate) use super::drill_host::place;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::wording::count_of;
-use crate::{backup::backup_locations, checks::cluster_identity, etcd::snapshot, etcd::status};
+use crate::{backup::backup_locations, checks::cluster_identity, etcd::snapshot};
 use jiff::Timestamp;
-use kopsrun_backup::manifest::SnapshotManifest;
-use kopsrun_backup::{BackupSet, DrillVerification, UnpackDirectory};
-use kopsrun_cluster::RemoteHost;
+use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
+use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification, UnpackDirectory};
 use kopsrun_cluster::etcd::temporary_etcd::{
-    EtcdBinaries, EtcdVersion, NodeEtcd, TemporaryEtcdError, TemporaryEtcdHost, TrialResult,
+    EtcdVersion, TemporaryEtcdError, TemporaryEtcdHost, TrialResult,
 };
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::path::PathBuf;
 use std::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Where etcd is taken from: this machine's operator has put it there. Else a node runs its own.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +25,15 @@ pub struct DrillPrograms {
     pub path: Vec<PathBuf>,
     /// Of a node's programs, only this version.
     pub release: Option<EtcdVersion>,
+}
+
+/// How much a drill checks.
+#[derive(Clone, Copy)]
+pub enum DrillDepth<'a> {
+    /// For an operation that goes on with the same nodes: they have the keys of the Secrets, and nobody should wait.
+    EtcdData,
+    /// An API server must also read the objects. The token stops that.
+    ApiServer(&'a CancellationToken),
 }
 
 /// The newest set with a snapshot that may be of this cluster: here, else in a store.
@@ -40,11 +51,21 @@ pub async fn newest(
     backup_locations::newest(&site.places(), &wanted, sink).await
 }
 
-/// Start etcd from the set and compare what it serves. A set that fails loses the proof that it had.
+/// The drill inside an operation.
 pub async fn drill(
     site: &ClusterSite,
     set: &BackupSet,
     wanted: &DrillPrograms,
+    sink: &dyn EventSink,
+) -> Result<DrillVerification, StepFailure> {
+    verify_set(site, set, (wanted, DrillDepth::EtcdData), sink).await
+}
+
+/// Start etcd from the set and compare what it serves. A set that fails loses the proof that it had.
+pub async fn verify_set(
+    site: &ClusterSite,
+    set: &BackupSet,
+    (wanted, depth): (&DrillPrograms, DrillDepth<'_>),
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
     let told = set
@@ -77,8 +98,8 @@ pub async fn drill(
         MessageLevel::Info,
         format!("starting a temporary etcd {version} from {place}"),
     );
-    match serve(site, set, told, place).await {
-        Ok((seconds, hash_compared)) => {
+    match serve(site, (set, told), place, (wanted, depth), sink).await {
+        Ok((seconds, hash_compared, api_server)) => {
             let mark = DrillVerification {
                 at: Timestamp::now(),
                 manifest_sha256: set.manifest_sha256()?,
@@ -87,11 +108,15 @@ pub async fn drill(
                 keys: told.summary.keys,
                 hash_compared,
                 seconds,
+                api_server,
+                // It has its own date, and the files are the same.
+                recovery: set.mark().and_then(|earlier| earlier.recovery),
             };
             set.set_mark(&mark)?;
             backup_locations::sync_verification(&site.places(), set, sink).await;
             Ok(mark)
         }
+        Err(why) if matches!(depth, DrillDepth::ApiServer(stop) if stop.is_cancelled()) => Err(why),
         Err(why) => {
             set.revoke()?;
             backup_locations::sync_verification(&site.places(), set, sink).await;
@@ -112,13 +137,27 @@ async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFai
     }
 }
 
-/// Start it, compare, and say how long it took until it served and whether hashes were compared.
+pub(super) const ETCD_ONLY_HINT: &str =
+    "if the nodes still have the keys, verify only etcd's data: kopsrun backup drill --etcd-only";
+
+fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
+    let mut gaps = set.manifest.gaps.iter();
+    match gaps.find(|gap| matches!(gap, SetGap::Key { .. })) {
+        None => Ok(()),
+        Some(gap) => Err(StepFailure::new(gap.to_string()).hint(
+            "check --encryption-provider-config of the API servers, then take a new set: kopsrun backup create",
+        ).hint(ETCD_ONLY_HINT)),
+    }
+}
+
+/// Start it, compare, and say how long it took until it served, whether hashes were compared, and what an API server read.
 async fn serve(
     site: &ClusterSite,
-    set: &BackupSet,
-    told: &SnapshotManifest,
+    (set, told): (&BackupSet, &SnapshotManifest),
     place: TemporaryEtcdHost,
-) -> Result<(f64, bool), StepFailure> {
+    (programs, depth): (&DrillPrograms, DrillDepth<'_>),
+    sink: &dyn EventSink,
+) -> Result<(f64, bool, Option<ApiServerReads>), StepFailure> {
     let version = place.version();
     let begin = Instant::now();
     let (of, name, keys) = (set.clone(), told.file.clone(), site.backup_keys.clone());
@@ -136,9 +175,28 @@ async fn serve(
         .await
         .map_err(|error| failed(&error))?;
     let seconds = begin.elapsed().as_secs_f64();
-    let compared = compare(&mut etcd, told, version).await;
+    let checked = async {
+        let compared = compare(&mut etcd, told, version).await?;
+        let DrillDepth::ApiServer(stop) = depth else {
+            return Ok((seconds, compared, None));
+        };
+        check_key_names(set)?;
+        // After the comparison: an API server writes.
+        let api_server = ApiServerDrill {
+            site,
+            set,
+            snapshot: told,
+            file: opened.path(),
+            scratch: scratch.path(),
+            programs,
+            sink,
+            stop,
+        };
+        Ok((seconds, compared, Box::pin(api_server.run(&etcd)).await?))
+    };
+    let checked = checked.await;
     etcd.stop().await;
-    Ok((seconds, compared?))
+    checked
 }
 
 /// The same revision, the same number of keys, the same hash as the member had. False: there is no hash to compare with.
@@ -181,83 +239,7 @@ async fn compare(
     }
 }
 
-/// Where an etcd can be started that fits data of this version: of its own minor version, else of the next one. The configured
-/// directory comes first, then PATH, then the nodes, each with its own programs; or just `node`, where the data are already.
-pub(crate) async fn place(
-    site: &ClusterSite,
-    of: EtcdVersion,
-    wanted: &DrillPrograms,
-    node: Option<&RemoteHost>,
-    sink: &dyn EventSink,
-) -> Result<TemporaryEtcdHost, StepFailure> {
-    let mut found = Vec::new();
-    for dir in wanted.configured.iter().chain(&wanted.path) {
-        if let Some(programs) = EtcdBinaries::find(dir).await {
-            found.push(programs);
-        }
-    }
-    let exact = |version: EtcdVersion| (version.major, version.minor) == (of.major, of.minor);
-    if let Some(programs) = found.iter().find(|p| exact(p.version)) {
-        return Ok(TemporaryEtcdHost::Here(programs.clone()));
-    }
-    if wanted.configured.is_none()
-        && let Some(node) = on_node(site, (of, wanted.release), node, sink).await
-    {
-        return Ok(TemporaryEtcdHost::Node(node));
-    }
-    if let Some(programs) = found.iter().find(|p| p.version.can_start_from(of)) {
-        return Ok(TemporaryEtcdHost::Here(programs.clone()));
-    }
-    let there: Vec<String> = found
-        .iter()
-        .map(|p| format!("{} in {}", p.version, p.etcd.display()))
-        .collect();
-    Err(StepFailure::new(match there.as_slice() {
-        [] => format!(
-            "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
-            of.major, of.minor
-        ),
-        there => format!(
-            "the data is from etcd {of}, and only incompatible etcd versions were found: {}",
-            there.join(", ")
-        ),
-    })
-    .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR"))
-}
-
-/// The first node that has an etcd for such data.
-async fn on_node(
-    site: &ClusterSite,
-    (of, release): (EtcdVersion, Option<EtcdVersion>),
-    node: Option<&RemoteHost>,
-    sink: &dyn EventSink,
-) -> Option<NodeEtcd> {
-    let remotes = match node {
-        Some(remote) => vec![remote.clone()],
-        None => status::remotes(site).await,
-    };
-    let releases =
-        release.map_or_else(|| of.fitting_releases().into(), |one| vec![one.to_string()]);
-    let tries: Vec<_> = releases
-        .iter()
-        .flat_map(|release| remotes.iter().map(move |remote| (remote, release)))
-        .collect();
-    for (remote, release) in tries {
-        match NodeEtcd::prepare(remote, release).await {
-            Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),
-            Ok(Some(node)) => node.stop().await,
-            Ok(None) => {}
-            Err(error) => note(
-                sink,
-                MessageLevel::Info,
-                format!("no usable etcd on {}: {}", remote.name, error.message),
-            ),
-        }
-    }
-    None
-}
-
-fn note(sink: &dyn EventSink, level: MessageLevel, text: String) {
+pub(super) fn note(sink: &dyn EventSink, level: MessageLevel, text: String) {
     sink.emit(RunEvent::Note {
         level,
         text,

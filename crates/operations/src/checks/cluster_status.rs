@@ -78,6 +78,12 @@ pub struct BackupOverview {
     pub taken: Timestamp,
     pub verified: Option<String>,
     pub verified_taken: Option<Timestamp>,
+    /// No API server has read the Kubernetes objects of the verified set.
+    #[serde(default)]
+    pub etcd_only: bool,
+    /// Of the last full drill, which may have been of an older set.
+    #[serde(default)]
+    pub recovery: Option<kopsrun_backup::RecoveryTime>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -269,6 +275,8 @@ fn newest(sets: &[BackupSet]) -> Option<BackupOverview> {
         taken: newest.manifest.taken,
         verified: proven.map(|set| set.manifest.set.clone()),
         verified_taken: proven.map(|set| set.manifest.taken),
+        etcd_only: proven.is_some_and(|set| set.mark().is_some_and(|m| set.lacks_api_check(&m))),
+        recovery: (sets.iter().filter_map(|set| set.mark()?.recovery)).max_by_key(|time| time.at),
     })
 }
 

@@ -25,6 +25,8 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 
+/// In bytes. An API server writes when it starts, and etcd's default of 2 GiB would refuse that on a larger snapshot.
+const QUOTA: &str = "34359738368";
 /// How long unpacking may take; etcd hashes and rewrites the whole file.
 const RESTORE: Duration = Duration::from_secs(1800);
 /// How long it may take to serve its first read; a large database is read whole.
@@ -276,6 +278,7 @@ impl TemporaryEtcd {
         let client = format!("unix://{SOCKET}");
         let mut child = Command::new(&programs.etcd)
             .args(["--name", "drill", "--data-dir", "data"])
+            .args(["--quota-backend-bytes", QUOTA])
             .args(["--listen-client-urls", &client])
             .args(["--advertise-client-urls", &client])
             .args(["--listen-peer-urls", PEER])

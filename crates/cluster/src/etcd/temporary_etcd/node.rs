@@ -3,7 +3,7 @@
 //! It is asked through its own `etcdctl`, as root, over a Unix socket in a private directory: nobody else on the node can read what it
 //! serves. The directory goes with it; where that came to nothing, with the next one.
 
-use super::{EtcdVersion, PEER, SOCKET};
+use super::{EtcdVersion, PEER, QUOTA, SOCKET};
 use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
@@ -152,7 +152,7 @@ impl NodeEtcd {
     /// Whatever becomes of this machine, it ends after three hours.
     async fn launch(&self, more: &str) -> Result<(), RemoteHostError> {
         let script = format!(
-            "setsid nice -n 19 timeout 10800 ./etcd --name drill --data-dir data \
+            "setsid nice -n 19 timeout 10800 ./etcd --name drill --data-dir data --quota-backend-bytes {QUOTA} \
              --listen-client-urls unix://{SOCKET} --advertise-client-urls unix://{SOCKET} \
              --listen-peer-urls {PEER} --initial-advertise-peer-urls {PEER} --initial-cluster drill={PEER} {more} \
              >log 2>&1 </dev/null & echo $! >pid; \

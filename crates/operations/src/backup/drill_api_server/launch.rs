@@ -1,0 +1,222 @@
+//! Starting and ending the temporary API server. None of the cluster's own flags is used: they lead to its etcd, webhooks and logs.
+
+use super::ApiDrillError;
+use super::credentials::DrillCredentials;
+use super::etcd_directory::EtcdDirectory;
+use super::find_program::ApiServerProgram;
+use crate::engine::StepFailure;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::quote;
+use kopsrun_safe_types::secret::Secret;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+const ANSWERS: Duration = Duration::from_secs(600);
+const PAUSE: Duration = Duration::from_millis(300);
+const HEARTBEAT: Duration = Duration::from_secs(10);
+/// An API server with an empty etcd needs a third of it. The rest is the margin of a node that serves a cluster.
+const BASE_MEMORY: u64 = 768 << 20;
+const ENCRYPTION_FILE: &str = "encryption.yaml";
+
+/// Calls to webhooks (admission and conversion), aggregated APIs, kubelets and pods all go through the egress selector. Nobody listens there.
+const NO_EGRESS: &str = "apiVersion: apiserver.k8s.io/v1beta1
+kind: EgressSelectorConfiguration
+egressSelections:
+- {name: cluster, connection: {proxyProtocol: HTTPConnect, transport: {uds: {udsName: no-egress}}}}
+- {name: controlplane, connection: {proxyProtocol: HTTPConnect, transport: {uds: {udsName: no-egress}}}}
+";
+
+const FLAGS: &[&str] = &[
+    "--etcd-servers=unix://client:1",
+    "--bind-address=127.0.0.1",
+    // It has to name an address: this one is reserved for documentation.
+    "--advertise-address=192.0.2.1",
+    "--endpoint-reconciler-type=none",
+    "--service-cluster-ip-range=10.96.0.0/12",
+    "--egress-selector-config-file=egress.yaml",
+    "--cert-dir=.",
+    "--tls-cert-file=api.crt",
+    "--tls-private-key-file=api.key",
+    "--client-ca-file=ca.crt",
+    "--anonymous-auth=false",
+    "--authorization-mode=AlwaysAllow",
+    "--service-account-issuer=kopsrun-drill",
+    "--service-account-key-file=api.crt",
+    "--service-account-signing-key-file=api.key",
+    // Each read is to come from etcd, and memory is not spent on a second copy of it.
+    "--watch-cache=false",
+    "--enable-priority-and-fairness=false",
+    "--profiling=false",
+];
+
+/// Runs the API server, and cleans up for a controller that was killed: one that lives creates `api.alive` again and again.
+/// The program has another name, so that nothing takes it for the node's API server. It is the first to go when memory is short.
+const SUPERVISE: &str = "echo 1000 >/proc/self/oom_score_adj; \
+    { nice -n 19 ./drill-apiserver \"$@\"; echo $? >api.ended; } & \
+    while rm api.alive; do sleep 60; done; d=$(pwd -P); cd /; \
+    for p in /proc/[0-9]*; do [ \"$(readlink $p/cwd)\" != \"$d\" ] || kill -KILL ${p#/proc/}; done; rm -rf \"$d\"";
+
+fn list_flags(minor: u32, port: u16, is_encrypted: bool) -> Vec<String> {
+    // It writes some objects of its own when it starts, and ends if the cluster's admission rules refuse them.
+    let plugins = [
+        (0, "MutatingAdmissionWebhook"),
+        (0, "ValidatingAdmissionWebhook"),
+        (26, "ValidatingAdmissionPolicy"),
+        (32, "MutatingAdmissionPolicy"),
+    ];
+    let known = plugins.iter().filter(|(since, _)| minor >= *since);
+    let known: Vec<&str> = known.map(|(_, name)| *name).collect();
+    let mut flags: Vec<String> = FLAGS.iter().map(|&flag| flag.to_owned()).collect();
+    flags.push(format!("--disable-admission-plugins={}", known.join(",")));
+    flags.push(format!("--secure-port={port}"));
+    flags.extend(is_encrypted.then(|| format!("--encryption-provider-config={ENCRYPTION_FILE}")));
+    flags
+}
+
+/// The API server keeps all pods and Secrets in memory, and the machine may run the real one too.
+pub(super) async fn check_memory(
+    directory: &EtcdDirectory,
+    snapshot_size: u64,
+) -> Result<(), ApiDrillError> {
+    let script = "sed -n 's/^MemAvailable: *\\([0-9]*\\).*/\\1/p' /proc/meminfo";
+    let kilobytes = directory.run_script(script).await?.trim().parse::<u64>();
+    let free = kilobytes.unwrap_or(0).saturating_mul(1024);
+    let needed = snapshot_size.saturating_mul(3).saturating_add(BASE_MEMORY);
+    match free >= needed {
+        true => Ok(()),
+        false => Err(ApiDrillError::Unavailable(format!(
+            "{} has {} MiB of memory available, but a temporary API server needs {} MiB",
+            directory.host_name(),
+            free >> 20,
+            needed >> 20
+        ))),
+    }
+}
+
+/// Returns when it answers. It may never get ready: it doesn't while a Secret can't be decrypted.
+pub(super) async fn start(
+    directory: &EtcdDirectory,
+    program: &ApiServerProgram,
+    encryption: Option<&Secret<Vec<u8>>>,
+) -> Result<KubeClient, ApiDrillError> {
+    let credentials = DrillCredentials::generate()
+        .map_err(|why| ApiDrillError::Unavailable(format!("no key can be generated: {why}")))?;
+    let files = [
+        ("ca.crt", credentials.ca.as_bytes()),
+        ("api.crt", credentials.certificate.as_bytes()),
+        ("api.key", credentials.key.expose().as_bytes()),
+        ("egress.yaml", NO_EGRESS.as_bytes()),
+    ];
+    let keys = encryption.map(|config| (ENCRYPTION_FILE, config.expose().as_slice()));
+    for (name, content) in files.into_iter().chain(keys) {
+        directory.write_private(name, content).await?;
+    }
+    // The container that a node's program lies in may end.
+    let provide = match directory {
+        EtcdDirectory::Controller(_) => "ln -s",
+        EtcdDirectory::Node(..) => "cp -L",
+    };
+    let provide = format!("{provide} {} drill-apiserver", quote(&program.path));
+    directory.run_script(&provide).await?;
+    for _ in 0..5 {
+        // Below the ports of Services and of outgoing connections.
+        let port = 20_000 + (jiff::Timestamp::now().subsec_microsecond() % 10_000) as u16;
+        let flags = list_flags(program.version.minor, port, keys.is_some()).join(" ");
+        let script = format!(
+            "rm -f api.ended; : >api.alive; setsid sh -c {} sh {flags} >api.log 2>&1 </dev/null & echo $! >api.pid",
+            quote(SUPERVISE)
+        );
+        directory.run_script(&script).await?;
+        if let Some(kube) = wait_for_answer(directory, &credentials, port).await? {
+            return Ok(kube);
+        }
+        stop(directory).await;
+    }
+    let why = format!("{} has no free port", directory.host_name());
+    Err(ApiDrillError::Unavailable(why))
+}
+
+/// None: the port is taken.
+async fn wait_for_answer(
+    directory: &EtcdDirectory,
+    credentials: &DrillCredentials,
+    port: u16,
+) -> Result<Option<KubeClient>, ApiDrillError> {
+    let (access, begin) = (
+        Arc::new(credentials.access(directory, port)),
+        Instant::now(),
+    );
+    loop {
+        let why = match KubeClient::open(vec![access.clone()]).await {
+            Ok(kube) => return Ok(Some(kube)),
+            Err(why) => why,
+        };
+        let script =
+            "[ ! -s api.ended ] || { tail -n 2 api.log; echo exit code $(cat api.ended); }";
+        let why = match directory.run_script(script).await?.trim() {
+            log if log.contains("address already in use") => return Ok(None),
+            // That says nothing about the set.
+            log if log.ends_with("exit code 137") => {
+                return Err(ApiDrillError::Unavailable(KILLED.to_owned()));
+            }
+            "" if begin.elapsed() < ANSWERS => {
+                sleep(PAUSE).await;
+                continue;
+            }
+            "" => why.to_string(),
+            log => describe_exit(log),
+        };
+        let message = format!("an API server doesn't start on the restored etcd: {why}");
+        let hint = "to verify only etcd's data: kopsrun backup drill --etcd-only";
+        return Err(StepFailure::new(message).hint(hint).into());
+    }
+}
+
+pub(super) const KILLED: &str = "the temporary API server was killed, probably for lack of memory";
+
+/// An error about the encryption configuration may quote it.
+fn describe_exit(log: &str) -> String {
+    let about_keys = ["encryption", "provider", "secret"];
+    let lower = log.to_lowercase();
+    match about_keys.iter().any(|word| lower.contains(word)) {
+        true => "it refuses the encryption configuration of the backup set".to_owned(),
+        false => log.replace('\n', " | ").chars().take(600).collect(),
+    }
+}
+
+pub(super) async fn keep_alive(directory: &EtcdDirectory) -> Infallible {
+    loop {
+        sleep(HEARTBEAT).await;
+        let _tried_again = directory.run_script(": >api.alive").await;
+    }
+}
+
+/// Its files go with etcd's directory.
+pub(super) async fn stop(directory: &EtcdDirectory) {
+    let script = "[ ! -s api.pid ] || kill -s KILL -- -$(cat api.pid); rm -f api.pid";
+    let _ends_by_itself = directory.run_script(script).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plugins_that_the_version_has_are_named() {
+        let flags = |minor| list_flags(minor, 20_000, false).join(" ");
+        assert!(!flags(25).contains("AdmissionPolicy"));
+        assert!(flags(31).contains("ValidatingAdmissionPolicy"));
+        assert!(!flags(31).contains("MutatingAdmissionPolicy"));
+        assert!(flags(32).contains("MutatingAdmissionPolicy"));
+    }
+
+    #[test]
+    fn a_key_in_the_log_is_not_shown() {
+        let log =
+            "error while parsing file: resources[0].providers[0].aescbc.keys[0].secret: c2VjcmV0";
+        assert!(!describe_exit(log).contains("c2VjcmV0"));
+        assert_eq!(describe_exit("a\nexit code 1"), "a | exit code 1");
+    }
+}

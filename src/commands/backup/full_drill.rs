@@ -1,0 +1,256 @@
+//! `kopsrun backup drill --full`: `kopsrun rebuild` on two machines of the lab, and how long that takes.
+//!
+//! The rebuild is a process of its own, in the lab's network and with its own state: it can't reach the cluster or the stores, and
+//! leaves no trace among the controller's clusters and runs. `lab/drill.sh` has the machines.
+
+use crate::backup::{BackupSet, RecoveryTime};
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::operation_args::OperationArgs;
+use crate::commands::lab;
+use crate::journal::{EventSink, MessageLevel, RunEvent};
+use crate::operations::engine::StepFailure;
+use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::node;
+use jiff::Timestamp;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Instant;
+use std::{fs, io};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
+use tokio::process::{ChildStdout, Command};
+
+const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+pub(super) struct FullDrill<'a> {
+    set: &'a BackupSet,
+    operation: &'a OperationArgs,
+    context: &'a CommandContext,
+    script: PathBuf,
+    bundle: PathBuf,
+    /// The control-plane node and the worker.
+    hosts: [String; 2],
+}
+
+impl<'a> FullDrill<'a> {
+    /// Refuses before anything is started.
+    pub(super) fn prepare(
+        site: &ClusterSite,
+        (set, bundle): (&'a BackupSet, Option<&Path>),
+        operation: &'a OperationArgs,
+        context: &'a CommandContext,
+    ) -> Result<Self, CliFailure> {
+        let refusal = |why: String| CliFailure::new(ExitKind::Refused, why);
+        if !rustix::process::geteuid().is_root() || !Path::new("/etc/debian_version").exists() {
+            let why = "a full drill needs root on Debian 12 or newer: it creates machines on the controller";
+            return Err(refusal(why.to_owned())
+                .hint("run it in a virtual machine that reaches a backup store"));
+        }
+        let (name, version) = (&set.manifest.set, &set.manifest.kubernetes_version);
+        let Some(version) = version.as_ref().filter(|_| set.has_kubernetes()) else {
+            return Err(refusal(format!(
+                "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
+            ))
+            .hint(format!(
+                "verify it without --full: kopsrun backup drill {name}"
+            )));
+        };
+        let make = format!("create one on the controller: kopsrun bundle --to {version}");
+        let bundle = match bundle {
+            Some(path) => Some(context.path(path)),
+            None => declared_bundle(site),
+        };
+        let bundle = bundle.ok_or_else(|| {
+            let why = "a full drill needs --bundle: its machines reach no package repository and no registry";
+            refusal(why.to_owned()).hint(&make)
+        })?;
+        let bundle = fs::canonicalize(&bundle).map_err(|error| {
+            CliFailure::new(ExitKind::Input, format!("{}: {error}", bundle.display())).hint(&make)
+        })?;
+        let in_set = |host: &str| set.manifest.node(host).is_some();
+        Ok(Self {
+            hosts: choose_hosts(&node::planes(site), &node::workers(site), in_set),
+            script: lab::unpack_script(context)?,
+            set,
+            operation,
+            context,
+            bundle,
+        })
+    }
+
+    pub(super) async fn run(&self, sink: &dyn EventSink) -> Result<RecoveryTime, StepFailure> {
+        let mut machines = self.lab_command();
+        machines.arg("_drill").args(&self.hosts);
+        let mut machines = machines.spawn().map_err(lab_failure)?;
+        let (input, output) = (machines.stdin.take(), machines.stdout.take());
+        let work = async {
+            let measured = self
+                .context
+                .cancel
+                .run_until_cancelled(self.rebuild(output, sink));
+            let measured = measured.await;
+            emit_line(sink, "removing the lab".to_owned());
+            drop(input);
+            measured.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
+        };
+        let (measured, ()) = tokio::join!(work, relay_lines(machines.stderr.take(), sink));
+        let ended = machines.wait().await.map_err(lab_failure)?;
+        match measured {
+            Ok(_) if !ended.success() => Err(StepFailure::new(
+                "the lab, which has the cluster's keys, was not removed",
+            )
+            .hint(format!("remove it: LAB={} kopsrun lab down", lab_name()))),
+            measured => measured,
+        }
+    }
+
+    /// In a process group of its own: Ctrl-C must not interrupt the removal of the lab.
+    fn lab_command(&self) -> Command {
+        let mut command = Command::new(&self.script);
+        command.env("LAB", lab_name()).env("PATH", PATH);
+        command.process_group(0).stdin(Stdio::piped());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    async fn rebuild(
+        &self,
+        machines: Option<ChildStdout>,
+        sink: &dyn EventSink,
+    ) -> Result<RecoveryTime, StepFailure> {
+        let mut directory = String::new();
+        if let Some(output) = machines {
+            let mut output = BufReader::new(output);
+            output
+                .read_line(&mut directory)
+                .await
+                .map_err(lab_failure)?;
+        }
+        let directory = Path::new(directory.trim_end());
+        if !directory.is_absolute() {
+            return Err(StepFailure::new("the lab's machines could not be created")
+                .hint("see what the lab needs: kopsrun lab help"));
+        }
+        let mut command = self.rebuild_command(directory).map_err(lab_failure)?;
+        let begin = Instant::now();
+        let mut rebuild = command.kill_on_drop(true).spawn().map_err(lab_failure)?;
+        tokio::join!(
+            relay_lines(rebuild.stdout.take(), sink),
+            relay_lines(rebuild.stderr.take(), sink)
+        );
+        match rebuild.wait().await.map_err(lab_failure)?.success() {
+            true => Ok(RecoveryTime {
+                at: Timestamp::now(),
+                seconds: begin.elapsed().as_secs_f64(),
+                nodes: self.hosts.len(),
+            }),
+            false => Err(StepFailure::new("the rebuild in the lab failed")
+                .hint("its messages are above; the machines and the run that they name are removed")
+                .hint("the bundle must be for the set's version and the controller's Debian release, and have the network add-on's images")),
+        }
+    }
+
+    /// `directory` is the home of the rebuild, and goes with the lab.
+    fn rebuild_command(&self, directory: &Path) -> io::Result<Command> {
+        let (name, state) = (&self.set.manifest.set, directory.join("kopsrun"));
+        fs::create_dir_all(state.join("backups"))?;
+        symlink(
+            fs::canonicalize(&self.set.dir)?,
+            state.join("backups").join(name),
+        )?;
+        symlink(
+            self.context.state().join("backup-key"),
+            state.join("backup-key"),
+        )?;
+        symlink(&self.bundle, directory.join("bundle"))?;
+        let mut command = self.lab_command();
+        // Variables of kopsrun and of Ansible are about the real cluster.
+        command.args(["in", "env", "-i", &format!("PATH={PATH}")]);
+        for variable in ["HOME", "XDG_STATE_HOME"] {
+            command.arg(format!("{variable}={}", directory.display()));
+        }
+        command.arg(std::env::current_exe()?);
+        command.args([
+            "rebuild",
+            name,
+            "--inventory=inventory.yml",
+            "--yes",
+            "--isolated",
+        ]);
+        // Applications lack their images and volumes here, so to wait for them would only measure the timeout.
+        command.arg("--workload-timeout=0");
+        let identities = self
+            .operation
+            .identities
+            .iter()
+            .map(|file| ("--identity", file));
+        let passphrase = self.operation.passphrase_file.iter();
+        for (option, file) in identities.chain(passphrase.map(|file| ("--passphrase-file", file))) {
+            command
+                .arg(option)
+                .arg(std::path::absolute(self.context.path(file))?);
+        }
+        command.current_dir(directory).stdin(Stdio::null());
+        Ok(command)
+    }
+}
+
+fn declared_bundle(site: &ClusterSite) -> Option<PathBuf> {
+    let host = node::planes(site).into_iter().next()?;
+    let named = (site.variable)(&host, "kube_bundle").filter(|path| !path.is_empty())?;
+    Some(Path::new(&(site.variable)(&host, "inventory_dir")?).join(named))
+}
+
+fn lab_name() -> String {
+    format!("full-drill-{}", std::process::id())
+}
+
+fn lab_failure(error: impl std::fmt::Display) -> StepFailure {
+    StepFailure::new(format!("the lab can't be used: {error}"))
+}
+
+/// Old names where there are some: such a node keeps its labels and pods.
+fn choose_hosts(
+    planes: &[String],
+    workers: &[String],
+    in_set: impl Fn(&str) -> bool,
+) -> [String; 2] {
+    let plane = planes.iter().find(|host| in_set(host));
+    let worker = workers
+        .iter()
+        .find(|host| in_set(host) && !planes.contains(host));
+    [(plane, "drill-control-plane"), (worker, "drill-worker")]
+        .map(|(host, new)| host.map_or(new, String::as_str).to_owned())
+}
+
+fn emit_line(sink: &dyn EventSink, text: String) {
+    let (level, host) = (MessageLevel::Info, None);
+    sink.emit(RunEvent::Note { level, text, host });
+}
+
+async fn relay_lines(stream: Option<impl AsyncRead + Unpin>, sink: &dyn EventSink) {
+    let Some(stream) = stream else { return };
+    let mut lines = BufReader::new(stream).split(b'\n');
+    while let Ok(Some(line)) = lines.next_segment().await {
+        let line = String::from_utf8_lossy(&line);
+        if !line.trim().is_empty() {
+            emit_line(sink, format!("| {line}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::choose_hosts;
+
+    #[test]
+    fn the_two_machines_get_names_of_the_set() {
+        let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let choose =
+            |planes, workers| choose_hosts(&names(planes), &names(workers), |host| host != "new");
+        assert_eq!(choose("new cp2", "cp2 new w1"), ["cp2", "w1"]);
+        assert_eq!(choose("cp1", "cp1"), ["cp1", "drill-worker"]);
+        assert_eq!(choose("new", "w1"), ["drill-control-plane", "w1"]);
+    }
+}
