@@ -4,12 +4,12 @@ use clap::Command;
 
 /// The commands in the order of the help.
 const GROUPS: [(&str, &str); 8] = [
-    ("Start", "init doctor status top"),
+    ("Start", "init apply doctor status top"),
     (
         "Nodes",
-        "add-node replace-node remove-node drain cordon uncordon node upgrade patch",
+        "add-node replace-node remove-node drain cordon uncordon node upgrade patch bundle",
     ),
-    ("Data", "backup restore recover etcd certs"),
+    ("Data", "backup restore recover rebuild etcd certs"),
     ("Access", "kubeconfig tunnel dashboard"),
     (
         "Playbooks",
@@ -27,7 +27,7 @@ const SHARED_HEADINGS: [(&str, &[&str]); 6] = [
     ("Sharding", &[]),
     ("Output and records", &[]),
     ("Vault", &["vault"]),
-    ("Backup sets", &["backup", "restore", "schedule"]),
+    ("Backup sets", &["backup", "restore", "rebuild", "schedule"]),
 ];
 
 const EXAMPLES_IN_SHORT_HELP: usize = 3;

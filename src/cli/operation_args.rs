@@ -15,7 +15,7 @@ use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::{Templar, TemplateSettings};
 use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{
-    ClusterSite, ConfirmPlan, NoConfirmation, PendingHosts,
+    ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation, PendingHosts,
 };
 use crate::operations::engine::report::{OperationReport, OperationStop};
 use crate::operations::{self, engine};
@@ -119,7 +119,7 @@ impl OperationArgs {
         &self,
         context: &CommandContext,
     ) -> Result<DecryptionKeys, CliFailure> {
-        let mut keys = DecryptionKeys::default();
+        let mut keys = DecryptionKeys::of_controller(context.backup_key());
         for file in &self.identities {
             let text = secret_file(&context.path(file))?;
             let found =
@@ -207,11 +207,10 @@ impl OperationArgs {
         let pool = connection_pool::pool(&self.connection, context)?;
         let become_settings = context.escalation(&self.connection, &self.escalation)?;
         let connection = self.connection.connection.clone();
-        let variables = Arc::new(RenderedVariables::new(&inventory, connection, context));
-        let (of_target, of_become) = (Arc::clone(&variables), Arc::clone(&variables));
-        let (of_value, target_pool) = (Arc::clone(&variables), pool.clone());
-        let (default_user, default_become) =
-            (self.connection.user.clone(), become_settings.clone());
+        let variables = RenderedVariables::new(&inventory, connection, context);
+        let make_lookups =
+            variables.lookup_maker(&pool, self.connection.user.clone(), become_settings.clone());
+        let lookups = make_lookups(&inventory);
         let request = self.request(&inventory, become_settings, context);
         let reach = |host: &str| {
             if !inventory.has_host(host) {
@@ -228,14 +227,11 @@ impl OperationArgs {
         };
         let stores = backup_stores::open(stores, &reach, context)?;
         Ok(ClusterSite {
-            target: Arc::new(move |host| of_target.resolve_target(host, &target_pool)),
-            value: Arc::new(move |host, name| {
-                Ok(of_value.value(host, name)?.map(|value| value.to_json()))
-            }),
-            variable: Arc::new(move |host, name| variables.text(host, name)),
-            escalate: Arc::new(move |host| {
-                of_become.escalation(host, default_user.as_deref(), &default_become)
-            }),
+            target: lookups.target,
+            value: lookups.value,
+            variable: lookups.variable,
+            escalate: lookups.escalate,
+            make_lookups,
             connect: Arc::new(SshTransport::new(pool.clone())),
             request,
             steps: None,
@@ -321,6 +317,36 @@ impl RenderedVariables {
             connection,
             settings: Arc::new(settings),
         }
+    }
+
+    /// Reads any inventory with the same settings.
+    fn lookup_maker(
+        &self,
+        pool: &ConnectionPool,
+        user: Option<String>,
+        escalation: BecomeSettings,
+    ) -> Arc<MakeLookups> {
+        let (connection, settings) = (self.connection.clone(), Arc::clone(&self.settings));
+        let pool = pool.clone();
+        Arc::new(move |inventory| {
+            let variables = Arc::new(Self {
+                inventory: Arc::clone(inventory),
+                connection: connection.clone(),
+                settings: Arc::clone(&settings),
+            });
+            let [of_target, of_value, of_become] = [(); 3].map(|()| Arc::clone(&variables));
+            let (pool, user, escalation) = (pool.clone(), user.clone(), escalation.clone());
+            InventoryLookups {
+                target: Arc::new(move |host| of_target.resolve_target(host, &pool)),
+                value: Arc::new(move |host, name| {
+                    Ok(of_value.value(host, name)?.map(|value| value.to_json()))
+                }),
+                variable: Arc::new(move |host, name| variables.text(host, name)),
+                escalate: Arc::new(move |host| {
+                    of_become.escalation(host, user.as_deref(), &escalation)
+                }),
+            }
+        })
     }
 
     /// A variable that can't be rendered is an error: without it the way could lead past a bastion, to another machine.

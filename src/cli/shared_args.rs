@@ -8,7 +8,7 @@ pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0   success, or nothing to do
   1   error, such as a missing file, a wrong password or a full disk
-  2   a host failed, or an operation failed and was rolled back
+  2   a host failed, an operation was rolled back, or `apply --plan` found drift
   3   an operation is stuck half-way and needs your decision
   4   a host is unreachable, or the input is invalid and nothing was started
   5   refused (failed precondition or conflicting options), nothing was changed
@@ -276,7 +276,8 @@ fn add_short_flags(command: clap::Command) -> clap::Command {
 }
 
 /// The commands that read `--limit`.
-const LIMITED: [&str; 12] = [
+const LIMITED: [&str; 13] = [
+    "apply",
     "play",
     "shadow replay",
     "exec",

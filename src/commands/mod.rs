@@ -4,7 +4,9 @@
 
 mod add_node;
 mod agent;
+mod apply;
 mod backup;
+mod bundle;
 mod certs;
 mod completions;
 mod config;
@@ -25,6 +27,7 @@ mod man;
 mod node;
 mod patch;
 mod play;
+mod rebuild;
 mod recover;
 mod remove_node;
 mod replace_node;
@@ -52,6 +55,7 @@ pub(crate) enum CliCommand {
     Exec(exec::ExecArgs),
     Lint(lint::LintArgs),
     Shadow(shadow::ShadowArgs),
+    Apply(apply::ApplyArgs),
     Status(status::ClusterStatusArgs),
     Doctor(doctor::DoctorArgs),
     Recover(recover::RecoverClusterArgs),
@@ -68,8 +72,10 @@ pub(crate) enum CliCommand {
     RemoveNode(remove_node::RemoveNode),
     Upgrade(upgrade::UpgradeArgs),
     Patch(patch::PatchArgs),
+    Bundle(bundle::BundleArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
+    Rebuild(rebuild::RebuildArgs),
     Etcd(etcd::EtcdArgs),
     Certs(certs::CertsArgs),
     Tunnel(tunnel::TunnelArgs),
@@ -110,6 +116,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Inventory(args) => inventory::run(args, context),
         CliCommand::ReplaceNode(args) => replace_node::run(args, context),
         CliCommand::AddNode(args) => add_node::run(args, context),
+        CliCommand::Apply(args) => apply::run(args, context),
         CliCommand::Status(args) => status::run(args, context),
         CliCommand::Doctor(args) => doctor::run(args, context),
         CliCommand::Recover(args) => recover::run(args, context),
@@ -120,11 +127,13 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::RemoveNode(args) => remove_node::run(args, context),
         CliCommand::Upgrade(args) => upgrade::run(args, context),
         CliCommand::Patch(args) => patch::run(args, context),
+        CliCommand::Bundle(args) => bundle::run(args, context),
         CliCommand::Tunnel(args) => tunnel::run(args, context),
         CliCommand::Dashboard(args) => dashboard::run(args, context),
         CliCommand::Kubeconfig(args) => kubeconfig::run(args, context),
         CliCommand::Backup(args) => backup::run(args, context),
         CliCommand::Restore(args) => restore::run(args, context),
+        CliCommand::Rebuild(args) => rebuild::run(args, context),
         CliCommand::Etcd(args) => etcd::run(args, context),
         CliCommand::Certs(args) => certs::run(args, context),
         CliCommand::Facts(args) => facts::run(args, context),

@@ -6,7 +6,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
-use crate::operations::{self, checks::cluster_identity::inventory_key};
+use crate::operations::{self, checks::cluster_identity::inventory_key, cluster::apply};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -127,10 +127,22 @@ fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
                 && without_consent(&later.meta).eq(without_consent(meta))
         })
     };
+    // A step of `apply` has a run of its own, and is resumed with it.
+    let is_step = |meta: &RunMeta| {
+        meta.command != apply::COMMAND
+            && runs.iter().any(|other| {
+                other.meta.command == apply::COMMAND
+                    && other.is_unfinished()
+                    && (other.meta.pid, &other.meta.inventory) == (meta.pid, &meta.inventory)
+            })
+    };
     let unfinished = runs.iter().enumerate().filter(|(index, run)| {
         let is_resumable =
             run.meta.is_repeated() || operations::RESUMABLE.contains(&&*run.meta.command);
-        run.is_unfinished() && is_resumable && !is_replaced(*index, &run.meta)
+        run.is_unfinished()
+            && is_resumable
+            && !is_replaced(*index, &run.meta)
+            && !is_step(&run.meta)
     });
     unfinished.map(|(_, run)| run.meta.clone()).collect()
 }

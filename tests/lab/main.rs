@@ -5,14 +5,19 @@ mod machines;
 mod oracle;
 
 mod actions;
+mod apply;
+mod backup_api_server;
 mod backup_sets;
+mod bundle;
 mod certificates;
 mod certs_list;
 mod certs_renew;
 mod check_mode;
 mod cluster_check;
+mod create;
 mod disasters;
 mod doctor;
+mod drill;
 mod etcd_members;
 mod etcd_recover;
 mod etcd_upgrade;
@@ -34,6 +39,7 @@ mod nodes;
 mod packages;
 mod patch;
 mod play;
+mod rebuild;
 mod recover;
 mod replace_node;
 mod restore_etcd;
@@ -48,6 +54,9 @@ mod upgrade;
 mod upgrade_far;
 mod verbs;
 
+#[path = "../cli/stores/bucket.rs"]
+#[allow(dead_code, reason = "others use more of it")]
+mod bucket;
 #[path = "../cli/clouds/digitalocean.rs"]
 #[allow(dead_code, reason = "others use more of it")]
 mod digitalocean;

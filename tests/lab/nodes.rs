@@ -187,11 +187,10 @@ fn workers_are_added_in_both_ways(cluster: &KubeCluster) {
 
 #[test]
 fn a_dead_worker_is_replaced_with_its_labels() {
-    while_a_service_goes_on(
-        KubeCluster::with_one_plane("deadworker"),
-        &[],
-        a_dead_worker_is_replaced,
-    );
+    while_a_service_goes_on(KubeCluster::with_one_plane("deadworker"), &[], |cluster| {
+        crate::apply::labels_follow_the_inventory(cluster);
+        a_dead_worker_is_replaced(cluster);
+    });
 }
 
 /// The ids in the plan of the last run.

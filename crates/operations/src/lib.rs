@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod certs;
 pub mod checks;
+pub mod cluster;
 pub mod dashboard;
 pub mod engine;
 pub mod etcd;
@@ -14,6 +15,8 @@ pub mod wording;
 use crate::etcd::upgrade as etcd_upgrade;
 use crate::node::patch;
 use certs::renew;
+use cluster::apply;
+use cluster::rebuild;
 use engine::StepFailure;
 use engine::cluster_site::ClusterSite;
 use engine::report::{OperationReport, OperationStop};
@@ -53,7 +56,8 @@ pub async fn run<O>(
 }
 
 /// The commands whose runs [`resume`] continues.
-pub const RESUMABLE: [&str; 11] = [
+pub const RESUMABLE: [&str; 13] = [
+    apply::COMMAND,
     replace::COMMAND,
     restore_etcd::COMMAND,
     add::COMMAND,
@@ -65,6 +69,7 @@ pub const RESUMABLE: [&str; 11] = [
     upgrade::COMMAND,
     patch::COMMAND,
     etcd_upgrade::COMMAND,
+    rebuild::COMMAND,
 ];
 
 /// Go on with a run that was reopened: the same look at the live cluster, the same steps, whatever is true is skipped.
@@ -97,6 +102,7 @@ pub async fn resume(
         }};
     }
     match command {
+        apply::COMMAND => again!(apply, ApplyOptions.rolling),
         replace::COMMAND => again!(replace, ReplaceOptions),
         restore_etcd::COMMAND => again!(restore_etcd, RestoreEtcdOptions),
         add::COMMAND => again!(add, AddOptions),
@@ -107,6 +113,7 @@ pub async fn resume(
         upgrade::COMMAND => again!(upgrade, UpgradeOptions.rolling),
         patch::COMMAND => again!(patch, PatchOptions.rolling),
         etcd_upgrade::COMMAND => again!(etcd_upgrade, EtcdUpgradeOptions),
+        rebuild::COMMAND => again!(rebuild, RebuildOptions),
         _ => Ok(Err(StepFailure::new(format!(
             "a '{command}' run can't be resumed: run the command again, it skips completed steps"
         )))),

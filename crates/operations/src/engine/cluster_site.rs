@@ -22,6 +22,17 @@ pub type HostValue =
 /// From a host's name to the way to root there; none where the login user is root.
 pub type BecomeOptions = dyn Fn(&str) -> Option<host::BecomeUser> + Send + Sync;
 
+/// From an inventory to the ways to read it.
+pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync;
+
+/// The parts of a [`ClusterSite`] that depend on its inventory.
+pub struct InventoryLookups {
+    pub target: Arc<HostRoute>,
+    pub variable: Arc<HostVariable>,
+    pub value: Arc<HostValue>,
+    pub escalate: Arc<BecomeOptions>,
+}
+
 /// Filled by the caller; operations read neither the environment nor the terminal.
 #[derive(Clone)]
 pub struct ClusterSite {
@@ -34,6 +45,7 @@ pub struct ClusterSite {
     pub value: Arc<HostValue>,
     /// How root is reached where the login user isn't root.
     pub escalate: Arc<BecomeOptions>,
+    pub make_lookups: Arc<MakeLookups>,
     /// Hands for plays, and a request with what the user asked for (forks, become…).
     pub connect: Arc<dyn kopsrun_runner::HostTransport>,
     pub request: kopsrun_runner::PlaybookRequest,
@@ -111,6 +123,22 @@ impl From<LinkError> for StepFailure {
 }
 
 impl ClusterSite {
+    /// The same cluster, with its inventory read again or with more hosts.
+    #[must_use]
+    pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Self {
+        let lookups = (self.make_lookups)(&inventory);
+        let mut site = Self {
+            target: lookups.target,
+            variable: lookups.variable,
+            value: lookups.value,
+            escalate: lookups.escalate,
+            inventory: Arc::clone(&inventory),
+            ..self.clone()
+        };
+        site.request.inventory = inventory;
+        site
+    }
+
     /// A host of the inventory, connected.
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;

@@ -22,15 +22,7 @@ pub(crate) fn lock_controller(
     }
     let holder = LockHolder::from_run(run.meta());
     let identity = RunIdentity::from_record(run.dir());
-    let locks = identity.lock(site, &holder).map_err(|error| {
-        let failure = StepFailure::new(error.to_string());
-        OperationStop::Locked(match error {
-            LockError::Held { .. } => failure.hint(
-                "wait for that run to finish, or stop it with Ctrl-C (it rolls back what it can)",
-            ),
-            LockError::Io { .. } => failure,
-        })
-    })?;
+    let locks = identity.lock(site, &holder).map_err(describe_lock_error)?;
     if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
         run.emit(RunEvent::Note {
             level: MessageLevel::Warning,
@@ -39,6 +31,16 @@ pub(crate) fn lock_controller(
         });
     }
     Ok(locks)
+}
+
+pub(crate) fn describe_lock_error(error: LockError) -> OperationStop {
+    let failure = StepFailure::new(error.to_string());
+    OperationStop::Locked(match error {
+        LockError::Held { .. } => failure.hint(
+            "wait for that run to finish, or stop it with Ctrl-C (it rolls back what it can)",
+        ),
+        LockError::Io { .. } => failure,
+    })
 }
 
 /// What the key in the cluster holds while this run has it. Made once a run: it says since when.

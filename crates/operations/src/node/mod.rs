@@ -45,7 +45,7 @@ const KUBELET: &str = "cat /etc/machine-id; ls -d /etc/kubernetes/kubelet.conf /
 /// The groups whose hosts run the control plane: kubespray's, and its older names.
 pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
 /// The same for nodes that take pods.
-const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
+pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
 impl From<KubeError> for StepFailure {
     fn from(error: KubeError) -> Self {

@@ -215,7 +215,7 @@ pub(super) fn plan(
     Ok(RenewPlan { targets, notes })
 }
 
-fn hours(days: i64) -> SignedDuration {
+pub(super) fn hours(days: i64) -> SignedDuration {
     SignedDuration::from_hours(days.clamp(0, 36_500) * 24)
 }
 

@@ -13,6 +13,7 @@ mod steps;
 
 pub use facts::{CertificateUse, RenewOptions};
 
+use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
@@ -101,6 +102,34 @@ pub async fn run(
         (done.unwrap_or_default(), next),
         "that node still has its old certificates",
     ))
+}
+
+/// The hosts on which [`run`] would give a certificate more than `within` days, or finish a renewal that `run` can see. Changes nothing.
+pub(crate) async fn find_due_hosts(
+    site: &ClusterSite,
+    options: &RenewOptions,
+    run: Option<&RecordedRun>,
+) -> Result<BTreeSet<String>, StepFailure> {
+    let now = Timestamp::now();
+    let intent = match run {
+        Some(run) => collect_facts::intent(site, run, options)?,
+        None => facts::RenewIntent {
+            options: options.clone(),
+            begin: now,
+        },
+    };
+    let ground = collect_facts::gather(site, options).await?;
+    let plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+    // One that is short-lived, or whose CA expires soon, would be due again at once.
+    let limit = now + facts::hours(options.within.unwrap_or_default());
+    let due = plan
+        .targets
+        .into_iter()
+        .filter(|target| target.not_after > limit);
+    Ok(due
+        .flat_map(|target| target.places)
+        .map(|place| place.host)
+        .collect())
 }
 
 /// Hosts that have something to change: members of etcd first, as the inventory has them.

@@ -17,6 +17,7 @@ mod step_rules;
 mod steps;
 
 pub use facts::DataDirState;
+pub(crate) use plan::tolerance;
 pub(crate) use steps::remove_member;
 
 use crate::checks::recent_backup;

@@ -359,7 +359,7 @@ fn is_etcd(pod: &Pod) -> bool {
 }
 
 /// The authority of the cluster that a kubelet there has access to, in base64.
-const AUTHORITY: &str = "sed -n 's/^ *certificate-authority-data: *//p' /etc/kubernetes/kubelet.conf 2>/dev/null; exit 0";
+pub(crate) const AUTHORITY: &str = "sed -n 's/^ *certificate-authority-data: *//p' /etc/kubernetes/kubelet.conf 2>/dev/null; exit 0";
 
 /// Kubernetes may know the machine by a name and an address that the inventory hasn't: then it is at work, and wouldn't be drained. Or
 /// another cluster has it by now.
@@ -395,7 +395,7 @@ async fn is_no_other(
 }
 
 /// The authority that a kubelet trusts, PEM in base64, is none of these (DER).
-fn is_of_another(authority: &str, ours: &[Vec<u8>]) -> bool {
+pub(crate) fn is_of_another(authority: &str, ours: &[Vec<u8>]) -> bool {
     let pem = STANDARD.decode(authority.trim()).unwrap_or_default();
     let blocks = Pem::iter_from_buffer(&pem).filter_map(Result::ok);
     let trusted: Vec<Vec<u8>> = blocks.map(|block| block.contents).collect();

@@ -140,6 +140,7 @@ pub(super) async fn build_steps(
         machine,
         kubelet,
         node,
+        ..
     } = joining;
     // What the old node leaves on its own machine is of no use for the new one.
     Ok(with_balancers(match same || options.in_place {

@@ -1,0 +1,219 @@
+//! From differences to steps: first what forbids them, then the order. Pure.
+//!
+//! What is down leaves first, because etcd adds no member while a voter is dead. New hosts join before healthy ones leave, so that
+//! neither capacity nor failure tolerance drops. The upgrade is last: it has the new nodes for its drains, and spares those that leave.
+
+use super::ApplyOptions;
+use super::action::ApplyAction;
+use super::compare::{ClusterDrift, DifferenceKind};
+use super::facts::{DeclaredHost, DriftFacts, MemberStanding, SurplusHost};
+use crate::engine::StepFailure;
+use crate::wording::count_of;
+use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
+
+/// A healthy voter leaves only if so many stay: the rule of `remove-node`.
+const FEWEST_VOTERS: usize = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct ApplyPlan {
+    pub(super) actions: Vec<ApplyAction>,
+    pub(super) notes: Vec<String>,
+    /// After the last action.
+    voters: Option<VoterCount>,
+}
+
+pub(super) fn plan(
+    facts: &DriftFacts,
+    drift: &ClusterDrift,
+    options: &ApplyOptions,
+) -> Result<ApplyPlan, StepFailure> {
+    if let Some((first, others)) = drift.problems.split_first() {
+        return Err(others
+            .iter()
+            .fold(StepFailure::new(first), StepFailure::hint));
+    }
+    let mut plan = ApplyPlan {
+        voters: facts.voters,
+        ..ApplyPlan::default()
+    };
+    let leaving = plan.choose_leaving(facts, options)?;
+    for host in leaving.iter().filter(|host| host.is_down) {
+        plan.remove_host(host)?;
+    }
+    let joining = drift.hosts_with(DifferenceKind::Join);
+    let (mut servers, workers): (Vec<_>, Vec<_>) = joining
+        .iter()
+        .filter_map(|name| facts.host(name))
+        .partition(|host| host.wants_plane || host.wants_member);
+    // etcd has one learner at a time, and an API server needs its etcd.
+    servers.sort_by_key(|host| (host.member.is_none(), !host.wants_member));
+    for host in servers {
+        plan.join_server(host)?;
+    }
+    let workers = workers.iter().map(|host| host.name.clone());
+    plan.add(DifferenceKind::Join, workers.collect(), false);
+    // Before any drain: the labels say where pods go.
+    let hosts = drift.hosts_with(DifferenceKind::Relabel);
+    plan.add(DifferenceKind::Relabel, hosts, false);
+    for host in leaving.iter().filter(|host| !host.is_down) {
+        plan.remove_host(host)?;
+    }
+    let hosts = drift.hosts_with(DifferenceKind::Renew);
+    plan.add(DifferenceKind::Renew, hosts, false);
+    plan.upgrade_nodes(facts, drift, options)?;
+    if let Some(voters) = plan.voters.filter(|after| Some(*after) != facts.voters)
+        && voters.total.is_multiple_of(2)
+    {
+        plan.notes.push(format!(
+            "etcd will have {} voters: an even number has no more failure tolerance than one voter less",
+            voters.total
+        ));
+    }
+    Ok(plan)
+}
+
+impl ApplyPlan {
+    fn add(&mut self, kind: DifferenceKind, hosts: Vec<String>, needs_backup: bool) {
+        if !hosts.is_empty() {
+            self.actions.push(ApplyAction {
+                kind,
+                hosts,
+                needs_backup,
+                voters: self.voters,
+            });
+        }
+    }
+
+    /// An inventory that is cut off or of another cluster looks like one from which hosts were deleted. Only their number tells.
+    fn choose_leaving<'a>(
+        &mut self,
+        facts: &'a DriftFacts,
+        options: &ApplyOptions,
+    ) -> Result<Vec<&'a SurplusHost>, StepFailure> {
+        let mut leaving: Vec<&SurplusHost> = facts.surplus.iter().collect();
+        let names = Vec::from_iter(leaving.iter().map(|host| host.name.as_str())).join(", ");
+        let count = leaving.len();
+        match options.prune {
+            _ if count == 0 => {}
+            None => {
+                let note = format!("not removed without --prune: {names}");
+                self.notes.push(note);
+                leaving.clear();
+            }
+            Some(_) if options.is_limited => {
+                return Err(StepFailure::new("--prune can't be used with --limit"));
+            }
+            Some(most) if count > most => {
+                return Err(StepFailure::new(format!(
+                    "{} would be removed, but --max-prune is {most}: {names}",
+                    count_of(count, "host")
+                ))
+                .hint(
+                    "check that the inventory is complete, and that it is the one of this cluster",
+                )
+                .hint(format!(
+                    "if all of them are to be removed: --max-prune {count}"
+                )));
+            }
+            Some(_) => {}
+        }
+        // One that is cordoned already goes first, and the control plane last.
+        leaving.sort_by_key(|host| (!host.is_half_removed, host.is_plane, host.member.is_some()));
+        Ok(leaving)
+    }
+
+    fn change_voters(
+        &mut self,
+        change: impl FnOnce(VoterCount) -> Result<VoterCount, StepFailure>,
+    ) -> Result<(), StepFailure> {
+        self.voters = self.voters.map(change).transpose()?;
+        Ok(())
+    }
+
+    fn remove_host(&mut self, host: &SurplusHost) -> Result<(), StepFailure> {
+        let name = &host.name;
+        self.change_voters(|now| {
+            let after = match host.member {
+                None => Ok(now),
+                Some(MemberStanding::Learner) => now.step(MembershipChange::RemoveLearner),
+                Some(MemberStanding::Dead) => may_remove(now, true),
+                Some(MemberStanding::Healthy) if now.total <= FEWEST_VOTERS => {
+                    return Err(StepFailure::new(format!(
+                        "{name} can't be removed: etcd would have {}, with a failure tolerance of 0",
+                        count_of(now.total.saturating_sub(1), "voter")
+                    ))
+                    .hint("put it back into the inventory, or add another etcd host in its place"));
+                }
+                Some(MemberStanding::Healthy) => may_remove(now, false),
+            };
+            after.map_err(|why| StepFailure::new(format!("{name} can't be removed: {why}")))
+        })?;
+        let needs_backup = host.member.is_some() && !host.is_down;
+        self.add(DifferenceKind::Remove, vec![name.clone()], needs_backup);
+        Ok(())
+    }
+
+    fn join_server(&mut self, host: &DeclaredHost) -> Result<(), StepFailure> {
+        let name = &host.name;
+        self.change_voters(|now| {
+            let after = match host.member {
+                None if host.wants_member && (now.dead() > 0 || now.learners > 0) => {
+                    return Err(StepFailure::new(format!(
+                        "{name} can't join etcd while a member is unhealthy or a learner"
+                    ))
+                    .hint("see which: kopsrun etcd status"));
+                }
+                None if host.wants_member => now
+                    .step(MembershipChange::AddLearner)
+                    .and_then(|now| now.step(MembershipChange::Promote)),
+                Some(MemberStanding::Learner) => now.step(MembershipChange::Promote),
+                _ => Ok(now),
+            };
+            after.map_err(|why| StepFailure::new(format!("{name} can't join etcd: {why}")))
+        })?;
+        self.add(DifferenceKind::Join, vec![name.clone()], host.wants_member);
+        Ok(())
+    }
+
+    fn upgrade_nodes(
+        &mut self,
+        facts: &DriftFacts,
+        drift: &ClusterDrift,
+        options: &ApplyOptions,
+    ) -> Result<(), StepFailure> {
+        let outdated = drift.hosts_with(DifferenceKind::Upgrade);
+        let Some(version) = facts.version.filter(|_| !outdated.is_empty()) else {
+            return Ok(());
+        };
+        // A new node is made like the others, with their version.
+        let is_meant = |host: &&DeclaredHost| {
+            outdated.contains(&host.name) || host.wants_node && host.node.is_none()
+        };
+        let hosts: Vec<&DeclaredHost> = facts.hosts.iter().filter(is_meant).collect();
+        if let Some(plane) = facts.surplus.iter().find(|host| host.is_plane)
+            && options.prune.is_none()
+        {
+            return Err(StepFailure::new(format!(
+                "the control-plane node {} is not in the inventory's groups, so it would keep its old version",
+                plane.name
+            ))
+            .hint("put it back into the inventory, or remove it: --prune"));
+        }
+        let planes = hosts.iter().filter(|host| host.wants_plane);
+        let oldest = planes
+            .clone()
+            .filter_map(|host| Some(host.node.as_ref()?.kubelet))
+            .min();
+        if let Some(oldest) = oldest.filter(|oldest| oldest.minor + 1 < version.minor)
+            && options.via.is_empty()
+        {
+            return Err(StepFailure::new(format!(
+                "the control plane runs v{oldest}, and can't skip a minor version on its way to v{version}"
+            ))
+            .hint("raise `kube_version` by one minor version at a time, or name the releases in between with --via"));
+        }
+        let names = hosts.iter().map(|host| host.name.clone()).collect();
+        self.add(DifferenceKind::Upgrade, names, planes.count() > 0);
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! `kopsrun apply`: creates the cluster that the inventory declares, or brings it in line.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::CliFailure;
+use crate::cli::rolling_args::RollingArgs;
+use crate::operations::cluster::apply::{self, ApplyOptions};
+use clap::Args;
+
+const EXAMPLES: &str = "\
+Examples:
+  kopsrun apply -i inventory.yml --plan  # exit code 0: in line, 2: drift
+  kopsrun apply -i inventory.yml
+  kopsrun apply -i inventory.yml --prune  # also remove a node that it lacks
+  kopsrun apply -i inventory.yml --plan --output json
+
+On empty machines, this command creates a cluster with kubeadm. Otherwise it
+compares the cluster with the inventory, and shows one plan:
+- new hosts join, etcd members one at a time
+- nodes get their node_labels and node_taints
+- with --prune, nodes and etcd members that the inventory lacks are removed
+- certificates that expire soon are renewed
+- nodes are upgraded to kube_version; a downgrade is refused
+
+It repairs nothing: an unreachable host stops it, unless --limit leaves that
+host out. After an interruption, run the same command again.
+
+See docs/apply.md for the details.";
+
+/// Create the cluster, or make it match the inventory
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ApplyArgs {
+    /// Remove nodes and etcd members that the inventory's groups lack
+    #[arg(long, conflicts_with = "limit")]
+    prune: bool,
+    /// Refuse if more hosts than this would be removed
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "prune")]
+    max_prune: usize,
+    /// Confirm that this unreachable node to remove is powered off
+    ///
+    /// Can be repeated.
+    #[arg(long, value_name = "NODE", requires = "prune")]
+    fenced: Vec<String>,
+    /// Refuse if the hosts have no cluster, instead of creating one
+    #[arg(long)]
+    no_create: bool,
+    /// Renew certificates that expire within this many days
+    #[arg(long, value_name = "DAYS", default_value_t = apply::RENEW_WITHIN, value_parser = clap::value_parser!(i64).range(0..=36_500))]
+    renew_within: i64,
+    /// Release to use for an intermediate minor version (one for each)
+    #[arg(long, value_name = "VERSION", value_delimiter = ',')]
+    via: Vec<String>,
+    #[command(flatten)]
+    rolling: RollingArgs,
+}
+
+pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let operation = &args.rolling.operation;
+    let site = operation.site(context)?;
+    let mut options = ApplyOptions {
+        prune: args.prune.then_some(args.max_prune),
+        fenced: args.fenced.clone(),
+        no_create: args.no_create,
+        is_limited: operation.hosts.limit.is_some(),
+        renew_within: args.renew_within,
+        via: args.via.clone(),
+        rolling: args.rolling.options(&site, context)?,
+    };
+    match options.is_limited {
+        true if options.rolling.hosts.is_empty() => {
+            return Err(CliFailure::no_hosts(&site.inventory));
+        }
+        true => {}
+        // A later run then counts as another try of this one, also with a changed inventory.
+        false => options.rolling.hosts.clear(),
+    }
+    operation.carry_out((apply::COMMAND, apply::run), &options, &site, context)
+}
