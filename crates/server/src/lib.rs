@@ -4,9 +4,11 @@
 //! `api` and `pages` answer them from `cluster_cache`.
 
 pub mod api;
+mod auto_apply;
 mod backup_cache;
 mod cluster_cache;
 mod cluster_name;
+mod drift_cache;
 mod event_stream;
 pub mod http;
 mod metrics;

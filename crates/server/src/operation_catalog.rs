@@ -205,6 +205,19 @@ const KNOWN: &[BuiltinOperation] = &[
         plans: true,
     },
     BuiltinOperation {
+        name: "apply",
+        title: "Apply the inventory",
+        about: "Joins, relabels and upgrades nodes and renews certificates until the cluster matches the inventory.",
+        words: &["apply", "--no-create"],
+        fields: &[(
+            "prune",
+            "Also remove a node that the inventory no longer has",
+            FieldKind::Flag,
+            false,
+        )],
+        plans: true,
+    },
+    BuiltinOperation {
         name: "upgrade",
         title: "Upgrade Kubernetes",
         about: "Upgrades control-plane nodes, then worker nodes, one at a time. Workloads keep running.",

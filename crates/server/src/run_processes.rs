@@ -64,11 +64,10 @@ impl RunProcess {
             .began
             .saturating_sub(SignedDuration::from_secs(2))
             .ok()?;
-        let mut runs = kopsrun_journal::list_since(runs, began)
-            .ok()?
-            .into_iter()
-            .rev();
-        runs.find(|run| run.meta.pid == self.pid && run.meta.started >= began)
+        let runs = kopsrun_journal::list_since(runs, began).ok()?.into_iter();
+        // The first one: the steps of `apply` have records too.
+        runs.filter(|run| run.meta.pid == self.pid && run.meta.started >= began)
+            .min_by_key(|run| run.meta.started)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::backup_cache::{BackupCache, BackupSummary};
 use super::cluster_cache::ClusterCache;
+use super::drift_cache::DriftCache;
 use super::http::users::{AuthenticatedUser, UserRole};
 use super::operation_catalog::OperationForm;
 use super::run_details::{self, RunDetails, RunRow};
@@ -43,6 +44,7 @@ pub struct ClusterService {
     pub cluster_name: String,
     pub local_healing: Option<LocalHealing>,
     pub cluster_cache: Arc<ClusterCache>,
+    pub drift_cache: Arc<DriftCache>,
     pub site: ClusterSite,
     pub store: Arc<dyn ScheduleStore>,
     pub children: Arc<RunProcesses>,

@@ -1,5 +1,6 @@
 //! What people write in `serve.yml`.
 
+use super::auto_apply::AutoApply;
 use super::http::users::ConfiguredUser;
 use super::schedule::JobSchedule;
 use jiff::{SignedDuration, Timestamp};
@@ -29,6 +30,13 @@ pub struct ServerSettings {
     /// How often the cluster status is refreshed.
     #[schemars(with = "String")]
     pub refresh: SignedDuration,
+    /// How often the inventory is read again and compared with the cluster. `0s` turns that off.
+    #[schemars(with = "String")]
+    pub drift: SignedDuration,
+    /// Git checkout that contains the inventory. It is pulled before each comparison and each scheduled `apply`.
+    pub git: Option<PathBuf>,
+    /// If set, the inventory is applied in a maintenance window.
+    pub apply: Option<AutoApply>,
     /// Settings file of `kopsrun heal`. If set, healing runs inside this daemon.
     pub heal: Option<PathBuf>,
     pub schedules: Vec<JobSchedule>,
@@ -69,6 +77,9 @@ impl Default for ServerSettings {
             people: Vec::new(),
             state: StateLocation::default(),
             refresh: SignedDuration::from_secs(30),
+            drift: SignedDuration::from_mins(5),
+            git: None,
+            apply: None,
             heal: None,
             schedules: Vec::new(),
             playbooks: Vec::new(),
@@ -83,6 +94,12 @@ pub fn read(text: &str, file: &Path) -> Result<ServerSettings, Vec<Diagnostic>> 
 }
 
 impl ServerSettings {
+    /// With the one that `apply` stands for.
+    pub(crate) fn all_schedules(&self) -> Vec<JobSchedule> {
+        let apply = self.apply.as_ref().map(AutoApply::schedule);
+        self.schedules.iter().cloned().chain(apply).collect()
+    }
+
     fn contradictions(&self) -> ContradictionCheck {
         let mut found = Vec::new();
         let mut wrong = |at: &[&str], what: String| {
@@ -126,7 +143,11 @@ impl ServerSettings {
                 wrong(&["playbooks", &index.to_string()], what.to_owned());
             }
         }
-        let mut names = BTreeSet::new();
+        let apply = self.apply.as_ref().map(AutoApply::schedule);
+        if let Some(Err((_, why))) = apply.as_ref().map(|one| one.check(Timestamp::UNIX_EPOCH)) {
+            wrong(&["apply"], why);
+        }
+        let mut names: BTreeSet<&String> = apply.iter().map(|one| &one.name).collect();
         for (index, schedule) in self.schedules.iter().enumerate() {
             let index = index.to_string();
             if let Err((key, why)) = schedule.check(Timestamp::UNIX_EPOCH) {

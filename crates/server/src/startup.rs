@@ -1,7 +1,9 @@
 //! Puts the daemon together from its settings.
 
+use super::auto_apply::InventoryCheckout;
 use super::cluster_cache::ClusterCache;
 use super::cluster_name::guess_name;
+use super::drift_cache::DriftCache;
 use super::http::auth::{self, Authenticator};
 use super::http::listener::{self, ConnectionLimits};
 use super::http::tls;
@@ -27,6 +29,7 @@ use kopsrun_healing::leader_election::{
 };
 use kopsrun_healing::notify::{AuditLog, KIND};
 use kopsrun_journal::LockHolder;
+use kopsrun_operations::cluster::apply;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::etcd::status;
 use std::fs;
@@ -87,10 +90,10 @@ pub async fn start(
     let (gate, token, sign_in_link) = open_authenticator(&settings, &state, parts.wants_link)?;
     let shown = settings.tls.as_ref();
     let shown = shown.map(|tls| tls::config(tls, settings.listen, &holder.host, &state));
-    let (config, fingerprint) = match shown.transpose()? {
-        Some(shown) => (Some(shown.config), Some(shown.sha256)),
-        None => (None, None),
-    };
+    let (config, fingerprint) = shown
+        .transpose()?
+        .map(|tls| (tls.config, tls.sha256))
+        .unzip();
 
     let etcd = match settings.state {
         StateLocation::Files => None,
@@ -103,14 +106,16 @@ pub async fn start(
     let (children, wake) = (Arc::new(RunProcesses::new(parts.spawn)), Arc::default());
     let election = election(settings.state, &site, &holder);
     let every = settings.refresh.try_into().unwrap_or(AGAIN);
+    let (drift_cache, schedules) = (open_drift_cache(&settings, &site), settings.all_schedules());
     let cluster_name = settings.name.unwrap_or_else(|| guess_name(&site));
     let cluster_service = Arc::new(ClusterService {
         cluster_cache: Arc::new(ClusterCache::new(site.clone(), namespace.clone(), every)),
+        drift_cache: Arc::clone(&drift_cache),
         site: site.clone(),
         store: Arc::clone(&store),
         children: Arc::clone(&children),
         backup_cache: super::backup_cache::BackupCache::default(),
-        schedules: settings.schedules.clone(),
+        schedules: schedules.clone(),
         offers: operation_catalog::catalog(&settings.playbooks),
         reading: Semaphore::new(2),
         comparing: Arc::new(Semaphore::new(1)),
@@ -121,9 +126,7 @@ pub async fn start(
         namespace,
     });
 
-    let listener = TcpListener::bind(settings.listen).await;
-    let listener = listener.map_err(|error| format!("{}: {error}", settings.listen))?;
-    let address = listener.local_addr().map_err(|error| error.to_string())?;
+    let (listener, address) = open_listener(settings.listen).await?;
     let limits = ConnectionLimits {
         proxy: settings.proxy,
         ..ConnectionLimits::default()
@@ -137,6 +140,7 @@ pub async fn start(
         cancel.clone(),
     ));
     beside.spawn(Arc::clone(&cluster_service.cluster_cache).run(cancel.clone()));
+    beside.spawn(Arc::clone(&drift_cache).run(cancel.clone()));
     beside.spawn(record_cleanup::prune_records(
         site.runs.clone(),
         cancel.clone(),
@@ -147,9 +151,10 @@ pub async fn start(
             leader_status: election.leader_status(),
             children: Arc::clone(&children),
             runs: site.runs.clone(),
+            drift_cache,
         },
         store: Arc::clone(&store),
-        schedules: settings.schedules,
+        schedules,
         who,
         salt: site.cluster.clone(),
         wake,
@@ -181,6 +186,19 @@ pub async fn start(
         children,
         cancel,
     })
+}
+
+async fn open_listener(wanted: SocketAddr) -> Result<(TcpListener, SocketAddr), String> {
+    let listener = TcpListener::bind(wanted).await;
+    let listener = listener.map_err(|error| format!("{wanted}: {error}"))?;
+    let address = listener.local_addr().map_err(|error| error.to_string())?;
+    Ok((listener, address))
+}
+
+fn open_drift_cache(settings: &ServerSettings, site: &ClusterSite) -> Arc<DriftCache> {
+    let checkout = InventoryCheckout::new(settings.git.clone());
+    let every = settings.drift.try_into().unwrap_or_default();
+    Arc::new(DriftCache::new(site.clone(), checkout, every))
 }
 
 /// With the token file and the sign-in link, where the settings name no users.
@@ -311,6 +329,7 @@ struct ProcessJobRunner {
     leader_status: LeaderStatus,
     children: Arc<RunProcesses>,
     runs: PathBuf,
+    drift_cache: Arc<DriftCache>,
 }
 
 impl JobRunner for ProcessJobRunner {
@@ -333,10 +352,25 @@ impl JobRunner for ProcessJobRunner {
         by: Option<&str>,
         stop: CancellationToken,
     ) -> BoxFuture<'static, CommandOutcome> {
-        let (child, runs) = (self.children.begin(words, by), self.runs.clone());
+        let (children, runs) = (Arc::clone(&self.children), self.runs.clone());
+        let applies = words.first().is_some_and(|verb| verb == apply::COMMAND);
+        let drift_cache = applies.then(|| Arc::clone(&self.drift_cache));
+        let (mut words, by) = (words.to_vec(), by.map(str::to_owned));
+        // After a fire, the empty machines are needed for `rebuild`.
+        if applies && !words.iter().any(|word| word == "--no-create") {
+            words.insert(1, "--no-create".to_owned());
+        }
         Box::pin(async move {
-            let child = match child {
-                Ok(child) => child,
+            let begin = async {
+                let mut files = None;
+                if let Some(cache) = &drift_cache {
+                    let pull = stop.run_until_cancelled(cache.checkout.pull()).await;
+                    files = Some(pull.ok_or_else(|| "stopped before it began".to_owned())??);
+                }
+                Ok::<_, String>((children.begin(&words, by.as_deref())?, files))
+            };
+            let (child, _files) = match begin.await {
+                Ok(begun) => begun,
                 Err(why) => {
                     return CommandOutcome {
                         said: why,
@@ -351,6 +385,9 @@ impl JobRunner for ProcessJobRunner {
                     child.exit_status().await
                 }
             };
+            if let Some(cache) = &drift_cache {
+                cache.refresh();
+            }
             let record = tokio::task::spawn_blocking(move || child.record(&runs));
             let record = timeout(AGAIN, record)
                 .await

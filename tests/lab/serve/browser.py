@@ -14,7 +14,7 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import expect, sync_playwright
 
 BASE, TOKENS, PICTURES, WHEN = sys.argv[1], json.loads(sys.argv[2]), sys.argv[3], sys.argv[4]
-PAGES = ["/", "/nodes/node4", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
+PAGES = ["/", "/drift", "/nodes/node4", "/runs", "/operations", "/backups", "/certificates", "/schedules", "/healing"]
 DESKTOP, PHONE = {"width": 1200, "height": 800}, {"width": 390, "height": 844}
 LOOKS = {
     "light": (DESKTOP, "light"),

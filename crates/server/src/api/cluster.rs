@@ -33,6 +33,10 @@ pub async fn certificates(State(cluster_service): State<Arc<ClusterService>>) ->
     Ok(answer(&latest_snapshot(&cluster_service)?.certificates))
 }
 
+pub async fn drift(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
+    Ok(answer(cluster_service.drift_cache.latest().as_ref()))
+}
+
 pub async fn backups(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
     Ok(answer(cluster_service.backups().await?.as_ref()))
 }

@@ -44,6 +44,7 @@ pub fn router() -> Router<Arc<ClusterService>> {
         .route("/nodes", get(cluster::nodes))
         .route("/etcd", get(cluster::etcd))
         .route("/certificates", get(cluster::certificates))
+        .route("/drift", get(cluster::drift))
         .route("/backups", get(cluster::backups))
         .route("/operations", get(runs::operations))
         .route("/runs", get(runs::list).post(runs::start))

@@ -159,6 +159,31 @@ paths:
       responses:
         '200': {description: Members, content: {application/json: {schema: {$ref: '#/components/schemas/etcd'}}}}
         default: {$ref: '#/components/responses/error'}
+  /api/v1/drift:
+    get:
+      summary: Show how the cluster differed from the inventory at the last comparison
+      responses:
+        '200':
+          description: Drift
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [at, state, differences, problems, notes]
+                properties:
+                  at: {type: [string, 'null'], description: Null before the first comparison}
+                  state: {type: string, enum: [unknown, in-line, drift]}
+                  differences:
+                    type: array
+                    items:
+                      type: object
+                      required: [host, kind, text]
+                      properties:
+                        host: {type: string}
+                        kind: {type: string, enum: [create, join, relabel, remove, renew, upgrade]}
+                        text: {type: string}
+                  problems: {type: array, items: {type: string}, description: Nothing is applied while there is one}
+                  notes: {type: array, items: {type: string}}
   /api/v1/certificates:
     get:
       summary: List control-plane and etcd certificates, earliest expiry first

@@ -5,6 +5,7 @@ mod backups;
 mod certificates;
 mod charts;
 mod cluster;
+mod drift;
 mod format;
 mod healing;
 mod node;
@@ -42,6 +43,7 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
         "login.html",
         "trouble.html",
         "cluster.html",
+        "drift.html",
         "node.html",
         "backup.html",
         "compare.html",
@@ -71,6 +73,7 @@ pub fn router(gate: Arc<Authenticator>) -> Router<Arc<ClusterService>> {
     Router::new()
         .route("/", get(cluster::show))
         .route("/nodes/{name}", get(node::show))
+        .route("/drift", get(drift::show))
         .route("/runs", get(runs::list))
         .route("/runs/{id}", get(runs::show))
         .route("/runs/{id}/{verb}", post(actions::run))

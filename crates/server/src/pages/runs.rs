@@ -5,6 +5,7 @@ use super::{charts, format};
 use crate::run_details::{RunDetails, RunRow};
 use axum::extract::Path;
 use axum::response::Response;
+use kopsrun_operations::cluster::apply;
 use kopsrun_operations::node::host_key::UnconfirmedKey;
 use kopsrun_safe_types::foreign::JoinName;
 use minijinja::value::Serde;
@@ -84,5 +85,9 @@ fn apply_plan_form(page: &PageRequest, details: &RunDetails) -> Option<Value> {
     let is_host = |host: &str| page.service.site.inventory.has_host(host);
     let planned = offer.command_line(&values, true, is_host).ok()?;
     let same = format!("{} ", details.run.line).starts_with(&format!("{} ", planned.join(" ")));
-    (same && details.exit_code == Some(0)).then(|| context! { name => name, values => values })
+    let has_plan = match name.as_str() {
+        apply::COMMAND => details.exit_code == Some(apply::DRIFT_CODE),
+        _ => details.exit_code == Some(0),
+    };
+    (same && has_plan).then(|| context! { name => name, values => values })
 }

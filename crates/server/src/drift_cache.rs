@@ -1,0 +1,98 @@
+//! How the cluster differed from the inventory at the last comparison. The inventory is read again for each.
+
+use super::auto_apply::InventoryCheckout;
+use jiff::Timestamp;
+use kopsrun_operations::cluster::apply::{self, ClusterDrift};
+use kopsrun_operations::engine::cluster_site::ClusterSite;
+use serde::Serialize;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DriftState {
+    /// Not compared yet, or the comparison has failed or has problems.
+    #[default]
+    Unknown,
+    InLine,
+    Drift,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct DriftSnapshot {
+    /// None before the first comparison has ended.
+    pub at: Option<Timestamp>,
+    pub state: DriftState,
+    #[serde(flatten)]
+    pub drift: ClusterDrift,
+}
+
+pub struct DriftCache {
+    site: ClusterSite,
+    pub checkout: InventoryCheckout,
+    /// Zero: never.
+    pub every: Duration,
+    seen: watch::Sender<Arc<DriftSnapshot>>,
+    again: Notify,
+}
+
+impl DriftCache {
+    pub fn new(site: ClusterSite, checkout: InventoryCheckout, every: Duration) -> Self {
+        Self {
+            site,
+            checkout,
+            every,
+            seen: watch::Sender::default(),
+            again: Notify::new(),
+        }
+    }
+
+    pub fn latest(&self) -> Arc<DriftSnapshot> {
+        self.seen.borrow().clone()
+    }
+
+    /// Something was applied: compare now.
+    pub fn refresh(&self) {
+        self.again.notify_one();
+    }
+
+    async fn compare(&self) -> Result<ClusterDrift, String> {
+        let _files = self.checkout.pull().await?;
+        let inventory = Arc::clone(&self.site.inventory);
+        let read = tokio::task::spawn_blocking(move || {
+            let inventory = inventory.reload()?;
+            inventory.read_var_files().map(|()| inventory)
+        });
+        let inventory = read.await.map_err(|error| error.to_string())?;
+        let inventory =
+            inventory.map_err(|fault| format!("the inventory can't be read: {}", fault.message))?;
+        let site = self.site.with_inventory(Arc::new(inventory));
+        apply::find_drift(&site).await.map_err(|why| why.message)
+    }
+
+    pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
+        let comparing = async {
+            while !self.every.is_zero() {
+                let drift = self.compare().await.unwrap_or_else(|why| ClusterDrift {
+                    problems: vec![why],
+                    ..ClusterDrift::default()
+                });
+                let state = match (drift.differences.is_empty(), drift.problems.is_empty()) {
+                    (false, _) => DriftState::Drift,
+                    (true, true) => DriftState::InLine,
+                    (true, false) => DriftState::Unknown,
+                };
+                let at = Some(Timestamp::now());
+                self.seen
+                    .send_replace(Arc::new(DriftSnapshot { at, state, drift }));
+                tokio::select! {
+                    () = tokio::time::sleep(self.every) => {}
+                    () = self.again.notified() => {}
+                }
+            }
+        };
+        cancel.run_until_cancelled(comparing).await;
+    }
+}
