@@ -49,7 +49,7 @@ machine_vars() {
   cat <<TEXT
 containerd_restrict_oom_score_adj: true
 kubelet_cgroup_driver: cgroupfs
-kubeadm_ignore_preflight_errors: [SystemVerification, Swap, NumCPU]
+kubeadm_ignore_preflight_errors: [SystemVerification, Swap, NumCPU, CoreDNSUnsupportedPlugins, CoreDNSMigration]
 kubelet_configuration:
   failSwapOn: false
   failCgroupV1: false
@@ -59,6 +59,17 @@ kubelet_configuration:
 kube_proxy_configuration:
   conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 TEXT
+}
+
+# In a cluster with local balancers, admin.conf names 127.0.0.1: kubectl runs in the network of its host.
+kubectl_on_plane() {
+  local host file
+  for host in $(hosts); do
+    file=$(host_dir "$host")/root/etc/kubernetes/admin.conf
+    ! running "$host" || [ ! -e "$file" ] || GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$(host_netns "$host")" \
+      "$(kubernetes_programs "${EMPTY_VERSIONS%% *}")/kubectl" --kubeconfig="$file" "$@"
+  done
+  die "no control plane is on"
 }
 
 sources_store() { echo "$BUILT/sources-$(sha256sum "$HERE/empty-sources.sh" | cut -c1-8)"; }
