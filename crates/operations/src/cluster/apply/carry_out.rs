@@ -107,12 +107,12 @@ impl ApplyContext<'_> {
                 yes: true,
                 ..collect_facts::renew_options(facts, self.options)
             }),
-            DifferenceKind::Upgrade => ChildOperation::Upgrade(UpgradeOptions {
+            DifferenceKind::Upgrade => ChildOperation::Upgrade(Box::new(UpgradeOptions {
                 to: format!("v{}", facts.version?),
                 via: self.options.via.clone(),
                 rolling,
                 ..UpgradeOptions::default()
-            }),
+            })),
         })
     }
 

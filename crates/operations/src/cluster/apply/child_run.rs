@@ -25,7 +25,7 @@ pub(super) enum ChildOperation {
     /// With the content of [`leaving_hosts::INTENT`].
     Remove(RemoveOptions, Vec<u8>),
     Renew(RenewOptions),
-    Upgrade(UpgradeOptions),
+    Upgrade(Box<UpgradeOptions>),
 }
 
 /// The last run that added or removed the host, if it is one of `command` and did not end.
@@ -93,7 +93,7 @@ impl ChildOperation {
                 Box::pin(crate::run(renew::run, site, options, run, stop)).await
             }
             Self::Upgrade(options) => {
-                Box::pin(crate::run(upgrade::run, site, options, run, stop)).await
+                Box::pin(crate::run(upgrade::run, site, &**options, run, stop)).await
             }
         }
     }

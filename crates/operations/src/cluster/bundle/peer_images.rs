@@ -207,7 +207,7 @@ fn holds_only(archive: &Path, image: &ImageName, digest: &str) -> io::Result<boo
             _ if !kind.is_file() => return Ok(false),
             "oci-layout" => has_layout = true,
             "index.json" if indexes.is_empty() => {
-                indexes.push(serde_json::from_reader(entry.take(1 << 16))?)
+                indexes.push(serde_json::from_reader(entry.take(1 << 16))?);
             }
             "manifest.json" => {}
             path if path.starts_with("blobs/") && !path.contains('.') => {}

@@ -181,7 +181,7 @@ impl RebuildConfiguration {
         }
         match cluster["imageRepository"].as_str() {
             Some(recorded) if !is_declared("kube_image_repo") => {
-                recorded.clone_into(&mut spec.image_repository)
+                recorded.clone_into(&mut spec.image_repository);
             }
             _ => cluster["imageRepository"] = json!(spec.image_repository),
         }

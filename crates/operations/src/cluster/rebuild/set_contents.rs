@@ -202,7 +202,7 @@ fn read_software(
     for NodeArchive { node, .. } in archives.filter(|node| node.file(record::NODE_FILE).is_some()) {
         match read_files(set, node, keys, &|path| path == record::NODE_FILE) {
             Ok(files) => {
-                drop(software.insert(node.clone(), parse_record(&files, record::NODE_FILE)))
+                drop(software.insert(node.clone(), parse_record(&files, record::NODE_FILE)));
             }
             Err(why) => notes.push(why.message),
         }

@@ -103,7 +103,7 @@ impl RebuildContext {
                 .await
             {
                 Err(_) if attempt < WRITE_ATTEMPTS => {
-                    tokio::time::sleep(Duration::from_millis(500)).await
+                    tokio::time::sleep(Duration::from_millis(500)).await;
                 }
                 result => return result,
             }

@@ -64,7 +64,7 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
     work.update_object(&kube, proxy, &|map| set_server(map, &endpoint))
         .await?;
     work.update_object(&kube, proxy, &|map| {
-        override_proxy(map, &work.spec.proxy_overrides)
+        override_proxy(map, &work.spec.proxy_overrides);
     })
     .await?;
     for pod in kube.pods().await? {

@@ -75,7 +75,7 @@ async fn add_conditions(work: &RebuildContext) -> Result<(), StepFailure> {
     let expression = build_expression(&system_namespaces(webhooks, &daemon_sets));
     for (path, _) in &all {
         work.update_object(&kube, path, &|object| {
-            set_condition(object, Some(&expression))
+            set_condition(object, Some(&expression));
         })
         .await?;
     }
