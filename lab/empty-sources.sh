@@ -115,7 +115,8 @@ fill_registry() { # directory
   "$1/docker-registry" serve "$1/importer.yml" &
   # shellcheck disable=SC2064
   trap "kill $!" EXIT
-  image_of "$1" '["/usr/local/bin/busybox", "sh", "-c", "trap exit TERM; while :; do sleep 9999 & wait; done"]' \
+  # kubeadm's check before an upgrade runs `pause -v`.
+  image_of "$1" '["/usr/local/bin/busybox", "sh", "-c", "[ $0 != -v ] || exit 0; trap exit TERM; while :; do sleep 9999 & wait; done"]' \
     "registry.k8s.io/pause:3.10.1 registry.k8s.io/pause:3.10.2 docker.io/lab/idle:1" "$debian/bin/busybox"
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"

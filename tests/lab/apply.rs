@@ -91,6 +91,8 @@ fn one_plan_adds_removes_and_upgrades_while_a_service_and_a_writer_go_on() {
             "node4",
             "! systemctl is-active kubelet && test ! -e /etc/kubernetes/kubelet.conf",
         );
+        let held = lab.sh("node6", "apt-mark showhold | xargs");
+        assert_eq!(held, "kubeadm kubectl kubelet");
         assert_in_line(lab);
         lab.set_variables("");
         lab.kopsrun(&["apply", "--plan"]).says(5, &["downgrade"]);

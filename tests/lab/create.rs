@@ -215,41 +215,16 @@ fn the_other_commands_work_on_a_created_cluster() {
     let mut lab = EmptyMachines::new("create-later", &["node1"], &[]).0;
     let run = |lab: &TestLab, words: &[&str]| eprintln!("{}", lab.succeed(words));
     run(&lab, &APPLY);
-    lab.more_empty(&["node2", "node4"]);
+    lab.more_empty(&["node2", "node3", "node4", "node5"]);
     // The first worker has no other from which to copy its load balancer.
     lab.declare(&["node1"], &["node4"]);
     run(&lab, &["add-node", "node4", "--yes"]);
-    lab.declare(&["node1", "node2"], &["node4"]);
-    run(
-        &lab,
-        &[
-            "replace-node",
-            "node1",
-            "--with",
-            "node2",
-            "--yes",
-            "--without-backup",
-        ],
-    );
-    lab.declare(&["node2"], &["node4"]);
+    lab.declare(&PLANES, &["node4"]);
+    run(&lab, &["apply", "--yes", "--without-backup"]);
+    lab.declare(&PLANES, &["node4", "node5"]);
+    run(&lab, &["replace-node", "node4", "--with", "node5", "--yes"]);
+    lab.declare(&PLANES, &["node5"]);
     run(&lab, &["backup", "create"]);
-    run(&lab, &["certs", "renew", "--yes"]);
-    run(
-        &lab,
-        &[
-            "upgrade",
-            "--to",
-            "v1.36.7",
-            "--yes",
-            "--soak",
-            "0",
-            "--without-backup",
-        ],
-    );
-    for host in ["node2", "node4"] {
-        let held = lab.sh(host, "{ apt-mark showhold; kubelet --version; } | xargs");
-        assert_eq!(held, "kubeadm kubectl kubelet Kubernetes v1.36.7");
-    }
-    ClusterCheck::of(&lab, &["node2"], &["node2", "node4"]).assert_healthy("the upgrade");
-    run(&lab, &["remove-node", "node4", "--yes"]);
+    let nodes = ["node1", "node2", "node3", "node5"];
+    ClusterCheck::of(&lab, &PLANES, &nodes).assert_healthy("the changes");
 }
