@@ -104,7 +104,7 @@ fn find_problem(host: &DeclaredHost, version: Option<EtcdVersion>) -> Option<Str
             node.kubelet
         )),
         (Some(NodeHolder::Other(run)), _) => Some(format!(
-            "{name} is cordoned by another operation; to finish that: kopsrun resume {run}; to keep the node as it is: kopsrun uncordon {name}"
+            "{name} is cordoned by another operation; to keep the node as it is: kopsrun uncordon {name}; to finish that operation: kopsrun resume {run}"
         )),
         (Some(NodeHolder::Upgrade), None) => Some(format!(
             "the upgrade of {name} is not finished; set `kube_version` in the inventory"
