@@ -141,7 +141,7 @@ mod tests {
     fn summaries_are_short_imperatives() {
         const VERBS: &str = "Add Back Check Clear Compact Compare Convert Copy Cordon Create Decrypt Defragment Delete Dismiss Edit \
             Encrypt Explain Export Extract Forward Gather Generate Heal Import Inspect Install List Mark Monitor Open Pause Print \
-            Promote Re-encrypt Recover Remove Renew Replace Replay Restore Resume Run Save Schedule Serve Set Show Start Take \
+            Promote Re-encrypt Rebuild Recover Remove Renew Replace Replay Restore Resume Run Save Schedule Serve Set Show Start Take \
             Transfer Trust Upgrade Verify Write Cancel Change Manage Watch";
         let mut wrong = Vec::new();
         for (name, command) in all_commands() {
