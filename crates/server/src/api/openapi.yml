@@ -184,6 +184,7 @@ paths:
                         text: {type: string}
                   problems: {type: array, items: {type: string}, description: Nothing is applied while there is one}
                   notes: {type: array, items: {type: string}}
+        default: {$ref: '#/components/responses/error'}
   /api/v1/certificates:
     get:
       summary: List control-plane and etcd certificates, earliest expiry first
