@@ -121,7 +121,11 @@ fill_registry() { # directory
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
   image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag 36)" "$STORE"/etcd/36/etcd*
-  GARBAGE=100 image_of "$1" '["coredns"]' "registry.k8s.io/coredns/coredns:$NEW_COREDNS" "$BUILT/coredns-$NEW_COREDNS/coredns"
+  # A stand-in: the one CoreDNS that can be built, under the names that each kubeadm asks for. kubeadm upgrades none that is newer than itself.
+  name=$(for version in $EMPTY_VERSIONS; do
+    "$(kubernetes_programs "$version")/kubeadm" config images list --kubernetes-version "$version" | grep /coredns
+  done | xargs)
+  GARBAGE=100 image_of "$1" '["coredns"]' "$name" "$BUILT/coredns-$NEW_COREDNS/coredns"
   GARBAGE=100 image_of "$1" '[]' "docker.io/flannel/flannel:$FLANNEL" "$BUILT/flannel-$FLANNEL"/* "$debian/bin/busybox" /usr/sbin/{nft,ip{,6}tables}
   for version in $EMPTY_VERSIONS; do
     plane_images "$1" "$version" "$(kubernetes_programs "$version")"

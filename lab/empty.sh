@@ -38,7 +38,6 @@ containerd_registries_mirrors:
   - {prefix: docker.io, mirrors: [{host: "http://$NET.1:$REGISTRY_PORT"}]}
 kubeadm_cluster_configuration:
   etcd: {local: {imageTag: $(etcd_tag 36)}}
-  dns: {imageTag: $NEW_COREDNS}
 $(machine_vars)
   mode: nftables
 TEXT
@@ -49,7 +48,7 @@ machine_vars() {
   cat <<TEXT
 containerd_restrict_oom_score_adj: true
 kubelet_cgroup_driver: cgroupfs
-kubeadm_ignore_preflight_errors: [SystemVerification, Swap, NumCPU, CoreDNSUnsupportedPlugins, CoreDNSMigration]
+kubeadm_ignore_preflight_errors: [SystemVerification, Swap, NumCPU]
 kubelet_configuration:
   failSwapOn: false
   failCgroupV1: false
