@@ -8,3 +8,14 @@
 - name: Run kubeadm upgrade
   command:
     argv: "{{ ['kubeadm', 'upgrade'] + (['apply', '--yes', kube_version] if kubernetes_first else ['node']) + ['--etcd-upgrade=false', '--ignore-preflight-errors=' ~ (kubeadm_ignore_preflight_errors | join(','))] }}"
+  register: kubernetes_upgrade
+  failed_when: false
+
+# kubeadm prints its error last, after many lines of warnings.
+- name: Check the result of kubeadm upgrade
+  fail:
+    msg: "{{ kubernetes_upgrade.stderr_lines | default([]) | reject('match', kubernetes_noise) | join(newline) or kubernetes_upgrade.msg }}"
+  vars:
+    kubernetes_noise: '[WIE][0-9]{4} |\s*\[WARNING |To see the stack trace|\{"level":"warn"'
+    newline: "\n"
+  when: kubernetes_upgrade.rc | default(1) != 0
