@@ -673,4 +673,9 @@ fn copies_lie_on_a_disk_and_on_another_host(lab: &TestLab) {
         ],
     );
     assert_eq!(lab.sh("node3", "ls -A /home/ops/sets"), new);
+
+    // A job in a container has a new home directory each time.
+    fs::remove_dir_all(lab.state().join("backup-key")).expect("removed");
+    lab.kopsrun(&["backup", "create"])
+        .says(2, &["the store has sets of another key", "--recipient"]);
 }
