@@ -4,16 +4,21 @@
 use crate::bucket::BucketServer;
 use crate::cluster_check::ClusterCheck;
 use crate::machines::empty::EmptyMachines;
-use crate::machines::{FinishedCommand, TestLab, finish};
+use crate::machines::{FinishedCommand, TestLab, events, finish};
 use std::fs;
 use std::time::Instant;
 
-/// As operators do it: in the manifest, and kubeadm knows nothing of it.
-const ENCRYPT_SECRETS: &str = r#"set -e; mkdir -p /srv/keys
+/// As operators do it: in the manifest, and kubeadm knows nothing of it. The audit log's directory is in no backup set.
+const ENCRYPT_SECRETS: &str = r#"set -e; mkdir -p /srv/keys /var/log/own
+echo '---
+{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata, namespaces: [shop]}]}' >/srv/keys/audit.yaml
 echo "---
 {apiVersion: apiserver.config.k8s.io/v1, kind: EncryptionConfiguration, resources: [{resources: [secrets],
   providers: [{secretbox: {keys: [{name: one, secret: $(head -c 32 /dev/urandom | base64)}]}}, {identity: {}}]}]}" >/srv/keys/secrets.yaml
 sed -e '/- kube-apiserver$/a\    - --encryption-provider-config=/keys/secrets.yaml' \
+  -e '/- kube-apiserver$/a\    - --audit-policy-file=/keys/audit.yaml\n    - --audit-log-path=/audit.log' \
+  -e '/^    volumeMounts:/a\    - {name: log, mountPath: /audit.log}' \
+  -e '/^  volumes:/a\  - {name: log, hostPath: {path: /var/log/own/audit.log, type: FileOrCreate}}' \
   -e '/^    volumeMounts:/a\    - {name: keys, mountPath: /keys, readOnly: true}' \
   -e '/^  volumes:/a\  - {name: keys, hostPath: {path: /srv/keys}}' /etc/kubernetes/manifests/kube-apiserver.yaml >/root/new.yaml
 mv /root/new.yaml /etc/kubernetes/manifests/kube-apiserver.yaml
@@ -132,6 +137,7 @@ fn assert_restored(lab: &TestLab, token: &str, old_marks: &str) {
         ),
         "2"
     );
+    lab.sh("node4", "grep -q secrets/card /var/log/own/audit.log");
     assert_guarded(lab, "--as=");
 }
 
@@ -201,4 +207,37 @@ fn a_lost_cluster_comes_back_from_s3_on_other_machines() {
     kubectl(&lab, "delete validatingwebhookconfiguration policy");
     ClusterCheck::of(&lab, &["node4"], &["node2", "node4"]).assert_healthy("the rebuild");
     with_store(&words[..3]).says(5, &["needs empty machines"]);
+}
+
+#[test]
+#[ignore = "makes two clusters of empty machines: make test-long"]
+fn killed_after_each_step_it_rebuilds_three_control_plane_nodes() {
+    let mut lab = EmptyMachines::new("rebuild-killed", &["node1"], &["node2"]).0;
+    lab.succeed(&["apply", "--yes"]);
+    let (token, old_marks) = fill_cluster(&lab);
+    apply(&lab, WEBHOOK);
+    lab.succeed(&["backup", "create"]);
+    let sets = kopsrun::backup::list(&lab.state().join("backups")).expect("sets");
+    let set = &sets.sets[0].manifest.set;
+
+    lab.run(&["rm", "node1"]);
+    lab.run(&["replace", "node2"]);
+    lab.run(&["empty", "node2"]);
+    let planes = ["node4", "node5", "node6"];
+    lab.more_empty(&planes);
+    lab.declare(&planes, &["node2"]);
+    let words = ["rebuild", set, "--yes", "--accept-new-host-key=node2"];
+    let steps = "mark-machines install-packages preflight seed-files compare-software restore-snapshot kubeadm-init \
+        exempt-from-webhooks forget-old-machines kubeadm-upload join-nodes label-nodes verify-cluster workloads enforce-webhooks";
+    for step in steps.split_whitespace() {
+        let is_killed = lab.kill_at(&words, ("step_succeeded", step, 0));
+        let record = events(&lab.runs().pop().expect("a run"));
+        assert!(is_killed, "it ended before {step}: {:?}", record.last());
+    }
+    let ran = lab.succeed(&words);
+    eprintln!("{ran}");
+    assert_restored(&lab, &token, &old_marks);
+    kubectl(&lab, "delete validatingwebhookconfiguration policy");
+    ClusterCheck::of(&lab, &planes, &["node2", "node4", "node5", "node6"])
+        .assert_healthy("the kills");
 }

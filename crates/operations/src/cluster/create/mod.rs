@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 /// A file for all control-plane machines. Root owns it.
 pub(crate) struct SeedFile {
     pub(crate) path: HostPath,
+    /// An empty one only has to exist: it never replaces a file.
     pub(crate) content: Secret<Vec<u8>>,
     pub(crate) mode: u32,
 }

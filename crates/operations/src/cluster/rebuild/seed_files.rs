@@ -12,6 +12,7 @@ use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_safe_types::secret::Secret;
 
 /// Below [`PKI`].
 const KEYS: &str =
@@ -60,7 +61,24 @@ pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
             mode: file.mode,
         })
     });
-    seeds.collect()
+    let outputs = output_files(&contents.cluster).into_iter();
+    let outputs = outputs.filter(|path| !contents.files.contains_key(path.as_str()));
+    let outputs = outputs.map(|path| SeedFile {
+        path,
+        content: Secret::new(Vec::new()),
+        mode: 0o600,
+    });
+    seeds.chain(outputs).collect()
+}
+
+/// Such as an audit log. The kubelet doesn't create the directory of a `FileOrCreate`, and then never starts the pod.
+fn output_files(cluster: &RecordedCluster) -> Vec<HostPath> {
+    let mounts = cluster.api_server.mounts();
+    let written = mounts.iter().filter(|mount| {
+        mount["readOnly"] != true
+            && matches!(mount["pathType"].as_str(), Some("File" | "FileOrCreate"))
+    });
+    Vec::from_iter(written.filter_map(|mount| HostPath::new(mount["hostPath"].as_str()?)))
 }
 
 pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {

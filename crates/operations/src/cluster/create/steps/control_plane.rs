@@ -97,9 +97,10 @@ async fn list_missing<'a>(
         .collect();
     let there = list_certs::files(&node.remote, &paths).await?;
     let is_missing = |file: &&SeedFile| {
+        let content = file.content.expose();
         there
             .get(file.path.as_str())
-            .is_none_or(|now| now.bytes.expose() != file.content.expose())
+            .is_none_or(|now| !content.is_empty() && now.bytes.expose() != content)
     };
     Ok(work.seed_files.iter().filter(is_missing).collect())
 }
