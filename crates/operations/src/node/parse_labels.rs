@@ -26,6 +26,23 @@ pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, Step
     Ok(labels)
 }
 
+/// Kubernetes' rule for labels and taints: <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set>.
+pub(crate) fn is_valid(key: &str, value: &str) -> bool {
+    let is_word = |text: &str, longest: usize, marks: &str| {
+        let is_edge = |c: char| c.is_ascii_alphanumeric();
+        text.len() <= longest
+            && text.starts_with(is_edge)
+            && text.ends_with(is_edge)
+            && text.chars().all(|c| is_edge(c) || marks.contains(c))
+    };
+    let (domain, name) = key.split_once('/').unwrap_or(("a", key));
+    domain.len() <= 253
+        && domain == domain.to_lowercase()
+        && domain.split('.').all(|part| is_word(part, 253, "-"))
+        && is_word(name, 63, "-_.")
+        && (value.is_empty() || is_word(value, 63, "-_."))
+}
+
 /// What the taints become. One of the same key and effect is replaced.
 pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, StepFailure> {
     let mut taints = now.to_vec();
@@ -92,6 +109,25 @@ mod tests {
         for wrong in ["a", "a=1", "a:Never", ":NoSchedule", "-"] {
             assert!(change("", wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn only_what_kubernetes_accepts_is_valid() {
+        assert!(is_valid("node-role.kubernetes.io/Ingress_1", "") && is_valid("disk", "a.B-1"));
+        for key in [
+            "",
+            "bad key",
+            "a/b/c",
+            "/a",
+            "a/",
+            "Upper.org/a",
+            "a..b/c",
+            "a-",
+            &"a".repeat(64),
+        ] {
+            assert!(!is_valid(key, ""), "{key}");
+        }
+        assert!(!is_valid("a", "a b") && !is_valid("a", "a/b"));
     }
 
     #[test]

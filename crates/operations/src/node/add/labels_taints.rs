@@ -41,6 +41,10 @@ pub(crate) fn is_temporary(taint: &NodeTaint) -> bool {
     OWN_TAINTS.iter().any(|own| taint.key.starts_with(own))
 }
 
+pub(crate) fn is_plane_taint(taint: &NodeTaint) -> bool {
+    PLANE.contains(&taint.key.as_str()) && taint.effect == "NoSchedule"
+}
+
 impl NodeMarks {
     pub(super) fn from_node(node: &Node) -> Self {
         let labels = node.metadata.labels.iter().flatten();
@@ -116,6 +120,13 @@ impl NodeMarks {
                 .iter()
                 .filter_map(|taint| taint.as_str().map(str::to_owned));
             self.taints = parse_labels::taints(&self.taints, &more.collect::<Vec<_>>())?;
+        }
+        let taints = self.taints.iter().map(|taint| (&taint.key, &taint.value));
+        let mut all = self.labels.iter().chain(taints);
+        if let Some((key, value)) = all.find(|(key, value)| !parse_labels::is_valid(key, value)) {
+            return Err(StepFailure::new(format!("{host}: '{key}={value}' in `node_labels` or `node_taints` is not valid"))
+                .hint("a name or value has at most 63 letters, digits, '-', '_' and '.', and begins and ends with a letter or digit")
+                .hint("a name may have a prefix such as example.org/"));
         }
         Ok(self)
     }
