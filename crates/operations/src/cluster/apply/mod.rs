@@ -153,7 +153,8 @@ async fn create_cluster(
         return Err(refusal("a cluster can't be created with --limit").into());
     }
     let _lock = locks::lock_controller(site, run, options.rolling.plan_only)?;
-    let part = create::build_steps(site, spec, None, run, stop).await?;
+    let part =
+        create::build_steps(site, spec, None, options.rolling.ready_timeout, run, stop).await?;
     let (nodes, version) = (
         count_of(spec.hosts().len(), "node"),
         spec.require_version()?,

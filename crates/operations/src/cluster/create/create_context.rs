@@ -19,8 +19,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// For anything that has to start: its image may be pulled first.
-pub(super) const PATIENCE: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A machine on its way to be a node of the new cluster.
@@ -35,6 +33,8 @@ pub(super) struct CreateContext {
     pub(super) spec: ClusterSpec,
     pub(super) run: Arc<RecordedRun>,
     pub(super) stop: CancellationToken,
+    /// For anything that has to start: its image may be pulled first.
+    pub(super) patience: Duration,
     pub(super) version: EtcdVersion,
     pub(super) mark: CreationMark,
     pub(super) documents: KubeadmDocuments,
@@ -105,7 +105,7 @@ impl CreateContext {
         spec: &ClusterSpec,
         seed: Option<ClusterSeed>,
         (init_host, states): (&str, &[CreationState]),
-        (run, stop): (&Arc<RecordedRun>, &CancellationToken),
+        (run, stop, patience): (&Arc<RecordedRun>, &CancellationToken, Duration),
     ) -> Result<Self, StepFailure> {
         let version = spec.require_version()?;
         let init = states
@@ -127,6 +127,7 @@ impl CreateContext {
             spec: spec.clone(),
             run: Arc::clone(run),
             stop: stop.clone(),
+            patience,
             version,
             mark: CreationMark {
                 init_host: init_host.to_owned(),
@@ -223,11 +224,11 @@ impl CreateContext {
         let late = |why| {
             StepFailure::new(format!(
                 "{what} isn't ready after {} s: {why}",
-                PATIENCE.as_secs()
+                self.patience.as_secs()
             ))
             .hint("check the log on the machine: journalctl -u kubelet")
         };
-        poll_until(look, (PAUSE, PATIENCE), &self.stop, late).await
+        poll_until(look, (PAUSE, self.patience), &self.stop, late).await
     }
 
     pub(super) fn report_progress(&self, step: &str, text: String) {

@@ -7,9 +7,11 @@ mod create_context;
 pub(crate) mod kubeadm_config;
 mod local_balancer;
 mod machine_state;
+mod plan_notes;
 mod preconditions;
 pub(crate) mod prepare;
 mod presence;
+mod ranges;
 mod steps;
 
 pub(crate) use prepare::prepare_machines;
@@ -20,7 +22,7 @@ use super::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
-use crate::wording::count_of;
+use crate::node::readiness::ReadyTimeout;
 use create_context::CreateContext;
 use kopsrun_journal::RecordedRun;
 use kopsrun_safe_types::foreign::HostPath;
@@ -28,6 +30,9 @@ use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
+
+/// `kubeadm reset` leaves the pod network's configuration, interfaces and routes. New pods would get addresses of the old cluster.
+const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
 
 /// A file for all control-plane machines. Root owns it.
 pub(crate) struct SeedFile {
@@ -74,6 +79,7 @@ pub(crate) async fn build_steps(
     site: &ClusterSite,
     spec: &ClusterSpec,
     mut seed: Option<ClusterSeed>,
+    ready_timeout: ReadyTimeout,
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
 ) -> Result<PlanPart, StepFailure> {
@@ -94,7 +100,14 @@ pub(crate) async fn build_steps(
         .map(std::mem::take)
     });
     let [before_init, after_init, after_joins] = seed_steps.unwrap_or_default();
-    let work = CreateContext::new(site, spec, seed, (&init_host, &states), (run, stop)).await?;
+    let work = CreateContext::new(
+        site,
+        spec,
+        seed,
+        (&init_host, &states),
+        (run, stop, ready_timeout.0),
+    )
+    .await?;
     let work = Arc::new(work);
     let is_verified =
         |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
@@ -103,16 +116,10 @@ pub(crate) async fn build_steps(
         return Ok(last);
     }
     preconditions::check_machines(&work, &states).await?;
-    let mut notes = vec![format!(
-        "Kubernetes v{} with {} and {}; API endpoint: {}",
-        work.version,
-        count_of(spec.planes.len(), "control-plane node"),
-        count_of(work.nodes.len() - spec.planes.len(), "worker node"),
-        work.describe_endpoint()
-    )];
+    let mut notes = plan_notes::describe_cluster(&work);
     if presence != ClusterPresence::Absent {
         notes.push(format!(
-            "an earlier run began this cluster on {init_host}; it is finished now, and nothing is reset"
+            "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
         ));
     }
     let wanted = work.version.to_string();

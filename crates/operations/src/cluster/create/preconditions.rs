@@ -4,8 +4,9 @@ use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
 use super::local_balancer::FIND_OTHER_NGINX;
 use super::machine_state::CreationState;
+use super::ranges::{AddressRange, check_flannel, read_ranges};
 use super::steps::manifests::read_manifests;
-use super::{ClusterPresence, ClusterSeed};
+use super::{ClusterPresence, ClusterSeed, RESET};
 use crate::cluster::spec::{ApiEndpoint, ClusterSpec};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -99,23 +100,11 @@ pub(super) fn check_origin(
             Err(StepFailure::new(format!(
                 "{what} was begun on {init_host} and is not finished"
             ))
-            .hint("to discard it, run on all its machines: kubeadm reset")
+            .hint(format!("to discard it, run on all its machines: {RESET}"))
             .hint(format!("to finish it: kopsrun {command}")))
         }
         _ => Ok(()),
     }
-}
-
-/// None: `subnet` is no subnet.
-fn subnet_contains(subnet: &str, address: IpAddr) -> Option<bool> {
-    let bits = |address| match address {
-        IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
-        IpAddr::V6(v6) => (v6.to_bits(), 128_u32),
-    };
-    let (network, length) = subnet.trim().split_once('/')?;
-    let ((network, width), (address, own_width)) = (bits(network.parse().ok()?), bits(address));
-    let host_bits = width.checked_sub(length.parse().ok()?)?;
-    Some(width == own_width && (network ^ address).checked_shr(host_bits).unwrap_or(0) == 0)
 }
 
 /// All problems of all machines at once.
@@ -137,11 +126,26 @@ pub(super) async fn check_machines(
             "the cluster was begun with other settings: {begun}"
         ))
         .hint("restore these in the inventory until the cluster is finished")
-        .hint("to discard it instead, run on all its machines: kubeadm reset"));
+        .hint(format!(
+            "to discard it instead, run on all its machines: {RESET}"
+        )));
+    }
+    let ranges = read_ranges(&work.documents.cluster["networking"])?;
+    for manifest in read_manifests(
+        work.spec
+            .network_manifest
+            .iter()
+            .filter(|_| !work.has_seed()),
+    )? {
+        check_flannel(&ranges, &manifest)?;
     }
     let mut open = Vec::from_iter(&work.nodes);
     open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
-    let found = try_join_all(open.into_iter().map(|node| list_problems(work, node))).await?;
+    let found = try_join_all(
+        open.into_iter()
+            .map(|node| list_problems(work, node, &ranges)),
+    )
+    .await?;
     let mut problems = found.concat();
     for (index, node) in work.nodes.iter().enumerate() {
         let id = state_of(node).map(CreationState::machine_id);
@@ -168,6 +172,7 @@ pub(super) async fn check_machines(
 async fn list_problems(
     work: &CreateContext,
     node: &PlannedNode,
+    ranges: &[(&str, AddressRange<'_>)],
 ) -> Result<Vec<String>, StepFailure> {
     let (own, address) = (&node.registration, &node.registration.address);
     let accepts_swap = work.documents.kubelet["failSwapOn"] == false;
@@ -194,19 +199,12 @@ async fn list_problems(
             _ => continue,
         });
     }
-    for (key, variable) in [
-        ("podSubnet", "kube_pods_subnet"),
-        ("serviceSubnet", "kube_service_addresses"),
-    ] {
-        let subnets = work.documents.cluster["networking"][key]
-            .as_str()
-            .into_iter();
-        for subnet in subnets.flat_map(|text| text.split(',')) {
-            match address.parse().ok().and_then(|address| subnet_contains(subnet, address)) {
-                Some(false) => {}
-                Some(true) => problems.push(format!("its address {address} is inside `{variable}` ({subnet}): choose an unused range")),
-                None => return Err(StepFailure::new(format!("`{variable}` is '{subnet}', but must be a range such as 10.244.0.0/16"))),
-            }
+    for (variable, range) in ranges {
+        if address.parse().is_ok_and(|address| range.contains(address)) {
+            problems.push(format!(
+                "its address {address} is inside `{variable}` ({}): choose an unused range",
+                range.text
+            ));
         }
     }
     let problems = problems
@@ -219,18 +217,6 @@ async fn list_problems(
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn a_subnet_contains_addresses_of_its_family_only() {
-        let contains =
-            |subnet, address: &str| subnet_contains(subnet, address.parse().expect("an address"));
-        assert_eq!(contains("10.96.0.0/12", "10.111.0.1"), Some(true));
-        assert_eq!(contains("10.96.0.0/12", "10.112.0.1"), Some(false));
-        assert_eq!(contains("::/0", "fd00::1"), Some(true));
-        assert_eq!(contains("::/0", "10.0.0.1"), Some(false));
-        assert_eq!(contains("10.0.0.0/33", "10.0.0.1"), None);
-        assert_eq!(contains("10.0.0.0", "10.0.0.1"), None);
-    }
 
     #[test]
     fn only_stacked_etcd_with_an_odd_count_is_created() {

@@ -73,7 +73,10 @@ fn describe_trace(machine: &CreationState) -> String {
 fn refuse_machine(machine: &CreationState, why: &str) -> StepFailure {
     StepFailure::new(format!("{}, {why}", describe_trace(machine)))
         .hint("if the machine belongs to another cluster, remove it from the inventory")
-        .hint("if its data is no longer needed, reinstall it, or run on it: kubeadm reset")
+        .hint(format!(
+            "if its data is no longer needed, reinstall it, or run on it: {}",
+            super::RESET
+        ))
 }
 
 pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, StepFailure> {

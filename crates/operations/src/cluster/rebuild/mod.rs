@@ -101,7 +101,15 @@ pub async fn run(
         after_init: steps::after_init(&work),
         after_joins: steps::after_joins(&work),
     };
-    let creation = create::build_steps(site, &work.spec, Some(seed), run, stop).await?;
+    let creation = create::build_steps(
+        site,
+        &work.spec,
+        Some(seed),
+        ReadyTimeout::default(),
+        run,
+        stop,
+    )
+    .await?;
     let part = PlanPart::new(notes.concat(), Vec::new()).followed_by(creation);
     let manner = RunManner {
         plan_only: options.plan_only,

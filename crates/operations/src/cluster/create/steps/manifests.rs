@@ -28,7 +28,9 @@ pub(super) enum ManifestKind {
 }
 
 pub(in crate::cluster::create) struct ManifestText {
-    path: PathBuf,
+    pub(in crate::cluster::create) path: PathBuf,
+    /// `Network` of flannel's configuration, if this is its manifest.
+    pub(in crate::cluster::create) flannel_network: Option<String>,
     /// It may have Secrets.
     text: Secret<String>,
 }
@@ -55,10 +57,17 @@ pub(in crate::cluster::create) fn read_manifests<'a>(
         }
         Ok(ManifestText {
             path: path.clone(),
+            flannel_network: documents.iter().find_map(find_flannel_network),
             text: Secret::new(text),
         })
     });
     each.collect()
+}
+
+fn find_flannel_network(document: &yaml::YamlNode) -> Option<String> {
+    let text = document.get("data")?.get("net-conf.json")?.as_str()?;
+    let configuration: serde_json::Value = serde_json::from_str(text).ok()?;
+    configuration["Network"].as_str().map(str::to_owned)
 }
 
 pub(super) fn step(

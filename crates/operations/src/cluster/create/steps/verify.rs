@@ -1,6 +1,6 @@
 //! Nodes get their labels, and the cluster shows that it works.
 
-use crate::cluster::create::create_context::{CreateContext, PATIENCE, PlannedNode, finish_all};
+use crate::cluster::create::create_context::{CreateContext, PlannedNode, finish_all};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::etcd::status;
@@ -89,7 +89,7 @@ async fn verify_cluster(work: &CreateContext) -> Result<(), StepFailure> {
     finish_all(
         work.nodes
             .iter()
-            .map(|node| probe.verify_node(node.host(), PATIENCE, must_work)),
+            .map(|node| probe.verify_node(node.host(), work.patience, must_work)),
     )
     .await?;
     work.run_script(work.init_node(), "record_stage verified ''")
@@ -107,10 +107,10 @@ async fn wait_for_node(
         readiness::ReadinessConditions::default(),
     );
     let progress = (STEP, work.run.as_ref() as &dyn EventSink);
-    let ready = readiness::wait(kube, name, &wanted, PATIENCE, progress, &work.stop).await;
+    let ready = readiness::wait(kube, name, &wanted, work.patience, progress, &work.stop).await;
     ready.map_err(|why| why.hint("check that the network add-on uses the range of `kube_pods_subnet`, and that its images can be pulled"))?;
     if node.registration.is_plane {
-        api::wait_for_apiserver(&work.site, node.host(), PATIENCE, &work.stop).await?;
+        api::wait_for_apiserver(&work.site, node.host(), work.patience, &work.stop).await?;
     }
     Ok(())
 }
