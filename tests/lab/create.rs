@@ -174,6 +174,12 @@ fn nothing_is_created_where_a_cluster_may_be() {
             "is inside `kube_service_addresses`",
         ),
         (
+            "kube_pods_subnet: 10.50.0.0/16",
+            "flannel's manifest has the range 10.244.0.0/16",
+        ),
+        ("kube_service_addresses: 10.244.0.0/18", "overlaps"),
+        ("node_labels: {bad key: a}", "'bad key=a' in `node_labels`"),
+        (
             "apiserver_loadbalancer_domain_name: api.invalid",
             "can't resolve",
         ),
@@ -181,6 +187,9 @@ fn nothing_is_created_where_a_cluster_may_be() {
         lab.set_variables(variables);
         refuses(&[words]);
     }
+    lab.set_variables("dns_domian: k8s.local");
+    lab.kopsrun(&["apply", "--plan"])
+        .says(2, &["did you mean `dns_domain`?"]);
     lab.set_variables("{}");
     lab.declare(&["node1", "node2"], &[]);
     refuses(&["1, 3 or 5"]);
@@ -215,6 +224,9 @@ fn the_other_commands_work_on_a_created_cluster() {
     let mut lab = EmptyMachines::new("create-later", &["node1"], &[]).0;
     let run = |lab: &TestLab, words: &[&str]| eprintln!("{}", lab.succeed(words));
     run(&lab, &APPLY);
+    lab.declare(&["node1"], &["node1"]);
+    lab.kopsrun(&["apply", "--plan"])
+        .says(0, &["takes no ordinary pods"]);
     lab.more_empty(&["node2", "node3", "node4", "node5"]);
     // The first worker has no other from which to copy its load balancer.
     lab.declare(&["node1"], &["node4"]);

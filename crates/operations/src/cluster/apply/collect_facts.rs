@@ -13,10 +13,11 @@ use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::{self, members, status};
+use crate::node::add::labels_taints::is_plane_taint;
 use crate::node::{self, add, api, maintenance_cordon, upgrade};
 use futures::future::join_all;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id};
+use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
 use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::{RecordedRun, RunSummary};
 use serde_json::Value as Json;
@@ -163,6 +164,7 @@ impl<'a> LiveCluster<'a> {
         let marks = node_marks::read_declared(site, host)?;
         let machine = self.read_machine(host, found).await;
         let wants_plane = spec.is_plane(host);
+        let is_worker = spec.workers.iter().any(|worker| worker == host);
         let mut live = None;
         if let Some(found) = found {
             let (name, version) = (node::name(found), kubelet_version(found));
@@ -175,6 +177,9 @@ impl<'a> LiveCluster<'a> {
                 })?,
                 is_ready: is_ready(found),
                 is_plane: self.is_plane(found) || wants_plane && api::answers(site, host).await,
+                refuses_pods: is_worker
+                    && taints(found).iter().any(is_plane_taint)
+                    && !marks.taints.iter().any(is_plane_taint),
                 holder: self.find_holder(found),
                 marks: MarkChanges::find(&marks, &applied, found),
             });
@@ -183,8 +188,7 @@ impl<'a> LiveCluster<'a> {
             name: host.to_owned(),
             wants_plane,
             wants_member: etcd::is_member(site, host),
-            wants_node: spec.workers.iter().any(|worker| worker == host)
-                || add::is_meant_as_node(site, &self.nodes, host),
+            wants_node: is_worker || add::is_meant_as_node(site, &self.nodes, host),
             machine: machine.unwrap_or_else(|why| MachineFinding::Unreachable(why.message)),
             node: live,
             member: self.member_of(host).map(member_standing),

@@ -179,6 +179,12 @@ impl ClusterDrift {
             self.notes
                 .push(format!("{name} is NotReady; see why: kopsrun doctor"));
         }
+        // No drift: many inventories list tainted control-plane nodes there, and nobody expects pods on them after an `apply`.
+        if node.refuses_pods {
+            self.notes.push(format!(
+                "{name} is in the group 'kube_node', but takes no ordinary pods; to allow them: kopsrun node taint {name} node-role.kubernetes.io/control-plane-"
+            ));
+        }
         if !node.marks.is_empty() {
             self.add(name, DifferenceKind::Relabel, node.marks.to_string());
         }

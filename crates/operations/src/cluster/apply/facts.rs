@@ -50,6 +50,8 @@ pub(super) struct ComparedNode {
     pub(super) kubelet: EtcdVersion,
     pub(super) is_ready: bool,
     pub(super) is_plane: bool,
+    /// It is in `kube_node`, but has the control plane's taint, which the inventory doesn't list.
+    pub(super) refuses_pods: bool,
     pub(super) holder: Option<NodeHolder>,
     pub(super) marks: MarkChanges,
 }

@@ -96,6 +96,13 @@ impl ApplyContext<'_> {
         actions: &[ApplyAction],
     ) -> Result<Vec<String>, OperationStop> {
         let mut notes = Vec::new();
+        if self.spec.workers.is_empty()
+            && actions.iter().any(|one| one.kind == DifferenceKind::Remove)
+        {
+            notes.push(
+                "no host is in the group 'kube_node', so no worker node will be left".to_owned(),
+            );
+        }
         self.verify_leaving(facts, actions).await?;
         // All hosts are still there.
         let site = self.site_for(facts, actions)?;
