@@ -4,7 +4,7 @@ use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
 use super::local_balancer::FIND_OTHER_NGINX;
 use super::machine_state::CreationState;
-use super::ranges::{AddressRange, check_flannel, read_ranges};
+use super::ranges::{AddressRange, check_flannel, check_overlap, read_ranges};
 use super::steps::manifests::read_manifests;
 use super::{ClusterPresence, ClusterSeed, RESET};
 use crate::cluster::spec::{ApiEndpoint, ClusterSpec};
@@ -131,13 +131,12 @@ pub(super) async fn check_machines(
         )));
     }
     let ranges = read_ranges(&work.documents.cluster["networking"])?;
-    for manifest in read_manifests(
-        work.spec
-            .network_manifest
-            .iter()
-            .filter(|_| !work.has_seed()),
-    )? {
-        check_flannel(&ranges, &manifest)?;
+    // A restored cluster keeps its ranges, good or bad.
+    if !work.has_seed() {
+        check_overlap(&ranges)?;
+        for manifest in read_manifests(&work.spec.network_manifest)? {
+            check_flannel(&ranges, &manifest)?;
+        }
     }
     let mut open = Vec::from_iter(&work.nodes);
     open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));

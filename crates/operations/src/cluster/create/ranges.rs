@@ -5,6 +5,8 @@ use crate::engine::StepFailure;
 use serde_json::Value as Json;
 use std::net::IpAddr;
 
+const PODS: &str = "kube_pods_subnet";
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AddressRange<'a> {
     /// As it was written.
@@ -47,7 +49,7 @@ impl<'a> AddressRange<'a> {
 pub(super) fn read_ranges(
     networking: &Json,
 ) -> Result<Vec<(&'static str, AddressRange<'_>)>, StepFailure> {
-    let mut ranges: Vec<(_, AddressRange<'_>)> = Vec::new();
+    let mut ranges = Vec::new();
     for (key, variable) in [
         ("podSubnet", PODS),
         ("serviceSubnet", "kube_service_addresses"),
@@ -62,20 +64,25 @@ pub(super) fn read_ranges(
                     "`{variable}` is '{text}', but must be a range such as 10.244.0.0/16"
                 ))
             })?;
-            let overlaps = |other: AddressRange<'_>| other.covers(range) || range.covers(other);
-            if let Some((name, other)) = ranges.iter().find(|(_, other)| overlaps(*other)) {
-                let why = format!("`{variable}` ({text}) overlaps `{name}` ({})", other.text);
-                return Err(
-                    StepFailure::new(why).hint("choose ranges that have no address in common")
-                );
-            }
             ranges.push((variable, range));
         }
     }
     Ok(ranges)
 }
 
-const PODS: &str = "kube_pods_subnet";
+pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), StepFailure> {
+    for (index, (variable, range)) in ranges.iter().enumerate() {
+        let overlaps = |other: AddressRange<'_>| other.covers(*range) || range.covers(other);
+        if let Some((name, other)) = ranges[..index].iter().find(|(_, other)| overlaps(*other)) {
+            let why = format!(
+                "`{variable}` ({}) overlaps `{name}` ({})",
+                range.text, other.text
+            );
+            return Err(StepFailure::new(why).hint("choose ranges that have no address in common"));
+        }
+    }
+    Ok(())
+}
 
 /// flannel's manifest has a range of its own, and flannel doesn't start on a node outside it. Calico and Cilium need no such match.
 pub(super) fn check_flannel(
@@ -124,7 +131,8 @@ mod tests {
     #[test]
     fn pods_and_services_share_no_address() {
         let is_accepted = |services: &str| {
-            read_ranges(&json!({ "podSubnet": "10.244.0.0/16", "serviceSubnet": services })).is_ok()
+            let networking = json!({ "podSubnet": "10.244.0.0/16", "serviceSubnet": services });
+            check_overlap(&read_ranges(&networking).expect("ranges")).is_ok()
         };
         assert!(is_accepted("10.245.0.0/16"));
         assert!(!is_accepted("10.244.128.0/18") && !is_accepted("10.0.0.0/8"));
