@@ -65,8 +65,10 @@ impl PlayBatch {
                 }
                 chosen.push(host.clone());
             } else {
-                if let Some(last) = &self.free {
-                    *lock(last) = Some(task.id);
+                // Held until the result is told: no line of another host may come between it and its banner.
+                let mut banner = self.free.as_ref().map(|last| lock(last));
+                if let Some(last) = &mut banner {
+                    **last = Some(task.id);
                     let check = self.run.request.check;
                     self.run
                         .sink
