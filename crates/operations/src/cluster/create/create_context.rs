@@ -178,11 +178,16 @@ impl CreateContext {
         }
     }
 
+    /// The pods' range, the services' range and the DNS domain, as kubeadm gets them.
+    pub(super) fn networking(&self) -> [&str; 3] {
+        let networking = &self.documents.cluster["networking"];
+        ["podSubnet", "serviceSubnet", "dnsDomain"]
+            .map(|key| networking[key].as_str().unwrap_or_default())
+    }
+
     /// What can't change once `kubeadm init` has ended. The stage `joined` records it.
     pub(super) fn describe_fixed_settings(&self) -> String {
-        let networking = &self.documents.cluster["networking"];
-        let [pods, services, domain] = ["podSubnet", "serviceSubnet", "dnsDomain"]
-            .map(|key| networking[key].as_str().unwrap_or_default().escape_debug());
+        let [pods, services, domain] = self.networking().map(str::escape_debug);
         format!(
             "version {}, endpoint {}, pods {pods}, services {services}, domain {domain}",
             self.version,

@@ -21,9 +21,8 @@ const LASTING_VARIABLES: [&str; 12] = [
 ];
 
 pub(super) fn describe_cluster(work: &CreateContext) -> Vec<String> {
-    let (planes, networking) = (&work.spec.planes, &work.documents.cluster["networking"]);
-    let [pods, services, domain] = ["podSubnet", "serviceSubnet", "dnsDomain"]
-        .map(|key| networking[key].as_str().unwrap_or_default());
+    let planes = &work.spec.planes;
+    let [pods, services, domain] = work.networking();
     let mut notes = vec![
         format!(
             "Kubernetes v{} with {} and {}; API endpoint: {}",
