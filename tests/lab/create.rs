@@ -2,8 +2,8 @@
 #![allow(clippy::print_stderr, reason = "the time is for people to read")]
 
 use crate::cluster_check::ClusterCheck;
+use crate::machines::TestLab;
 use crate::machines::empty::EmptyMachines;
-use crate::machines::{TestLab, events};
 use std::time::{Duration, Instant};
 
 const PLANES: [&str; 3] = ["node1", "node2", "node3"];
@@ -109,11 +109,7 @@ fn kill_when(lab: &TestLab, host: &str, command: &str) {
 fn killed_in_and_after_each_step_it_finishes() {
     let machines = EmptyMachines::new("create-killed", &PLANES, &["node4"]);
     let lab = &machines.0;
-    let kill_after = |step| {
-        let is_killed = lab.kill_at(&APPLY, ("step_succeeded", step, 0));
-        let record = events(&lab.runs().pop().expect("a run"));
-        assert!(is_killed, "it ended before {step}: {:?}", record.last());
-    };
+    let kill_after = |step| lab.kill_after(&APPLY, step);
     kill_after("mark-machines");
     kill_when(
         lab,

@@ -4,7 +4,7 @@
 use crate::bucket::BucketServer;
 use crate::cluster_check::ClusterCheck;
 use crate::machines::empty::EmptyMachines;
-use crate::machines::{FinishedCommand, TestLab, events, finish};
+use crate::machines::{FinishedCommand, TestLab, finish};
 use std::fs;
 use std::time::Instant;
 
@@ -230,9 +230,7 @@ fn killed_after_each_step_it_rebuilds_three_control_plane_nodes() {
     let steps = "mark-machines install-packages preflight seed-files compare-software restore-snapshot kubeadm-init \
         exempt-from-webhooks forget-old-machines kubeadm-upload join-nodes label-nodes verify-cluster workloads enforce-webhooks";
     for step in steps.split_whitespace() {
-        let is_killed = lab.kill_at(&words, ("step_succeeded", step, 0));
-        let record = events(&lab.runs().pop().expect("a run"));
-        assert!(is_killed, "it ended before {step}: {:?}", record.last());
+        lab.kill_after(&words, step);
     }
     let ran = lab.succeed(&words);
     eprintln!("{ran}");

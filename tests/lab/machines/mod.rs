@@ -380,6 +380,14 @@ impl TestLab {
 }
 
 impl TestLab {
+    /// Kills the command once this step has succeeded. It must get that far, and must not have ended.
+    #[track_caller]
+    pub fn kill_after(&self, words: &[&str], step: &str) {
+        let is_killed = self.kill_at(words, ("step_succeeded", step, 0));
+        let record = events(&self.runs().pop().expect("a run"));
+        assert!(is_killed, "it ended before {step}: {:?}", record.last());
+    }
+
     /// Runs this again and again, and kills it after the first step that succeeds for the first time, until it comes to its end. So one
     /// operation is killed at every boundary between its steps. No step may do its work twice, but for those that are `anew` in each run.
     #[track_caller]
