@@ -115,12 +115,12 @@ fn space_is_won_back(lab: &TestLab) {
         .says(2, &["would come back", "kopsrun etcd reclaim"]);
     lab.succeed(&["etcd", "compact", "--keep", "0", "--yes"])
         .says(0, &["compacted the history before revision"]);
-    lab.succeed(&["etcd", "defrag", "--free", "10", "--yes"])
-        .says(0, &["3 databases defragmented"]);
-    lab.succeed(&["etcd", "defrag", "--free", "90", "--yes"])
-        .says(0, &["nothing to do"]);
+    // Under the alarm it doesn't go by what the members call free.
+    let defrag = ["etcd", "defrag", "--free", "90", "--yes"];
+    lab.succeed(&defrag).says(0, &["3 databases defragmented"]);
     lab.succeed(&["etcd", "alarms", "--disarm", "--yes"])
         .says(0, &["no alarm is left"]);
+    lab.succeed(&defrag).says(0, &["nothing to do"]);
     fill_database(lab);
     lab.follow_hint(
         lab.kopsrun(&["doctor"]).says(2, &["quota of 16 MiB"]),

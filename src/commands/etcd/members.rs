@@ -61,7 +61,7 @@ pub(super) struct OfMember {
 /// Defragment the members one at a time, the leader last
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun etcd defrag -i inventory.yml --free 30\n\nA member does not answer requests while it is defragmented.\nAll other members must therefore be healthy."
+    after_help = "Examples:\n  kopsrun etcd defrag -i inventory.yml --free 30\n\nA member does not answer requests while it is defragmented.\nAll other members must therefore be healthy.\nDuring a NOSPACE alarm, --free is ignored: etcd then reports outdated free space."
 )]
 pub(super) struct DefragArgs {
     /// Defragment only this member

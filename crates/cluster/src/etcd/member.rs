@@ -120,6 +120,11 @@ impl ClusterView {
         voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
     }
 
+    /// Whether any member has raised an alarm of this kind: `NOSPACE` or `CORRUPT`.
+    pub fn has_alarm(&self, kind: &str) -> bool {
+        self.alarms.iter().any(|alarm| alarm.starts_with(kind))
+    }
+
     pub fn voters(&self) -> VoterCount {
         let voters = self.members.iter().filter(|s| !s.member.learner);
         VoterCount {

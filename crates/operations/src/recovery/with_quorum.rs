@@ -34,7 +34,7 @@ impl DisasterFacts<'_> {
 
     /// The end of a hint. Under NOSPACE, `replace-node` refuses and leads back here.
     fn advise_discarding(&self, view: &ClusterView, host: &str) -> String {
-        if !has_alarm(view, "NOSPACE") {
+        if !view.has_alarm("NOSPACE") {
             return format!(": kopsrun replace-node {host} --discard-data");
         }
         match members::of_host(self.site, view, host).filter(|seen| !seen.healthy()) {
@@ -81,7 +81,7 @@ impl DisasterFacts<'_> {
             .max()
             .unwrap_or_default();
         self.check_running_cluster(&view, revision)?;
-        if has_alarm(&view, "CORRUPT") {
+        if view.has_alarm("CORRUPT") {
             let ids = corruption::outliers(&status::open(self.site).await?.0, &view).await?;
             plan.actions
                 .push(RecoveryAction::RemoveCorrupt(ids.clone()));
@@ -131,7 +131,7 @@ impl DisasterFacts<'_> {
         }
         plan.actions
             .extend(stopped.then_some(RecoveryAction::Coldstart));
-        let is_full = has_alarm(&view, "NOSPACE");
+        let is_full = view.has_alarm("NOSPACE");
         // A replacement removes its own dead member. But it needs an etcd without alarms, and no other member may be down.
         let next = missing.first().filter(|_| !is_full);
         let in_the_way =
@@ -191,10 +191,6 @@ impl DisasterFacts<'_> {
         });
         in_the_way.map(|seen| seen.member.id)
     }
-}
-
-fn has_alarm(view: &ClusterView, kind: &str) -> bool {
-    view.alarms.iter().any(|alarm| alarm.starts_with(kind))
 }
 
 /// `etcd reclaim` needs all members, and its refusal leads back here.

@@ -156,8 +156,7 @@ impl CheckedChange {
     }
 
     async fn take_back(&self, corrupt: bool) -> Result<String, StepFailure> {
-        let space = self.view.alarms.iter().any(|a| a.starts_with("NOSPACE"));
-        if space {
+        if self.view.has_alarm("NOSPACE") {
             self.has_room(&self.etcd.cluster_view().await?)?;
         }
         // An alarm outlives the member that raised it.

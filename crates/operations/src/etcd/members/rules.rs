@@ -227,7 +227,10 @@ pub(super) fn defragment<'a>(
         Some(name) => vec![find_member(view, name)?],
         None => view.members.iter().collect(),
     };
-    chosen.retain(|seen| free_percent(seen) >= f64::from(free));
+    // A member counts what a compaction has freed only at a later write, and under this alarm none comes.
+    if !view.has_alarm("NOSPACE") {
+        chosen.retain(|seen| free_percent(seen) >= f64::from(free));
+    }
     chosen.sort_by_key(|seen| view.leader == Some(seen.member.id));
     Ok(chosen)
 }

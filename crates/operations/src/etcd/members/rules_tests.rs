@@ -182,6 +182,9 @@ fn databases_are_rewritten_when_it_pays_the_leader_last() {
             .expect("well")
             .is_empty()
     );
+    let mut full = cluster(3, 3);
+    full.alarms.push("NOSPACE on etcd2".to_owned());
+    assert_eq!(check_rules(&full, &strict).expect("well").len(), 3);
 }
 
 #[test]
