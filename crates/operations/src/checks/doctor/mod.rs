@@ -158,7 +158,8 @@ async fn check_route(
 ) -> Option<DoctorFinding> {
     let (host, port) = route.kubelet.as_ref()?;
     let finding = |state, told| DoctorFinding::new(&route.remote.name, "route", state, told);
-    if !route.answers().await {
+    // An API server that waits two seconds for etcd says "not ready" once, and nothing is wrong with the way to it.
+    if !route.answers().await && !route.answers().await {
         let told = format!(
             "no API server is ready at the address that the kubelet uses: {host}, port {port}"
         );
