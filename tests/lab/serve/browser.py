@@ -146,7 +146,7 @@ def a_plan_is_looked_at_and_carried_out(browser):
 def a_node_has_a_page(browser):
     page = person(browser, "bob")
     pods = 0
-    for number in range(1, 7):
+    for number in [1, 4, 5, 6]:
         page.goto(f"{BASE}/nodes/node{number}")
         expect(page.get_by_role("meter", name="Memory requested")).to_be_visible()
         pods += page.get_by_role("row").filter(has_text="Deployment web").count()
@@ -331,7 +331,13 @@ def the_page_says_that_etcd_is_gone(browser):
     inspect(page, "restore")
 
 
+def before_a_disaster(browser):
+    a_backup_is_proven(browser)
+    a_plan_shows_what_etcd_can_lose(browser)
+
+
 SITUATIONS = {
+    "with three members": before_a_disaster,
     "with a new machine": both_fingerprints_are_shown,
     "with another machine": only_the_shown_key_is_accepted,
     "to replace": a_dead_node_is_replaced,
@@ -359,7 +365,6 @@ def main():
             one_pause_is_resumed,
             good_certificates_are_hidden,
             a_backup_is_proven,
-            a_plan_shows_what_etcd_can_lose,
             a_run_is_ended,
             backups_are_opened_and_compared,
         ]:

@@ -2,12 +2,12 @@
 //! lab; required, never skipped.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
-use crate::machines::finish;
-use crate::machines::kubernetes::{KubeCluster, NODES, PLANES, WEB};
+use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES, WEB};
+use crate::machines::{FinishedCommand, finish};
 use crate::oracle;
 use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Child;
 
 const PORT: u16 = 8620;
@@ -120,8 +120,8 @@ fn person(cluster: &KubeCluster, name: &str, role: &str) -> (String, String) {
     (token.to_owned(), line.trim().to_owned())
 }
 
-/// A cluster, the daemon's settings, and the tokens of people.
-fn prepared(cluster: KubeCluster) -> (KubeCluster, String, Value) {
+/// Gives the cluster an application. Returns the daemon's settings, and the tokens of people.
+fn prepare(cluster: &KubeCluster) -> (String, Value) {
     let lab = &cluster.0;
     cluster.apply(WEB);
     cluster.all_available();
@@ -129,9 +129,9 @@ fn prepared(cluster: KubeCluster) -> (KubeCluster, String, Value) {
     let script = "<img src=x onerror=alert(1)>";
     lab.succeed(&["heal", "pause", "node6", "-m", script]);
 
-    let (alice, line_alice) = person(&cluster, "alice", "operator");
-    let (bob, line_bob) = person(&cluster, "bob", "viewer");
-    let (carol, line_carol) = person(&cluster, "carol", "operator");
+    let (alice, line_alice) = person(cluster, "alice", "operator");
+    let (bob, line_bob) = person(cluster, "bob", "viewer");
+    let (carol, line_carol) = person(cluster, "carol", "operator");
     let carols = line_carol.replace('}', ", expires: '2020-01-01'}");
     let settings = format!(
         "serve:\n  listen: 127.0.0.1:{PORT}\n  state: etcd\n  refresh: 2s\n  audit: {PORT}.jsonl\n  people:\n  \
@@ -142,7 +142,7 @@ fn prepared(cluster: KubeCluster) -> (KubeCluster, String, Value) {
     );
     lab.write(&format!("{PORT}.yml"), &settings);
     let tokens = json!({ "alice": alice, "bob": bob, "carol": carol, "nobody": "kops_none" });
-    (cluster, settings, tokens)
+    (settings, tokens)
 }
 
 /// The first of several daemons.
@@ -150,21 +150,64 @@ fn first<'a>(cluster: &'a KubeCluster, tokens: &Value) -> ServeDaemon<'a> {
     ServeDaemon::start(cluster, PORT, tokens["alice"].as_str().expect("a token"))
 }
 
-#[test]
-fn people_and_programs_see_the_cluster_and_work_on_it() {
-    let python = oracle::python_with(include_str!("requirements.txt"));
-    let (cluster, settings, tokens) = prepared(KubeCluster::new("serve"));
-    let lab = &cluster.0;
+/// A daemon with a name and rules for healing, and the tokens of people. It has greeted once and taken so many backups.
+fn daemon_for_people(cluster: &KubeCluster, backups: usize) -> (ServeDaemon<'_>, Value) {
+    let (lab, (settings, tokens)) = (&cluster.0, prepare(cluster));
     lab.write("heal.yml", HEALING);
-    // That schedules are kept is shown by the next test. Here, a backup every minute would only slow the browser down.
+    // That schedules are kept is shown by another test. Here, a backup every minute would only slow the browser down.
     let settings = settings.replace("* * * * *", "0 0 1 1 *");
     let settings = format!("{settings}  name: shop\n  heal: heal.yml\n");
     lab.write(&format!("{PORT}.yml"), &settings);
-    lab.succeed(&["heal", "pause", "--rule", "everything", "-m", "a test"]);
-    let one = first(&cluster, &tokens);
-    for schedule in ["greeting", "backup", "backup"] {
-        one.run_now(schedule);
+    let daemon = first(cluster, &tokens);
+    daemon.run_now("greeting");
+    for _ in 0..backups {
+        daemon.run_now("backup");
     }
+    (daemon, tokens)
+}
+
+fn python() -> PathBuf {
+    oracle::python_with(include_str!("requirements.txt"))
+}
+
+/// What people do in this situation of browser.py.
+fn browse(daemon: &ServeDaemon<'_>, tokens: &Value, situation: &str) -> FinishedCommand {
+    let lab = &daemon.cluster.0;
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/serve/browser.py");
+    let pictures = concat!(env!("CARGO_TARGET_TMPDIR"), "/pages");
+    let mut browser = lab.inside(python());
+    browser.env("KOPSRUN", env!("CARGO_BIN_EXE_kopsrun"));
+    browser.env("KOPSRUN_INVENTORY", lab.inventory());
+    let (base, tokens) = (daemon.base(), tokens.to_string());
+    finish(browser.args([script, &base, &tokens, pictures, situation]))
+}
+
+#[test]
+fn people_and_programs_see_the_cluster_and_work_on_it() {
+    let cluster = KubeCluster::with_one_plane("pages");
+    let lab = &cluster.0;
+    let (one, tokens) = daemon_for_people(&cluster, 2);
+    lab.succeed(&["heal", "pause", "--rule", "everything", "-m", "a test"]);
+    browse(&one, &tokens, "any time").says(0, &["first_paint_ms"]);
+    let audit = fs::read_to_string(lab.home().join("8620.jsonl")).expect("an audit");
+    assert!(
+        audit.contains("POST /operations/drain") && !audit.contains("kops_"),
+        "{audit}"
+    );
+    // The checker wants no agent on any host, and a daemon keeps its own.
+    one.kill();
+    ClusterCheck::new(&cluster, cluster.planes(), &ONE_PLANE)
+        .assert_healthy("a drain from the browser");
+    let one = first(&cluster, &tokens);
+    a_task_that_is_resumed_is_a_new_run(&one);
+    strange_requests_are_answered(&one);
+}
+
+#[test]
+fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
+    let cluster = KubeCluster::new("serve");
+    let lab = &cluster.0;
+    let (one, tokens) = daemon_for_people(&cluster, 1);
     let status = one.api("/status");
     assert_eq!(
         status["kubernetes"]["nodes"].as_array().map(Vec::len),
@@ -176,38 +219,20 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
         Some(3),
         "{status}"
     );
-
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/serve/browser.py");
-    let pictures = concat!(env!("CARGO_TARGET_TMPDIR"), "/pages");
-    let browse = |base: &str, when: &str| {
-        let mut browser = lab.inside(&python);
-        browser.env("KOPSRUN", env!("CARGO_BIN_EXE_kopsrun"));
-        browser.env("KOPSRUN_INVENTORY", lab.inventory());
-        finish(browser.args([script, base, &tokens.to_string(), pictures, when]))
-    };
-    browse(&one.base(), "any time").says(0, &["first_paint_ms"]);
-    let audit = fs::read_to_string(lab.home().join("8620.jsonl")).expect("an audit");
-    assert!(
-        audit.contains("POST /operations/drain") && !audit.contains("kops_"),
-        "{audit}"
-    );
-    a_dead_node_is_replaced(&one, |when| {
-        browse(&one.base(), when).says(0, &[]);
+    browse(&one, &tokens, "with three members").says(0, &[]);
+    a_dead_node_is_replaced(&one, |situation| {
+        browse(&one, &tokens, situation).says(0, &[]);
     });
-    // The checker wants no agent on any host, and a daemon keeps its own.
-    let token = one.token.clone();
     one.kill();
     ClusterCheck::new(&cluster, &PLANES, &NODES)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("a replacement from the browser");
-    let one = ServeDaemon::start(&cluster, PORT, &token);
-    a_task_that_is_resumed_is_a_new_run(&one);
-    strange_requests_are_answered(&one, &python);
 
+    let one = first(&cluster, &tokens);
     let members = |command: &str| PLANES.map(|member| lab.sh(member, command));
     // A clean stop waits ten seconds for the API servers to disconnect.
     members("systemctl stop --no-block etcd; systemctl kill -s KILL etcd; systemctl stop etcd");
-    browse(&one.base(), "without etcd").says(0, &[]);
+    browse(&one, &tokens, "without etcd").says(0, &[]);
     members("systemctl start --no-block etcd");
     cluster.until("the daemon sees three members again", || {
         let members = one.api("/etcd")["view"]["members"].take();
@@ -261,9 +286,9 @@ fn a_task_that_is_resumed_is_a_new_run(daemon: &ServeDaemon<'_>) {
 
 /// What the API's own description allows and what it doesn't, made up by schemathesis: no answer may be a failure of the daemon, or one
 /// that isn't described.
-fn strange_requests_are_answered(daemon: &ServeDaemon<'_>, python: &Path) {
+fn strange_requests_are_answered(daemon: &ServeDaemon<'_>) {
     let lab = &daemon.cluster.0;
-    let mut fuzzer = lab.inside(python.with_file_name("schemathesis"));
+    let mut fuzzer = lab.inside(python().with_file_name("schemathesis"));
     fuzzer
         .args(["run", "--no-color", "--seed", "1", "--max-examples", "8"])
         .args(["--rate-limit", "40/s", "--checks", "all"])
@@ -278,7 +303,8 @@ fn strange_requests_are_answered(daemon: &ServeDaemon<'_>, python: &Path) {
 /// The one that leads is killed in the middle of a backup. The other takes it again; nothing is missed, and nothing done twice.
 #[test]
 fn another_daemon_takes_over() {
-    let (cluster, settings, tokens) = prepared(KubeCluster::with_one_plane("takeover"));
+    let cluster = KubeCluster::with_one_plane("takeover");
+    let (settings, tokens) = prepare(&cluster);
     let (one, port) = (first(&cluster, &tokens), PORT + 1);
     cluster.until("a schedule was kept", || {
         one.ends("greeting").iter().any(|done| done["code"] == 0)
