@@ -34,12 +34,13 @@ const UNSCHEDULED: &str = "a test pod is not scheduled there";
 const NO_SCHEDULER: &str = "no scheduler has looked at a test pod";
 const PAUSE: Duration = Duration::from_millis(700);
 
-/// Prints what fails. /etc is covered in a mount namespace that ends with the question.
+/// Prints what fails. /etc is covered in a mount namespace that ends with the question. `ahosts` asks for both address families at once.
+/// `hosts` would first go through all search domains for IPv6, and wait for a DNS server outside of the cluster.
 const ASK: &str = r#"p=$(grep -lszxF "KOPSRUN_PROBE=$mark" /proc/[0-9]*/environ | head -n 1); p=${p%/environ}
 [ "$p" ] || { echo "doesn't start"; exit 0; }
 [ -z "$other" ] || nsenter --net=$p/ns/net timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
 [ "$dns" = false ] || nsenter --net=$p/ns/net unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/root/etc/resolv.conf >/etc/resolv.conf &&
-  timeout 4 getent -s dns hosts kubernetes.default.svc' $p >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
+  timeout 4 getent -s dns ahosts kubernetes.default.svc' $p >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
 exit 0"#;
 
 pub(crate) struct PodProbe<'a> {
