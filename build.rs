@@ -51,16 +51,18 @@ fn agent(root: &Path) -> io::Result<String> {
     ] {
         println!("cargo::rerun-if-changed={}", root.join(part).display());
     }
+    let target = root.join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
     let mut xtask = Command::new(variable("CARGO"));
     xtask
         .current_dir(root)
         // Apart from the build that waits for this one.
         .args(["run", "--quiet", "--package", "xtask", "--target-dir"])
-        .args(["target/xtask", "--", "agent"])
+        .arg(target.join("xtask"))
+        .args(["--", "agent"])
         .env_remove("CARGO_ENCODED_RUSTFLAGS")
         .env_remove("CARGO_BUILD_TARGET");
     let ended = xtask.status()?;
-    let packed = root.join("target/agent/kopsrun-agent-x86_64.packed");
+    let packed = target.join("agent/kopsrun-agent-x86_64.packed");
     match ended.success() {
         true => Ok(packed.display().to_string()),
         false => Err(io::Error::other(format!(

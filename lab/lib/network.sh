@@ -117,6 +117,6 @@ enter_network() {
 # PATH with the kopsrun that runs this in front (`kopsrun lab`), or the one that was built last.
 kopsrun_path() {
   local built=${KOPSRUN_PROGRAM:-}
-  [ -n "$built" ] || built=$(ls -t "$ROOT"/target/{release,debug}/kopsrun 2>/dev/null | head -1 || true)
+  [ -n "$built" ] || built=$(ls -t "${CARGO_TARGET_DIR:-$ROOT/target}"/{release,debug}/kopsrun 2>/dev/null | head -1 || true)
   echo "${built:+$(dirname "$built"):}$PATH"
 }

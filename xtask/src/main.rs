@@ -66,7 +66,7 @@ fn report(text: &str) {
 /// Builds and checks the agent; where it is then.
 fn agent(target: &str) -> Result<PathBuf> {
     let arch = target.split('-').next().unwrap_or(target);
-    let folder = root().join("target/agent");
+    let folder = target_dir().join("agent");
     let built = folder.join(target).join("agent/kopsrun-agent");
     // Tests ask for it several at a time, and the program changes under this name while it is made.
     let _turn = lock_build(&folder)?;
@@ -92,7 +92,7 @@ fn agent(target: &str) -> Result<PathBuf> {
         target,
     )?;
     for profile in ["debug", "release"] {
-        let beside = root().join("target").join(profile);
+        let beside = target_dir().join(profile);
         if beside.is_dir() {
             install(&packed, &beside.join(format!("kopsrun-agent-{arch}")))?;
         }
@@ -299,6 +299,10 @@ fn run(command: &mut Command) -> Result<()> {
 
 fn cargo() -> OsString {
     env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
+fn target_dir() -> PathBuf {
+    root().join(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
 }
 
 fn root() -> PathBuf {
