@@ -1,18 +1,34 @@
 # The packages and images that empty machines fetch (empty.sh), made once. Whoever changes this file waits for them to be made anew.
 
-EMPTY_VERSIONS="v1.35.11 v1.36.7"
 EMPTY_PODS=10.244.0.0/16
 FLANNEL=v0.27.4
 
+# Sets EMPTY_VERSIONS, of which a cluster begins with the first, and EMPTY_ETCD. Without a version: as this lab has it, or conda-forge's.
+choose_sources() { # version
+  local own
+  own=$(cat "$STATE/sources" 2>/dev/null || true)
+  [ "${1:-$own}" = "${own:-$1}" ] || die "the empty machines of lab $LAB have $own; for $1: lab down first"
+  case ${1:-$own} in
+    "" | v1.34.3) EMPTY_VERSIONS=v1.34.3 ;;
+    v1.35.11) EMPTY_VERSIONS="v1.35.11 v1.36.7" ;;
+    *) die "empty machines begin with v1.34.3 or v1.35.11; not '$1'" ;;
+  esac
+  EMPTY_ETCD=$(etcd_beside "${EMPTY_VERSIONS%% *}")
+}
+
+has_built_sources() { is_built "${EMPTY_VERSIONS%% *}"; }
+
 fetch_sources_once() {
   local version
+  fetch_etcd_once "$EMPTY_ETCD"
   [ ! -d "$(sources_store)" ] || return 0
   [ -x /usr/bin/gpg-agent ] && [ -x /usr/sbin/iptables ] || install_packages gpg gpg-agent iptables
   fetch_kubernetes_once
-  fetch_etcd_once 36
-  for version in $EMPTY_VERSIONS; do build_once kubernetes "$version"; done
-  build_once coredns $NEW_COREDNS
-  build_once flannel $FLANNEL
+  if has_built_sources; then
+    for version in $EMPTY_VERSIONS; do build_once kubernetes "$version"; done
+    build_once coredns $NEW_COREDNS
+    build_once flannel $FLANNEL
+  fi
   locked "$BUILT/sources.lock" make_sources "$(sources_store)"
 }
 
@@ -35,7 +51,7 @@ make_sources() { # directory
   for version in $EMPTY_VERSIONS; do make_repository "$1.new" "$version"; done
   gpgconf --homedir "$1.new/gpg" --kill all
   (set -e; with_importer "$1.new" fill_registry) </dev/null >"$1.log" 2>&1 9>&- || die "images can't be made; the end of $1.log: $(tail -5 "$1.log")"
-  flannel_manifest >"$1.new/flannel.yml"
+  if has_built_sources; then flannel_manifest; else routes_manifest; fi >"$1.new/network.yml"
   rm -rf "$1.new"/{apt,debian,gpg,containerd} "$1.log"
   mv "$1.new" "$1"
 }
@@ -120,18 +136,85 @@ fill_registry() { # directory
     "registry.k8s.io/pause:3.10.1 registry.k8s.io/pause:3.10.2 docker.io/lab/idle:1" "$debian/bin/busybox"
   # The published image has the module built in.
   image_of "$1" '["nginx", "-g", "daemon off; load_module /usr/lib/nginx/modules/ngx_stream_module.so;"]' docker.io/library/nginx:1 "$debian/usr/sbin/nginx"
-  image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag 36)" "$STORE"/etcd/36/etcd*
-  # A stand-in: the one CoreDNS that can be built, under the names that each kubeadm asks for. kubeadm upgrades none that is newer than itself.
+  image_of "$1" '[]' "registry.k8s.io/etcd:$(etcd_tag "$EMPTY_ETCD")" "$STORE/etcd/$EMPTY_ETCD"/etcd*
+  # A stand-in: the one CoreDNS that can be had, under the names that each kubeadm asks for. kubeadm upgrades none that is newer than itself.
   name=$(for version in $EMPTY_VERSIONS; do
     "$(kubernetes_programs "$version")/kubeadm" config images list --kubernetes-version "$version" | grep /coredns
   done | xargs)
-  GARBAGE=100 image_of "$1" '["coredns"]' "$name" "$BUILT/coredns-$NEW_COREDNS/coredns"
-  GARBAGE=100 image_of "$1" '[]' "docker.io/flannel/flannel:$FLANNEL" "$BUILT/flannel-$FLANNEL"/* "$debian/bin/busybox" /usr/sbin/{nft,ip{,6}tables}
+  if has_built_sources; then
+    GARBAGE=100 image_of "$1" '["coredns"]' "$name" "$BUILT/coredns-$NEW_COREDNS/coredns"
+    GARBAGE=100 image_of "$1" '[]' "docker.io/flannel/flannel:$FLANNEL" "$BUILT/flannel-$FLANNEL"/* "$debian/bin/busybox" /usr/sbin/{nft,ip{,6}tables}
+  else
+    conda_install "$debian/coredns" coredns=$COREDNS_VERSION
+    # This version doesn't know the cache's option `disable` in kubeadm's Corefile.
+    GARBAGE=100 image_of "$1" '["sh", "-c", "busybox grep -vw disable $1 >/dev/shm/Corefile && exec coredns $0 /dev/shm/Corefile"]' "$name" \
+      "$debian/coredns/bin/coredns" "$debian/bin/busybox"
+    GARBAGE=100 image_of "$1" '[]' docker.io/lab/routes:1 "$(kubernetes_programs "$EMPTY_VERSIONS")/kubectl" "$debian/bin/busybox"
+  fi
   for version in $EMPTY_VERSIONS; do
     plane_images "$1" "$version" "$(kubernetes_programs "$version")"
     image_of "$1" '[]' "registry.k8s.io/kube-proxy:$version" "$(kubernetes_programs "$version")/kube-proxy" /usr/sbin/nft
   done
   for name in $("${ctr[@]}" list -q | grep /); do "${ctr[@]}" push --plain-http "$at/${name#*/}" "$name" >/dev/null || exit 1; done
+}
+
+# A stand-in for a network add-on: neither Debian nor conda-forge has one. Like flannel with host-gw, it gives pods their node's range
+# and sets a route to each other node's.
+routes_manifest() {
+  cat <<'TEXT'
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: routes, namespace: kube-system}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: routes}
+rules: [{apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: routes}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: routes}
+subjects: [{kind: ServiceAccount, name: routes, namespace: kube-system}]
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: routes, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: routes}}
+  template:
+    metadata: {labels: {app: routes}}
+    spec:
+      hostNetwork: true
+      priorityClassName: system-node-critical
+      serviceAccountName: routes
+      tolerations: [{operator: Exists, effect: NoSchedule}]
+      containers:
+      - name: routes
+        image: docker.io/lab/routes:1
+        command:
+        - sh
+        - -c
+        - |
+          trap exit TERM
+          while :; do
+            kubectl get nodes --watch -o jsonpath='{.status.addresses[?(@.type=="InternalIP")].address} {.spec.podCIDR}{"\n"}'
+            busybox sleep 1
+          done | while read -r address range; do
+            [ "$range" ] || continue
+            if [ "$address" != "$OWN" ]; then
+              busybox ip route replace "$range" via "$address"
+            elif [ ! -e /etc/cni/net.d/10-routes.conflist ]; then
+              printf '{"cniVersion": "1.0.0", "name": "routes", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
+                "routes": [{"dst": "0.0.0.0/0"}]}}]}' "$range" >/etc/cni/net.d/10-routes.conflist
+            fi
+          done &
+          wait
+        securityContext: {capabilities: {add: [NET_ADMIN]}}
+        env: [{name: OWN, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}]
+        volumeMounts: [{name: cni, mountPath: /etc/cni/net.d}]
+      volumes: [{name: cni, hostPath: {path: /etc/cni/net.d}}]
+TEXT
 }
 
 # flannel's own manifest, shortened. Routes instead of VXLAN, and no bridge: hosts can't load kernel modules.

@@ -4,11 +4,14 @@
 REGISTRY_PORT=5000
 REPOSITORY_PORT=8081
 
-# empty HOST...: these hosts lose the container runtime and the pod network that the lab's image has.
+# empty [VERSION] HOST...: these hosts lose the container runtime and the pod network that the lab's image has. A lab keeps its first version.
 empty_machines() {
-  local host
+  local host version=
+  case ${1:-} in v[0-9]*) version=$1; shift ;; esac
   need_known "$@"
+  choose_sources "$version"
   fetch_sources_once
+  echo "${EMPTY_VERSIONS%% *}" >"$STATE/sources"
   locked "$STATE/lock" serve_sources
   for host; do
     booted "$host"
@@ -18,18 +21,19 @@ empty_machines() {
   done
   # For `lab etcdctl` and `lab kubectl`, once kubeadm has been there.
   : >"$STATE/kubeadm"
-  echo 36 >"$STATE/etcd-version"
+  echo "$EMPTY_ETCD" >"$STATE/etcd-version"
   touch "$STATE/etcd"
 }
 
 # Variables with which `kopsrun apply` makes a cluster of them. Hosts share the kernel, the cgroups and the disk of this machine.
-empty_vars() {
+empty_vars() { # [version]
+  choose_sources "${1:-}"
   fetch_sources_once
   cat <<TEXT
 kube_version: ${EMPTY_VERSIONS%% *}
 kube_pods_subnet: $EMPTY_PODS
 kube_service_addresses: 10.233.0.0/18
-kube_network_manifest: $(sources_store)/flannel.yml
+kube_network_manifest: $(sources_store)/network.yml
 kube_package_repository: "http://$NET.1:$REPOSITORY_PORT/core:/stable:"
 nginx_image_repo: docker.io/library/nginx
 nginx_image_tag: "1"
@@ -37,7 +41,7 @@ containerd_registries_mirrors:
   - {prefix: registry.k8s.io, mirrors: [{host: "http://$NET.1:$REGISTRY_PORT"}]}
   - {prefix: docker.io, mirrors: [{host: "http://$NET.1:$REGISTRY_PORT"}]}
 kubeadm_cluster_configuration:
-  etcd: {local: {imageTag: $(etcd_tag 36)}}
+  etcd: {local: {imageTag: $(etcd_tag "$EMPTY_ETCD")}}
 $(machine_vars)
   mode: nftables
 TEXT
@@ -63,6 +67,7 @@ TEXT
 # In a cluster with local balancers, admin.conf names 127.0.0.1: kubectl runs in the network of its host.
 kubectl_on_plane() {
   local host file
+  choose_sources ""
   for host in $(hosts); do
     file=$(host_dir "$host")/root/etc/kubernetes/admin.conf
     ! running "$host" || [ ! -e "$file" ] || GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$(host_netns "$host")" \
@@ -71,7 +76,7 @@ kubectl_on_plane() {
   die "no control plane is on"
 }
 
-sources_store() { echo "$BUILT/sources-$(sha256sum "$HERE/empty-sources.sh" | cut -c1-8)"; }
+sources_store() { echo "$BUILT/sources-$({ cat "$HERE/empty-sources.sh"; echo "$EMPTY_VERSIONS"; } | sha256sum | cut -c1-8)"; }
 
 # Both listen at the address of the lab's bridge.
 serve_sources() {

@@ -72,6 +72,7 @@ etcdctl() {
 
 fetch_etcd_once() {
   [[ $1 =~ ^3([4-7]|\.[5-9]\.[0-9]+)$ ]] || die "versions of etcd are 34, 35, 36, 37, or a release like 3.5.37"
+  [[ $1 == 3[45] ]] || need_go "etcd $1"
   [ -x "$STORE/etcd/$1/etcd" ] || locked "$STORE/etcd.lock" fetch_etcd "$1"
 }
 

@@ -11,6 +11,7 @@ is_built() { [[ " $KUBERNETES_VERSIONS " != *" $1 "* ]]; } # version of Kubernet
 
 # build_once NAME VERSION: the programs that `build_NAME VERSION` leaves in bin/ of an empty module are in $BUILT/NAME-VERSION.
 build_once() {
+  need_go "$1 $2"
   [ -d "$BUILT/$1-$2" ] || locked "$BUILT/$1-$2.lock" build_in_module "$@"
 }
 

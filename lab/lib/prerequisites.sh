@@ -31,13 +31,20 @@ apt_install() {
 conda_install() {
   local at=$1 cache
   shift
-  command -v micromamba >/dev/null || locked "$STORE/micromamba.lock" install_micromamba
+  PATH=$PATH:$STORE/micromamba
+  # In a shell of its own, so that the caller keeps its lock.
+  command -v micromamba >/dev/null || (locked "$STORE/micromamba.lock" install_micromamba)
   mkdir -p "$STORE"
   cache=$(mktemp -d "$STORE/conda.XXXXXX")
   rm -rf "$at"
   MAMBA_ROOT_PREFIX=$cache micromamba create --yes --quiet --no-rc --override-channels --channel conda-forge --prefix "$at" "$@" \
     </dev/null >"$STORE/conda.log" 2>&1 9>&- || die "cannot install $*; the end of $STORE/conda.log: $(tail -5 "$STORE/conda.log")"
   rm -rf "$cache"
+}
+
+# Asked also where the program was built before: else only a new machine would show that `make test` has come to need it.
+need_go() { # what is built
+  [ -z "${LAB_WITHOUT_GO:-}" ] || die "$1 is built with Go, and LAB_WITHOUT_GO forbids that; a test that needs it belongs in make test-full"
 }
 
 # go_module DIRECTORY: an empty module there, and Go to build in it.
@@ -57,10 +64,10 @@ install_micromamba() {
   local from=https://micro.mamba.pm/api/micromamba/linux-64/latest dir
   ! command -v micromamba >/dev/null || return 0
   [ "$(uname -m)" = x86_64 ] || from=${from/linux-64/linux-aarch64}
-  echo "lab: installing micromamba in /usr/local/bin" >&2
+  echo "lab: installing micromamba in $STORE/micromamba" >&2
   dir=$(mktemp -d)
   curl -sSfL --retry 3 "$from" 9>&- | tar -C "$dir" -xj bin/micromamba 9>&- || die "micromamba can't be fetched from $from; install it by hand, then run this again"
-  install -m 755 "$dir/bin/micromamba" /usr/local/bin/
+  install -D -m 755 -t "$STORE/micromamba" "$dir/bin/micromamba"
   rm -rf "$dir"
 }
 

@@ -1,7 +1,7 @@
 //! Machines with nothing but Debian and sshd, and an inventory that declares a cluster for them (`lab empty`).
 
 use super::TestLab;
-use super::kubernetes::KubeCluster;
+use super::kubernetes::{KubeCluster, V1_35};
 use std::fmt::Write as _;
 use std::fs;
 
@@ -11,9 +11,14 @@ pub struct EmptyMachines(pub TestLab);
 impl EmptyMachines {
     /// `name` is unique among the tests. `KubeCluster` asks node1 to node3, so these are the control-plane nodes of a scenario that uses it.
     pub fn new(name: &str, planes: &[&str], workers: &[&str]) -> Self {
+        Self::with_version(name, V1_35, planes, workers)
+    }
+
+    /// `V1_35` comes with 1.36 and flannel, all built with Go. `NEW` is conda-forge's, with a stand-in for the network add-on.
+    pub fn with_version(name: &str, version: &str, planes: &[&str], workers: &[&str]) -> Self {
         let hosts = [planes, workers].concat();
         let lab = TestLab::of(name, &hosts);
-        lab.run(&[&["empty"], &hosts[..]].concat());
+        lab.run(&[&["empty", version], &hosts[..]].concat());
         lab.write("group_vars/all/10-lab.yml", &lab.run(&["empty-vars"]));
         lab.declare(planes, workers);
         Self(lab)
