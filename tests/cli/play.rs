@@ -294,17 +294,20 @@ async fn interrupting_ends_the_run_at_once_and_says_so() {
         "- hosts: a\n  gather_facts: false\n  tasks:\n    - command: sleep 4\n    - command: 'true'\n",
     )]);
     let cancel = case.request.cancel.clone();
-    tokio::spawn(async move {
-        // On a busy machine the first task takes its time to begin.
-        tokio::time::sleep(Duration::from_millis(700)).await;
+    let here = case.here.clone();
+    let interrupting = tokio::spawn(async move {
+        while here.tasks.lock().expect("fine").is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         cancel.cancel();
+        Instant::now()
     });
-    let started = Instant::now();
     let ran = case.run().await;
-    assert!(started.elapsed() < Duration::from_secs(2));
+    assert_eq!(case.here.tasks.lock().expect("fine").len(), 1);
+    let interrupted = interrupting.await.expect("it ends");
+    assert!(interrupted.elapsed() < Duration::from_secs(2));
     assert!(ran.outcome.expect("told").interrupted);
     assert!(matches!(ran.events.last(), Some(RunEvent::Stats { .. })));
-    assert_eq!(case.here.tasks.lock().expect("fine").len(), 1);
 }
 
 #[tokio::test]

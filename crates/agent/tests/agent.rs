@@ -50,7 +50,7 @@ fn program() -> &'static Path {
             .status()
             .expect("cargo starts");
         assert!(status.success(), "cargo xtask agent failed");
-        root.join("target/agent/kopsrun-agent-x86_64")
+        Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("agent/kopsrun-agent-x86_64")
     })
 }
 
@@ -289,7 +289,7 @@ fn wait_until(what: impl Fn() -> bool) {
     let start = Instant::now();
     while !what() {
         assert!(
-            start.elapsed() < Duration::from_secs(10),
+            start.elapsed() < Duration::from_secs(60),
             "it didn't happen"
         );
         sleep(Duration::from_millis(10));

@@ -53,6 +53,11 @@ fn theirs(lines: &[Json]) -> Vec<Json> {
         .env_clear()
         .env("PATH", env::var_os("PATH").unwrap_or_default())
         .env("HOME", "/home/op")
+        // Else Ansible creates that home, which only root may.
+        .env(
+            "ANSIBLE_HOME",
+            concat!(env!("CARGO_TARGET_TMPDIR"), "/ansible"),
+        )
         .env("LANG", "C.UTF-8")
         .env("PYTHONHASHSEED", "0")
         .stdin(Stdio::piped())

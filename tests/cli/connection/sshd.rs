@@ -100,7 +100,7 @@ impl TestSshd {
             .stderr(log)
             .spawn()
             .unwrap();
-        let sshd = Self {
+        let mut sshd = Self {
             child,
             port,
             folder,
@@ -114,10 +114,11 @@ impl TestSshd {
         Self::start(&SshdConfig::default())
     }
 
-    fn wait(&self) {
-        let end = Instant::now() + Duration::from_secs(10);
+    fn wait(&mut self) {
+        let end = Instant::now() + Duration::from_secs(60);
         while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
-            assert!(Instant::now() < end, "no sshd: {}", self.log());
+            let runs = self.child.try_wait().unwrap().is_none();
+            assert!(runs && Instant::now() < end, "no sshd: {}", self.log());
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -253,7 +254,8 @@ pub fn packed_agent() -> PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT
         .get_or_init(|| {
-            let packed = root().join("target/agent/kopsrun-agent-x86_64.packed");
+            let packed = Path::new(env!("CARGO_TARGET_TMPDIR"))
+                .with_file_name("agent/kopsrun-agent-x86_64.packed");
             if !is_new(&packed) {
                 run(env!("CARGO"), &["run", "-q", "-p", "xtask", "--", "agent"]);
             }

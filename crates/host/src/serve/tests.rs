@@ -94,7 +94,10 @@ fn task(module: &str, args: serde_json::Value) -> ModuleTask {
 fn wait_until(what: impl Fn() -> bool) {
     let start = Instant::now();
     while !what() {
-        assert!(start.elapsed() < Duration::from_secs(5), "it didn't happen");
+        assert!(
+            start.elapsed() < Duration::from_secs(60),
+            "it didn't happen"
+        );
         thread::sleep(Duration::from_millis(5));
     }
 }

@@ -283,7 +283,8 @@ mod tests {
     fn keys_come_once_and_go() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("ssh/authorized_keys");
-        let args = |key: &str, state: &str| json!({"user": "root", "path": file, "key": key, "state": state});
+        let user = crate::users::user_by_id(rustix::process::geteuid().as_raw()).expect("a user");
+        let args = |key: &str, state: &str| json!({"user": user.name, "path": file, "key": key, "state": state});
         assert!(check("authorized_key", args(ONE, "present")).changed && !file.exists());
         assert!(run("authorized_key", args(ONE, "present")).changed);
         assert_eq!((mode(&file), mode(dir.path().join("ssh"))), (0o600, 0o700));

@@ -13,7 +13,7 @@ fn archive() -> Value {
 }
 
 fn entry(name: &str, kind: &str) -> Value {
-    json!({"name": name, "kind": kind, "size": 1, "mtime": [1, 0], "mode": 0o644, "uid": 0, "gid": 0, "target": "/etc"})
+    json!({"name": name, "kind": kind, "size": 1, "mtime": [1, 0], "mode": 0o755, "uid": 0, "gid": 0, "target": "/etc"})
 }
 
 fn put(dest: &Path, entries: &[Value]) -> ModuleOutcome {
