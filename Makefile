@@ -1,7 +1,14 @@
 # Everything here works from a fresh clone, as root on Debian 12 or newer; see `make help`.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
-TOOLS := $(or $(KOPSRUN_LAB_DIR),/var/cache/kopsrun-lab)/tools/bin
+IS_ROOT := $(filter 0,$(shell id -u))
+export KOPSRUN_LAB_DIR := $(or $(KOPSRUN_LAB_DIR),$(if $(IS_ROOT),/var/cache,$(or $(XDG_CACHE_HOME),$(HOME)/.cache))/kopsrun-lab)
+TOOLS := $(KOPSRUN_LAB_DIR)/tools/bin
+TARGET := $(abspath $(or $(CARGO_TARGET_DIR),target))
+# Absolute, because scripts and tests start cargo in other directories. Not set unasked: sccache would share nothing between clones.
+ifdef CARGO_TARGET_DIR
+override export CARGO_TARGET_DIR := $(TARGET)
+endif
 export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin:$(HOME)/.cargo/bin
 # What one clone has built, others take, where the tools for tests are installed.
 export RUSTC_WRAPPER ?= $(shell ls $(TOOLS)/sccache 2>/dev/null)
@@ -10,7 +17,7 @@ STATIC := $(shell uname -m)-unknown-linux-musl
 TEST_LABS := test-$(shell stat -c %i .)
 
 .DEFAULT_GOAL := help
-.PHONY: help setup builders build programs release agents static deb book lab test test-long hostile root demo-build demo cast runbook lint bench clean-lab
+.PHONY: help setup builders build programs release agents static deb book lab lab-built test test-full test-long hostile root demo-build demo cast runbook lint bench clean-lab
 
 help:  ## this list
 	@sed -n 's/^\([a-z-]*\):.*  ## /\1|/p' Makefile | while IFS='|' read -r name text; do printf '  make %-10s %s\n' "$$name" "$$text"; done
@@ -24,12 +31,12 @@ builders:
 # With crates/workspace-hack among the packages, all libraries get what tests want of them, and none has to be built twice.
 build: builders  ## kopsrun for trying and testing: target/debug/kopsrun, with its agent beside it
 	@cargo build --quiet --package xtask
-	@target/debug/xtask agent & agent=$$!; cargo build --workspace && wait $$agent
+	@$(TARGET)/debug/xtask agent & agent=$$!; cargo build --workspace && wait $$agent
 
 # The crate and its unit tests are each one long compilation: asked for together, they use two processors.
 programs: setup
 	@cargo build --quiet --package xtask
-	@target/debug/xtask agent & agent=$$!; cargo test --workspace --no-run && wait $$agent
+	@$(TARGET)/debug/xtask agent & agent=$$!; cargo test --workspace --no-run && wait $$agent
 
 release: builders  ## kopsrun for use: target/release/kopsrun, with its agent inside
 	cargo build --release
@@ -44,7 +51,7 @@ agents: builders  ## the agents for x86_64 and ARM hosts, on an x86_64 machine: 
 static: builders  ## the same without any library, for containers and other distributions: target/*-linux-musl/release/kopsrun
 	@command -v musl-gcc >/dev/null || { echo 'make static needs musl-gcc: apt-get install musl-tools'; exit 1; }
 	rustup target add $(STATIC)
-	mkdir -p target && cc -shared -fPIC -o target/steady.so packaging/steady.c
+	mkdir -p $(TARGET) && cc -shared -fPIC -o $(TARGET)/steady.so packaging/steady.c
 	SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) CARGO_PROFILE_RELEASE_STRIP=symbols \
 	RUSTC_WRAPPER=$(CURDIR)/packaging/rustc cargo build --release --locked --target $(STATIC)
 
@@ -52,23 +59,24 @@ deb: release  ## a Debian package of the release, with manual pages and completi
 	@packaging/deb
 
 book: setup build  ## docs/ as a book, with a generated reference: target/book/index.html
-	@mkdir -p docs/reference && target/debug/kopsrun man --markdown --to docs/reference
-	@mdbook build docs
+	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun man --markdown --to docs/reference
+	@mdbook build docs --dest-dir $(TARGET)/book
 
-lab: setup  ## what the machines of tests are made of: an image, etcd, Kubernetes (once)
-	@./lab/lab image; for version in 34 35 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes >/dev/null && ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
+lab: setup  ## what the machines of make test are made of: an image, etcd, Kubernetes, packages (once)
+	@./lab/lab fetch-etcd 34 >/dev/null
+	@[ -z "$(IS_ROOT)" ] || { ./lab/lab image; ./lab/lab fetch-kubernetes >/dev/null; ./lab/lab empty-vars >/dev/null; }
 
-# Real machines wait for each other more than they compute: two tests more than there are processors.
-test: root programs lab  ## the tests; those on real machines make labs of their own (as root)
+# Ahead of the tests, whose time limits have no room for it.
+lab-built: root lab
+	@for version in 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
+
+test:  ## for every change: all that needs no machine and, as root, each operation once on real machines
+test-full: root lab-built  ## the same and every other scenario once (as root); AGAIN=1: only what has not passed with this code
+test-long: root  ## the matrices: kills at each step, all versions (as root, hours); SHARD=3/12: the third of twelve parts
+test test-full test-long: programs lab
 	@unset MAKEFLAGS MAKELEVEL MFLAGS; \
-	trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; \
-	export KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd; \
-	cargo test --workspace --doc --quiet; cargo nextest run --workspace --test-threads $$(($$(nproc) + 2)) $(MORE)
-
-test-long: export KOPSRUN_EVERY_STEP = 1
-test-long: export KOPSRUN_ANSIBLE = ask
-test-long: MORE = --run-ignored all --profile long
-test-long: test  ## the same and more: operations are killed at every boundary between two steps, in both layouts (hours)
+	if [ "$(IS_ROOT)" ]; then trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; fi; \
+	KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd ./.ci/test $@
 
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile
@@ -76,44 +84,45 @@ hostile: programs  ## parsers and what reads from hosts get hostile input, a min
 # The lab's machines run the controller's Debian release, so they need no static agent: this one shares all libraries with the program.
 # The pipe carries nothing. It runs both sides at once, waits for both, and Ctrl-C ends both.
 demo-build: builders
-	@echo 'Building kopsrun (once, a few minutes). Meanwhile the lab gets its image: target/demo-lab.log'
-	@mkdir -p target
-	@{ ./lab/lab image && ./lab/lab fetch-etcd $${ETCD:-35} || { tail -5 target/demo-lab.log >&3; exit 1; }; } 3>&2 >target/demo-lab.log 2>&1 | \
+	@echo 'Building kopsrun (once, a few minutes). Meanwhile the lab gets its image: $(TARGET)/demo-lab.log'
+	@mkdir -p $(TARGET)
+	@{ ./lab/lab image && ./lab/lab fetch-etcd $${ETCD:-35} || { tail -5 $(TARGET)/demo-lab.log >&3; exit 1; }; } 3>&2 >$(TARGET)/demo-lab.log 2>&1 | \
 	MALLOC_CONF=thp:always,metadata_thp:always cargo build --profile demo --package kopsrun --package kopsrun-agent --bins
-	@strip -o target/demo/kopsrun-agent-$$(uname -m) target/demo/kopsrun-agent
+	@strip -o $(TARGET)/demo/kopsrun-agent-$$(uname -m) $(TARGET)/demo/kopsrun-agent
 
 # A clone that already has the libraries for tests doesn't build a second set.
-DEMO := $(if $(wildcard target/debug/kopsrun),debug,demo)
+DEMO := $(if $(wildcard $(TARGET)/debug/kopsrun),debug,demo)
 DEMO_BUILD := $(if $(filter debug,$(DEMO)),build,demo-build)
-demo cast: export KOPSRUN_PROGRAM = $(CURDIR)/target/$(DEMO)/kopsrun
+demo cast: export KOPSRUN_PROGRAM = $(TARGET)/$(DEMO)/kopsrun
 
 root:
-	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS) needs root: it creates real machines'; exit 1; }
+	@[ "$(IS_ROOT)" ] || { echo 'make $(MAKECMDGOALS) needs root: it creates real machines'; exit 1; }
 
 demo: root $(DEMO_BUILD)  ## a cluster of real machines loses an etcd member and gets it back (as root)
 	@./lab/demo
 
 cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs/demo.svg for the README (as root)
 	@command -v asciinema >/dev/null && command -v termtosvg >/dev/null || apt-get install -qq -y --no-install-recommends asciinema termtosvg >/dev/null
-	rm -f target/demo.ok
+	rm -f $(TARGET)/demo.ok
 	PAUSE=3 asciinema rec --quiet --overwrite --title 'kopsrun replaces a dead etcd member' --cols 100 --rows 34 \
-	  --command './lab/demo && touch target/demo.ok' target/demo.cast
-	@[ -e target/demo.ok ] || { echo 'the demo failed: docs/ keeps the old recording'; exit 1; }
-	cp target/demo.cast docs/demo.cast
+	  --command './lab/demo && touch $(TARGET)/demo.ok' $(TARGET)/demo.cast
+	@[ -e $(TARGET)/demo.ok ] || { echo 'the demo failed: docs/ keeps the old recording'; exit 1; }
+	cp $(TARGET)/demo.cast docs/demo.cast
 	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
 
 runbook: build  ## regenerate docs/disaster-recovery.md: two of three real machines are destroyed and restored (as root, some minutes)
 	./lab/disaster >docs/disaster-recovery.md.new
 	mv docs/disaster-recovery.md.new docs/disaster-recovery.md
 
-lint: setup  ## formatting, clippy, licences
+lint: setup  ## formatting, clippy, licences, workflows
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
 	./.ci/deny
+	actionlint
 
 bench: release  ## a play of ten tasks on 20 hosts against plain ssh (as root)
 	./benches/rig
 
 clean-lab:  ## remove all labs, and what the lab keeps
 	./lab/lab down --all
-	rm -rf --one-file-system "$${KOPSRUN_LAB_DIR:-/var/cache/kopsrun-lab}"
+	rm -rf --one-file-system "$(KOPSRUN_LAB_DIR)"

@@ -24,6 +24,7 @@ mod settings;
 mod stored;
 mod stores;
 mod terminal;
+mod test_sizes;
 mod tidy;
 mod words;
 mod wrong_inputs;

@@ -13,7 +13,7 @@ const FOOTPRINT: &str = "find /etc /opt /var/cache/apt /var/lib/apt /var/lib/dpk
 ls /var/tmp | grep kopsrun; pidof containerd; true";
 
 /// Everything outside is at the controller's address. Its own connections to the host go on.
-fn cut_off(lab: &TestLab, host: &str) {
+pub fn cut_off(lab: &TestLab, host: &str) {
     let address = lab.run(&["ip", host]);
     let rules = format!(
         "add table ip outside; add chain ip outside in {{ type filter hook input priority 0; }}; \

@@ -1,4 +1,4 @@
-//! `kopsrun backup certs` and `restore certs` on real machines. Needs root and the lab; required, never skipped.
+//! `kopsrun backup certs` and `restore certs` on real machines. Needs root and the lab.
 
 use crate::machines::{FinishedCommand, TestLab};
 use std::fs;
@@ -51,6 +51,7 @@ fn restore(lab: &TestLab, host: &str, more: &[&str]) -> FinishedCommand {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
     let lab = cluster();
     let host = lab.host(1).to_owned();
@@ -93,6 +94,7 @@ fn certificates_come_back_to_a_new_machine_with_mode_and_owner() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn what_would_do_harm_is_refused_and_says_what_to_do() {
     let lab = cluster();
     let (other, host) = (lab.host(0).to_owned(), lab.host(1).to_owned());
@@ -143,6 +145,7 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_backup_or_restore_that_is_killed_leaves_nothing_half_written() {
     let lab = cluster();
     let host = lab.host(1).to_owned();

@@ -1,5 +1,4 @@
-//! `kopsrun certs renew` on real machines with real etcd, while a client writes. Needs root and the lab; required, never
-//! skipped.
+//! `kopsrun certs renew` on real machines with real etcd, while a client writes. Needs root and the lab.
 
 #![allow(
     clippy::print_stdout,
@@ -103,6 +102,7 @@ fn is_whole(lab: &TestLab, when: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     let lab = Arc::new(TestLab::with_etcd("certsrenew", "35"));
     let member = format!("{SSL}/member-node2.pem");
@@ -226,6 +226,7 @@ fn an_unwell_cluster_is_refused(lab: &TestLab) {
 
 /// All of them have ended, and so has the cluster: nobody connects to anybody.
 #[test]
+#[ignore = "make test-full"]
 fn a_cluster_whose_certificates_have_ended_comes_back() {
     let lab = TestLab::with_etcd("certsended", "35");
     lab.run(&["etcdctl", "node1", "put", "before", "kept"]);

@@ -1,4 +1,4 @@
-//! `kopsrun backup drill` with an API server, and `--full`. Needs root and the lab; required, never skipped.
+//! `kopsrun backup drill` with an API server, and `--full`. Needs root and the lab.
 #![allow(clippy::print_stderr, reason = "people read the times")]
 
 use crate::machines::empty::EmptyMachines;

@@ -1,5 +1,5 @@
 //! `kopsrun etcd members|add|remove|promote|move-leader|defrag|compact|alarms|hashkv|quorum` against real etcd on real machines.
-//! Needs root and the lab; required, never skipped.
+//! Needs root and the lab.
 
 use crate::machines::TestLab;
 use serde_json::Value;
@@ -42,6 +42,7 @@ fn leader(lab: &TestLab) -> String {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn members_are_changed_where_the_quorum_bears_it() {
     let lab = TestLab::with_etcd("members", "35");
     small(&lab);

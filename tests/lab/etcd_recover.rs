@@ -1,5 +1,4 @@
-//! `kopsrun etcd recover` and `etcd coldstart` on real machines with real etcd. Needs root and the lab; required, never
-//! skipped.
+//! `kopsrun etcd recover` and `etcd coldstart` on real machines with real etcd. Needs root and the lab.
 
 #![allow(
     clippy::print_stdout,
@@ -24,6 +23,7 @@ fn lose(lab: &TestLab, host: &str) {
 
 /// k0sctl#561: after a full stop, a tool that starts one controller and waits for it waits for ever.
 #[test]
+#[ignore = "make test-full"]
 fn members_of_a_stopped_cluster_are_started_together() {
     let lab = TestLab::with_etcd("coldstart", "35");
     lab.etcdctl("node1", &["put", "before", "kept"]);
@@ -72,6 +72,7 @@ fn is_recovered(lab: &TestLab, wanted: &[String], when: &str) {
 }
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
     let lab = TestLab::with_etcd("recover", "35");
     let mut wanted = Vec::new();
@@ -155,6 +156,7 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
 
 /// The survivor itself was killed, its log torn as it was, and its etcd has no etcdutl.
 #[test]
+#[ignore = "make test-full"]
 fn data_of_a_killed_member_of_3_4_are_enough() {
     let lab = TestLab::with_etcd("recover34", "34");
     for number in 0..20 {

@@ -46,6 +46,7 @@ fn while_a_writer_goes_on(lab: &TestLab, work: impl FnOnce() + Send) {
 }
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn members_that_were_replaced_on_3_5_16_reach_3_7() {
     let lab = TestLab::with_etcd("etcdup", "35");
     lab.sh("node3", "systemctl stop etcd; rm -r /var/lib/etcd/member");
@@ -97,6 +98,7 @@ fn members_that_were_replaced_on_3_5_16_reach_3_7() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
     let lab = TestLab::with_etcd("etcdback", "36");
     lab.succeed(&["etcd", "move-leader", "etcd3", "--yes"]);
@@ -129,6 +131,7 @@ fn a_member_that_doesnt_start_goes_back_and_the_others_can_follow() {
 
 /// The v2 API is off again, and its key is still there: in the log at first, then in raft's snapshot.
 #[test]
+#[ignore = "make test-full"]
 fn v2_data_are_in_the_plan() {
     let lab = TestLab::with("etcdv2", "etcd-35", &NODES[..1]);
     let [a, b] = ["3.5.37", "36"].map(|version| {

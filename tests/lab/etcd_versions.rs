@@ -10,12 +10,12 @@ use std::fs;
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
 #[test]
+#[ignore = "make test-full"]
 fn etcd_3_6() {
     every_operation("36", None);
 }
 
 #[test]
-#[ignore = "another version of what etcd_3_6 does: make test-long"]
 fn etcd_3_5_16() {
     every_operation("35", None);
 }

@@ -1,5 +1,5 @@
 //! Whichever command a person types first in a bad night, its hints lead to a plan, never in a circle, and that plan to a healthy etcd.
-//! Needs root and the lab; required, never skipped.
+//! Needs root and the lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::etcd_members::{fill_database, small};
@@ -99,6 +99,7 @@ fn start_etcd(name: &str, hosts: &[&str]) -> TestLab {
 
 /// The alarm forbids the replacement, and the lost member forbids making room.
 #[test]
+#[ignore = "make test-full"]
 fn a_full_database_and_a_lost_member() {
     let lab = start_etcd("fullandlost", &NODES);
     small(&lab);
@@ -116,6 +117,7 @@ fn a_full_database_and_a_lost_member() {
 
 /// Two of three disks are there, but one is a learner's.
 #[test]
+#[ignore = "make test-full"]
 fn a_voter_is_lost_in_the_middle_of_a_replacement() {
     let lab = start_etcd("midway", &NODES);
     lab.sh("node3", LOSE);

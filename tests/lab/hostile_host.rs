@@ -1,5 +1,4 @@
-//! A host that lies wherever it is asked: nothing that it says runs on the controller, or names a file or another host. Needs root and the lab;
-//! required, never skipped.
+//! A host that lies wherever it is asked: nothing that it says runs on the controller, or names a file or another host. Needs root and the lab.
 
 use crate::machines::TestLab;
 

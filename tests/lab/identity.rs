@@ -1,4 +1,4 @@
-//! Backups belong to the cluster that lives, whatever its inventory is called. Needs root and the lab; required, never skipped.
+//! Backups belong to the cluster that lives, whatever its inventory is called. Needs root and the lab.
 
 use crate::machines::TestLab;
 use serde_json::Value;
@@ -10,6 +10,7 @@ fn proven_set(lab: &TestLab, inventory: &str) -> Value {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn backups_follow_the_cluster_and_not_its_inventory() {
     let lab = TestLab::with_etcd("identity", "35");
     let set = crate::disasters::proven_set(&lab);
@@ -69,6 +70,7 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn cluster_commands_render_groups_and_hostvars() {
     let lab = TestLab::hosts(1);
     lab.write(

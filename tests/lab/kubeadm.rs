@@ -1,4 +1,4 @@
-//! A cluster that kubeadm has made: control planes and members of etcd are static pods. Needs root; required, never skipped.
+//! A cluster that kubeadm has made: control planes and members of etcd are static pods. Needs root.
 
 #![allow(
     clippy::print_stdout,
@@ -30,6 +30,7 @@ fn cluster(name: &str, made: &[&str]) -> TestLab {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_cluster_of_kubeadm_grows() {
     let lab = cluster("kubeadm", &HOSTS[..1]);
     let begin = Instant::now();
@@ -49,6 +50,7 @@ fn a_cluster_of_kubeadm_grows() {
 
 /// The cluster's endpoint is the address of node1.
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn a_cluster_of_kubeadm_loses_its_endpoint() {
     let mut lab = cluster("kubeadm-repair", &HOSTS);
     lab.more(&["node5"]);
@@ -108,6 +110,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
 
 /// kubeadm takes a minute and a half for a control plane, so one is enough here: `make test-long` upgrades all, after a replacement.
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn a_control_plane_of_kubeadm_is_upgraded() {
     let lab = cluster("kubeadm-upgrade", &HOSTS);
     it_is_upgraded_by_kubeadm(&lab, &["node2"]);
@@ -140,6 +143,7 @@ spec:
 
 /// Its static pods are taken away and come back, also when kopsrun is killed in between.
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn a_cluster_of_kubeadm_is_restored() {
     let lab = cluster("kubeadm-restore", &HOSTS);
     let set = crate::disasters::proven_set(&lab);
@@ -166,6 +170,7 @@ fn a_cluster_of_kubeadm_is_restored() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_cluster_of_kubeadm_is_recovered_on_empty_machines() {
     let lab = cluster("kubeadm-recover", &HOSTS);
     crate::disasters::proven_set(&lab);

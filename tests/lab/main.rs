@@ -1,4 +1,6 @@
-//! Clusters and hosts on real machines of the lab, one scenario a test. Needs root; required, never skipped.
+//! Clusters and hosts on real machines of the lab, one scenario a test. Needs root.
+//!
+//! A test without `#[ignore]` runs in `make test`. Any other names its size in the reason: `make test-full`, `make test-long`, or both.
 
 mod machines;
 #[path = "../oracle/mod.rs"]
@@ -22,6 +24,7 @@ mod etcd_members;
 mod etcd_recover;
 mod etcd_upgrade;
 mod etcd_versions;
+mod every_operation;
 mod faults;
 mod healing;
 mod hints;

@@ -1,4 +1,4 @@
-//! Modules that need several real machines, or one that breaks. Needs root and the lab; required, never skipped.
+//! Modules that need several real machines, or one that breaks. Needs root and the lab.
 
 use crate::machines::TestLab;
 use std::fs::{self, File};
@@ -55,6 +55,7 @@ const SYNCHRONIZE: &str = "\
 ";
 
 #[test]
+#[ignore = "make test-full"]
 fn trees_go_between_controller_and_hosts_without_rsync() {
     let lab = TestLab::hosts(2);
     let hosts = [lab.host(0).to_owned(), lab.host(1).to_owned()];
@@ -146,6 +147,7 @@ const ETCD: &str = "\
 ";
 
 #[test]
+#[ignore = "make test-full"]
 fn plays_look_at_etcd_and_change_its_members_behind_the_same_gates() {
     let lab = TestLab::with_etcd("modules", "35");
     lab.write("site.yml", ETCD);
@@ -245,6 +247,7 @@ const FAULTS: &str = r#"
 "#;
 
 #[test]
+#[ignore = "make test-full"]
 fn what_breaks_is_told_and_leaves_what_was_there() {
     let lab = TestLab::hosts(1);
     lab.write("site.yml", FAULTS);
@@ -261,6 +264,7 @@ fn wait_until(lab: &TestLab, host: &str, command: &str) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_copy_whose_agent_or_connection_dies_leaves_the_old_file() {
     let lab = TestLab::hosts(1);
     let host = lab.host(0).to_owned();
@@ -331,6 +335,7 @@ fn says_lost(running: Child) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_connection_that_dies_in_the_middle_of_a_large_file_leaves_the_old_one() {
     let lab = TestLab::hosts(1);
     let host = lab.host(0).to_owned();

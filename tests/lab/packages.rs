@@ -1,5 +1,4 @@
-//! Packages on real machines, from a repository that the test makes there: no network. Needs root and the lab; required,
-//! never skipped.
+//! Packages on real machines, from a repository that the test makes there: no network. Needs root and the lab.
 
 use crate::machines::TestLab;
 
@@ -56,6 +55,7 @@ fn step(arguments: &str, changed: bool, more: &str) -> String {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn packages_come_and_go_and_a_second_run_changes_nothing() {
     let lab = TestLab::hosts(1);
     let host = host(&lab);
@@ -135,6 +135,7 @@ fn packages_come_and_go_and_a_second_run_changes_nothing() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn what_goes_wrong_is_told_and_leaves_what_was_there() {
     let lab = TestLab::small_hosts(1, "32m");
     let host = host(&lab);
@@ -226,6 +227,7 @@ fn what_goes_wrong_is_told_and_leaves_what_was_there() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn sources_of_packages_come_and_go() {
     let lab = TestLab::hosts(1);
     let host = host(&lab);

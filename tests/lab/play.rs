@@ -1,4 +1,4 @@
-//! `kopsrun play` and `exec` on real machines. Needs root and the lab; required, never skipped.
+//! `kopsrun play` and `exec` on real machines. Needs root and the lab.
 
 use crate::machines::{PASSWORD, TestLab};
 use std::time::Duration;
@@ -85,6 +85,7 @@ const CHANGING_USERS: &str = "\
 ";
 
 #[test]
+#[ignore = "make test-full"]
 fn becomes_root_with_a_password_and_without() {
     let lab = TestLab::hosts(1);
     let who = |user: &str, method: &str, extra: &[&str]| {
@@ -108,6 +109,7 @@ fn becomes_root_with_a_password_and_without() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_changed_host_key_stops_it_with_both_fingerprints() {
     let lab = TestLab::hosts(1);
     let host = lab.host(0).to_owned();
@@ -120,6 +122,7 @@ fn a_changed_host_key_stops_it_with_both_fingerprints() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn an_unreachable_host_doesnt_hold_up_the_others() {
     let lab = TestLab::hosts(2);
     lab.run(&["kill", lab.host(1)]);
@@ -129,6 +132,7 @@ fn an_unreachable_host_doesnt_hold_up_the_others() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_full_disk_leaves_the_old_file_as_it_was() {
     let lab = TestLab::small_hosts(1, "24m");
     let host = lab.host(0).to_owned();
@@ -155,6 +159,7 @@ fn a_full_disk_leaves_the_old_file_as_it_was() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_host_that_hangs_runs_into_the_time_limit() {
     let lab = TestLab::hosts(2);
     let host = lab.host(0).to_owned();

@@ -1,4 +1,4 @@
-//! `kopsrun recover` chooses what loses least, one disaster after the other. Needs root and the lab; required, never skipped.
+//! `kopsrun recover` chooses what loses least, one disaster after the other. Needs root and the lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::{LOSE, TestLab};
@@ -19,6 +19,7 @@ fn has_keys(lab: &TestLab, wanted: &[&str]) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn the_newer_of_survivor_and_backup_is_taken() {
     let lab = TestLab::with_etcd("night", "35");
     lab.sh("node1", STOP);
@@ -78,6 +79,7 @@ fn members_are_counted_in_the_data(lab: &TestLab) {
 
 /// Each of the two is "another dead member" for the replacement of the other.
 #[test]
+#[ignore = "make test-full"]
 fn two_of_five_members_are_lost_in_a_full_stop() {
     let lab = TestLab::with("five", "etcd-35", &NODES);
     lab.etcdctl("node1", &["put", "a", "kept"]);
@@ -91,6 +93,7 @@ fn two_of_five_members_are_lost_in_a_full_stop() {
 
 /// The leader's data are the wrong ones, so its alarm may name a sound member.
 #[test]
+#[ignore = "make test-full"]
 fn the_majority_decides_who_is_corrupt() {
     let lab = TestLab::with_etcd("corrupt", "35");
     lab.etcdctl("node1", &["put", "a", "the-right-value"]);

@@ -1,5 +1,5 @@
 //! `kopsrun restore etcd` on real machines with real etcd: quorum lost, machines replaced, kopsrun killed at every step. Needs
-//! root and the lab; required, never skipped.
+//! root and the lab.
 
 #![allow(
     clippy::print_stdout,
@@ -63,6 +63,7 @@ fn rke_restores_at_the_old_revision(lab: &TestLab, host: &str, when: &str) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_cluster_comes_back_on_new_machines() {
     let (lab, set) = cluster("restore35", "35");
     restore(&lab, &set, &[]).says(5, &["has quorum: 3 of 3"]);
@@ -159,6 +160,7 @@ fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn without_the_tool_the_revision_is_raised_by_writing() {
     let (lab, set) = cluster("restore34", "34");
     lab.run(&["kill", "node3"]);
@@ -265,6 +267,7 @@ const MOMENTS: [KillMoment<'_>; 9] = [
 ];
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn whenever_it_is_killed_the_next_run_finishes_the_restore() {
     let (lab, set) = cluster("restorekills", "35");
     let mut kills = 0;

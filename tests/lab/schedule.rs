@@ -1,5 +1,4 @@
-//! `kopsrun schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab; required,
-//! never skipped.
+//! `kopsrun schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab.
 
 use crate::machines::{FinishedCommand, TestLab};
 

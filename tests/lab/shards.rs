@@ -1,5 +1,4 @@
-//! Several processes that are one run, on real hosts with a real etcd between them. Needs root and the lab; required, never
-//! skipped.
+//! Several processes that are one run, on real hosts with a real etcd between them. Needs root and the lab.
 
 use crate::machines::{FinishedCommand, TestLab, finish};
 use std::process::{Child, Command};
@@ -122,6 +121,7 @@ fn end(child: Child) -> FinishedCommand {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn three_shards_are_one_run_and_one_that_dies_is_replaced_or_told() {
     let fleet = ShardLab::new();
     let lab = &fleet.lab;

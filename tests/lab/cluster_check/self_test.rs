@@ -16,6 +16,7 @@ fn reports(findings: &[String], expected: &[&str]) {
 
 /// Nothing is mended: each part leaves what the later ones need.
 #[test]
+#[ignore = "make test-full"]
 fn every_fault_of_kubernetes_is_reported() {
     let cluster = KubeCluster::new("check");
     let mut check = ClusterCheck::new(&cluster, &PLANES, &NODES);
@@ -114,6 +115,7 @@ fn faults_of_a_control_plane(lab: &TestLab, check: &ClusterCheck<'_>) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn every_fault_of_etcd_is_reported() {
     let lab = TestLab::with_etcd("checketcd", "35");
     let check = ClusterCheck::of_etcd(&lab, &PLANES);

@@ -1,5 +1,5 @@
 //! Operations under faults, both chosen by dice, on real machines: whatever happens, the same command finishes the job, and nothing is lost
-//! or left behind. `KOPSRUN_FAULTS=ROUNDS:SEED` goes on for longer, or plays a failure again. Needs root and the lab; required, never skipped.
+//! or left behind. `KOPSRUN_FAULTS=ROUNDS:SEED` goes on for longer, or plays a failure again. Needs root and the lab.
 #![allow(
     clippy::disallowed_methods,
     clippy::print_stderr,

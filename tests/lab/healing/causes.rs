@@ -20,6 +20,7 @@ rules:
 ";
 
 #[test]
+#[ignore = "make test-full"]
 fn each_cause_gets_its_own_remedy_or_a_message() {
     let cluster = KubeCluster::with_one_plane("causes");
     let lab = &cluster.0;

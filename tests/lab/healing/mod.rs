@@ -1,5 +1,5 @@
 //! `kopsrun heal` on a real Kubernetes whose nodes fall sick: API servers, controllers, scheduler and kubelets, on six hosts with
-//! etcd; only the containers are empty. Needs root and the lab; required, never skipped.
+//! etcd; only the containers are empty. Needs root and the lab.
 
 mod causes;
 mod kubeadm;
@@ -126,6 +126,7 @@ fn workers(cluster: KubeCluster) -> KubeCluster {
 }
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
     let mut cluster = workers(KubeCluster::with_one_plane("others"));
     let pairs = partitions::prepare(&mut cluster);
@@ -139,12 +140,32 @@ fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
 
 /// What other healers do in their own way.
 #[test]
+#[ignore = "make test-full"]
 fn machines_of_clouds_are_restarted_and_replaced() {
     let cluster = workers(KubeCluster::new("clouds"));
     others::a_silent_node_of_digitalocean_is_recycled(&cluster);
     others::a_silent_worker_of_magnum_is_restarted_and_then_rebuilt(&cluster);
     ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two machines were given up");
     a_stopped_api_server_is_started(&cluster);
+}
+
+/// For any cluster: by a rule that needs no program on its nodes.
+pub fn a_stopped_kubelet_is_started(cluster: &KubeCluster, node: &str) {
+    let settings = format!(
+        "mode: act\nevery: 1s\nrules:\n- {{name: one, hosts: {node}, grace: 0s, healthy_for: 2s, checks: [{{kind: condition, for: 1s}}], \
+         steps: [{{restart-service: kubelet, wait: 90s}}]}}\n"
+    );
+    cluster.0.sh(node, "systemctl stop kubelet");
+    crate::nodes::falls_silent(cluster, node);
+    let daemon = HealDaemon::start(cluster, "kubelet", &settings);
+    cluster.until("the kubelet runs", || {
+        cluster.0.sh(node, "systemctl is-active kubelet; exit 0") == "active"
+    });
+    cluster.until("the incident is over", || {
+        let status = cluster.0.kopsrun(&["heal", "status"]);
+        status.text().contains("incidents     none")
+    });
+    daemon.kill();
 }
 
 fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
@@ -164,6 +185,7 @@ fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn sick_nodes_are_healed_and_everything_is_taken_back() {
     let cluster = workers(KubeCluster::with_one_plane("healing"));
     let watch = ReplicaWatch::start(&cluster);

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// The version that clusters of the lab have, and the one before it.
 pub const NEW: &str = "v1.34.3";
 pub const OLD: &str = "v1.33.4";
-/// Built with Go. `make lab` builds the first.
+/// Built with Go. `make test-full` builds the first.
 pub const V1_35: &str = "v1.35.11";
 pub const V1_36: &str = "v1.36.7";
 pub const V1_37: &str = "v1.37.2";

@@ -339,7 +339,8 @@ pub fn some_of<'a>(moments: &[KillMoment<'a>], few: usize) -> Vec<KillMoment<'a>
     moments.skip((step - 1) / 2).step_by(step).collect()
 }
 
-/// Whether operations are killed at every boundary between two steps, which takes half an hour more.
+/// Whether operations are killed at every boundary between two steps. A test that asks must name `make test-long` in its `#[ignore]`,
+/// or the answer is never yes.
 pub fn every_step() -> bool {
     std::env::var_os("KOPSRUN_EVERY_STEP").is_some()
 }

@@ -10,7 +10,7 @@ use std::fs;
 use std::time::Duration;
 
 const PATCH: [&str; 4] = ["patch", "--yes", "--soak=0", "--without-backup"];
-const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+pub const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
 
 /// After each eviction it is back on the node, which once kept a drain from ending.
 const RETURNS: &str = "
@@ -25,6 +25,7 @@ spec:
 ";
 
 #[test]
+#[ignore = "make test-full"]
 fn one_worker_reboots_and_one_restarts_its_services() {
     while_a_service_goes_on(KubeCluster::with_one_plane("patch"), &[], |cluster| {
         cluster.apply(RETURNS);

@@ -38,6 +38,7 @@ const MOMENTS: [KillMoment<'_>; 28] = [
 const IN_A_ROW: usize = 5;
 
 #[test]
+#[ignore = "make test-full, and with every step in make test-long"]
 fn whenever_it_is_killed_the_next_run_finishes_the_job() {
     let cluster = MemberCluster::start("kills", "35");
     let replace = ["replace-node", "node3", "--yes"];

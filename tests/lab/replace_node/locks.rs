@@ -15,6 +15,7 @@ fn signal(child: &Child, name: &str) {
 /// k0sctl takes no lock in `apply`; that of Talos protects the look before an upgrade alone. Here the second run is refused, and told
 /// who holds the lock.
 #[test]
+#[ignore = "make test-full"]
 fn k0sctl_and_talos_let_a_second_run_in() {
     let cluster = MemberCluster::start("locks", "35");
     cluster.lose("node3");

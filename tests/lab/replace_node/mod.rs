@@ -1,4 +1,4 @@
-//! `kopsrun replace-node` on real machines with a real etcd. Needs root and the lab; required, never skipped.
+//! `kopsrun replace-node` on real machines with a real etcd. Needs root and the lab.
 
 #![allow(
     clippy::print_stdout,

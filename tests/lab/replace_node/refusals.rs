@@ -3,6 +3,7 @@
 use super::cluster::MemberCluster;
 
 #[test]
+#[ignore = "make test-full"]
 fn nothing_is_done_that_the_cluster_cannot_bear() {
     let cluster = MemberCluster::start("refuse", "34");
     let before = cluster.members("node1");

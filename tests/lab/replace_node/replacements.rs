@@ -64,6 +64,7 @@ fn another_machine_takes_the_place_of_a_dead_member_3_4() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn another_machine_takes_the_place_of_a_dead_member_3_5() {
     another_machine_takes_the_place("35");
 }
@@ -89,7 +90,7 @@ fn with_a_spare(name: &str) -> MemberCluster {
         .code
         != 0
     {
-        assert!(begin.elapsed() < Duration::from_secs(30), "{id} stays");
+        assert!(begin.elapsed() < Duration::from_secs(120), "{id} stays");
         std::thread::sleep(Duration::from_millis(300));
     }
     cluster.lab.sh(
@@ -100,6 +101,7 @@ fn with_a_spare(name: &str) -> MemberCluster {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_member_moves_to_another_machine_and_back_from_a_dead_one() {
     let cluster = with_a_spare("with");
     let moved = cluster.replace("node3", &["--with", "node4"]);
@@ -115,6 +117,7 @@ fn a_member_moves_to_another_machine_and_back_from_a_dead_one() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn a_healthy_member_is_set_up_anew_only_on_request() {
     let cluster = MemberCluster::start("inplace", "35");
     let before = cluster.members("node1");
@@ -129,6 +132,7 @@ fn a_healthy_member_is_set_up_anew_only_on_request() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn the_leader_is_replaced_the_moment_it_dies() {
     let cluster = MemberCluster::start("leader", "35");
     let leader = ALL

@@ -1,5 +1,5 @@
 //! `kopsrun serve` on a real Kubernetes: people at a real browser. Only the containers are empty. Needs root and the
-//! lab; required, never skipped.
+//! lab.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{KubeCluster, NODES, ONE_PLANE, PLANES, WEB};
@@ -183,6 +183,7 @@ fn browse(daemon: &ServeDaemon<'_>, tokens: &Value, situation: &str) -> Finished
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn people_and_programs_see_the_cluster_and_work_on_it() {
     let cluster = KubeCluster::with_one_plane("pages");
     let lab = &cluster.0;
@@ -204,6 +205,7 @@ fn people_and_programs_see_the_cluster_and_work_on_it() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn disasters_are_shown_and_a_dead_node_is_replaced_in_the_browser() {
     let cluster = KubeCluster::new("serve");
     let lab = &cluster.0;
@@ -302,6 +304,7 @@ fn strange_requests_are_answered(daemon: &ServeDaemon<'_>) {
 
 /// The one that leads is killed in the middle of a backup. The other takes it again; nothing is missed, and nothing done twice.
 #[test]
+#[ignore = "make test-full"]
 fn another_daemon_takes_over() {
     let cluster = KubeCluster::with_one_plane("takeover");
     let (settings, tokens) = prepare(&cluster);
