@@ -219,17 +219,14 @@ fn random_templates_mean_what_they_mean_in_ansible() {
     compare(&format!("seed {seed}"), &probes);
 }
 
-/// All templates and default variables of a checkout of kubespray for six hosts, when `KOPSRUN_KUBESPRAY` names one.
+/// All templates and default variables of a checkout of kubespray for six hosts.
 #[test]
+#[ignore = "by hand: no package registry has kubespray"]
 fn kubespray_renders_as_in_ansible() {
-    match env::var("KOPSRUN_KUBESPRAY") {
-        Ok(checkout) => {
-            for host in (1..=6).map(|number| format!("node{number}")) {
-                let probes = lines_of("kubespray.py", &[&checkout, &host]);
-                compare(&format!("kubespray, {host}"), &probes);
-            }
-        }
-        Err(_) => println!("KOPSRUN_KUBESPRAY names no checkout of kubespray"),
+    let checkout = env::var("KOPSRUN_KUBESPRAY").expect("KOPSRUN_KUBESPRAY names a checkout");
+    for host in (1..=6).map(|number| format!("node{number}")) {
+        let probes = lines_of("kubespray.py", &[&checkout, &host]);
+        compare(&format!("kubespray, {host}"), &probes);
     }
 }
 
