@@ -70,10 +70,10 @@ lab: setup  ## what the machines of make test are made of: an image, etcd, Kuber
 lab-built: root lab
 	@for version in 3.5.37 36 37; do ./lab/lab fetch-etcd $$version; done >/dev/null; ./lab/lab fetch-kubernetes v1.35.11 >/dev/null
 
-test:  ## for every change: all that needs no machine and, as root, each operation once on real machines
-test-full: root lab-built  ## the same and every other scenario once (as root); AGAIN=1: only what has not passed with this code
-test-long: root  ## the matrices: kills at each step, all versions (as root, hours); SHARD=3/12: the third of twelve parts
-test test-full test-long: programs lab
+test: programs lab  ## for every change: all that needs no machine and, as root, each operation once on real machines
+test-full: root programs lab-built  ## the same and every other scenario once (as root); AGAIN=1: only what has not passed with this code
+test-long: root programs lab  ## the matrices: kills at each step, all versions (as root, hours); SHARD=3/12: the third of twelve parts
+test test-full test-long:
 	@unset MAKEFLAGS MAKELEVEL MFLAGS; \
 	if [ "$(IS_ROOT)" ]; then trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; fi; \
 	KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd ./.ci/test $@

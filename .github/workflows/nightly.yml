@@ -16,7 +16,8 @@ env:
 jobs:
   test-full:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    # Longer than the builds and nextest's own limit, which still names the tests that failed.
+    timeout-minutes: 270
     # The lab needs Debian and root. Its disks are overlays, which can't lie on the container's own overlay.
     container: &debian
       image: buildpack-deps:bookworm

@@ -12,6 +12,9 @@ const TESTS: &str = r#"
 fn note(name: &str) {
     std::fs::write(format!("notes/ran/{name}"), "").unwrap();
     assert!(!std::fs::exists(format!("notes/{name}")).unwrap());
+    if std::fs::remove_file(format!("notes/{name}-edits")).is_ok() {
+        std::fs::write("edited", "").unwrap();
+    }
     if std::fs::exists(format!("notes/{name}-kills")).unwrap() {
         std::process::Command::new("kill").args(["-KILL", "--", &format!("-{}", std::fs::read_to_string("notes/group").unwrap())]).status().unwrap();
     }
@@ -54,7 +57,7 @@ impl SampleProject {
     fn shell(&self, script: &str) -> Command {
         let mut command = Command::new("bash");
         // The run that this test is a part of has settings of its own.
-        let unset = "unset AGAIN SHARD CARGO_TARGET_DIR RUSTC_WRAPPER ${!NEXTEST@}; exec 2>&1";
+        let unset = "unset AGAIN SHARD CARGO_TARGET_DIR RUSTC_WRAPPER; exec 2>&1";
         command
             .args(["-c", &format!("{unset}\n{script}")])
             .current_dir(self.path());
@@ -95,6 +98,7 @@ fn a_size_runs_the_tests_that_name_it_and_shards_divide_them() {
         "SHARD=3",
         "SHARD=9/9",
         "AGAIN=yes",
+        "MODULES=copy",
     ] {
         project.assert_runs(wrong, "test-long", 2, "");
     }
@@ -126,6 +130,25 @@ fn again_runs_what_has_failed_until_the_code_changes() {
     project.assert_runs("AGAIN=1", "test-long", 0, "both long long_too");
     project.write("src/lib.rs", &format!("{TESTS}\n"));
     project.assert_runs("AGAIN=1", "test-full", 0, "both full small");
+}
+
+#[test]
+fn results_of_code_that_changed_during_the_run_do_not_count() {
+    let project = SampleProject::new();
+    project.write("notes/small-edits", "");
+    project.assert_runs("", "test", 0, "small");
+    fs::remove_file(project.path().join("edited")).expect("removed");
+    project.assert_runs("AGAIN=1", "test", 0, "small");
+}
+
+#[test]
+fn personal_settings_and_files_do_not_disturb_the_results() {
+    let project = SampleProject::new();
+    let untidy = "ln -s nowhere src/.#lib.rs; touch ./-x; git init -q nested";
+    assert!(project.shell(untidy).status().expect("bash").success());
+    let settings = "NEXTEST_STATUS_LEVEL=fail CARGO_TARGET_DIR=$PWD/build";
+    project.assert_runs(settings, "test", 0, "small");
+    project.assert_runs(&format!("{settings} AGAIN=1"), "test", 0, "");
 }
 
 #[test]
