@@ -136,7 +136,7 @@ async fn full_disks_are_named_and_leave_nothing() {
     assert_eq!(tried.len(), 5, "{tried:?}");
     let left = link
         .exec(
-            "find /var/tmp /dev/shm /run/user /tmp -type f | wc -l",
+            "find /var/tmp /dev/shm /run/user /tmp -xdev -type f | wc -l",
             None,
         )
         .await

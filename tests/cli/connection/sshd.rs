@@ -58,7 +58,6 @@ pub fn keygen(file: &Path, args: &[&str]) -> PathBuf {
 
 impl TestSshd {
     pub fn start(config: &SshdConfig<'_>) -> Self {
-        // Not under /tmp: tests mount over it.
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let dir = folder.path();
         fs::create_dir_all("/run/sshd").unwrap();
@@ -88,8 +87,11 @@ impl TestSshd {
              SetEnv XDG_CACHE_HOME={d}/cache\n"
         ));
         fs::write(dir.join("sshd_config"), text).unwrap();
+        // Tests mount over /tmp and /var/tmp, where the checkout or CARGO_TARGET_DIR may be. The working directory stays reachable.
         let script = format!(
-            "D={d}; mount --make-rprivate /; {}\nexec /usr/sbin/sshd -D -e -f $D/sshd_config",
+            "D={d}; cd $D; mount --make-rprivate /; {}
+             [ -e $D ] || {{ mkdir -p $D; mount --no-canonicalize --rbind . $D; }}
+             exec /usr/sbin/sshd -D -e -f $D/sshd_config",
             config.mounts
         );
         let log = fs::File::create(dir.join("log")).unwrap();
