@@ -15,6 +15,10 @@ pub fn drilled_set(lab: &TestLab) -> String {
     // An API server costs seconds, and these scenarios are about what comes after the drill.
     lab.succeed(&["backup", "drill", "--etcd-only"])
         .says(0, &["VERIFIED"]);
+    newest_set(lab)
+}
+
+pub fn newest_set(lab: &TestLab) -> String {
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
     let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
     list[0]["set"].as_str().expect("a name").to_owned()

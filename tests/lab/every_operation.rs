@@ -2,6 +2,7 @@
 //! To start a cluster costs as much as an operation, so one scenario has several. Refusals, kills and faults are in `make test-full`.
 
 use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::disasters::newest_set;
 use crate::machines::empty::EmptyMachines;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD, ONE_PLANE, PLANES};
 use crate::machines::{FinishedCommand, LOSE, TestLab};
@@ -11,12 +12,6 @@ use crate::nodes::{arrange, falls_silent, while_a_service_goes_on};
 #[track_caller]
 fn run(lab: &TestLab, line: &str) -> FinishedCommand {
     lab.succeed(&Vec::from_iter(line.split(' ')))
-}
-
-fn newest_set(lab: &TestLab) -> String {
-    let list = run(lab, "backup list --output json").stdout;
-    let list: serde_json::Value = serde_json::from_str(&list).expect("JSON");
-    list[0]["set"].as_str().expect("a name").to_owned()
 }
 
 #[test]
