@@ -110,7 +110,7 @@ fn is_subnet(inner: &Value, outer: &Value) -> bool {
     both.is_some_and(|(inner, outer)| outer.contains(inner))
 }
 
-/// `is_private` of Python 3.11's `ipaddress`, which has other ranges than the filters' library.
+/// `is_private` of Python's `ipaddress`, since the fix of CVE-2024-4032. The shared address space is neither private nor global there.
 fn is_private(net: NetworkAddress) -> bool {
     if net.is_within("::ffff:0:0/96") {
         return is_private(NetworkAddress::of_number(
@@ -118,9 +118,7 @@ fn is_private(net: NetworkAddress) -> bool {
             false,
         ));
     }
-    let others = "100.64.0.0/10 192.0.0.0/24 64:ff9b:1::/48 2002::/16";
-    net.is_within("192.0.0.0/29 192.0.0.170/31 2001::/23")
-        || !(net.is_global() || net.is_within(others))
+    !net.is_global() && !net.is_within("100.64.0.0/10")
 }
 
 fn in_networks(
@@ -194,4 +192,24 @@ fn is_domain(name: &str, least: i64, underscores: bool) -> bool {
     name.len() <= 253
         && labels.iter().all(label)
         && i64::try_from(labels.len()).is_ok_and(|count| count >= least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Not among the cases that are compared with Ansible: there the answer depends on the patch level of its Python.
+    #[test]
+    fn private_addresses_are_those_of_a_patched_python() {
+        for (address, expected) in [
+            ("192.0.0.100", true),
+            ("192.0.0.9", false),
+            ("2001:3::1", false),
+            ("2002::1", true),
+            ("64:ff9b:1::1", true),
+        ] {
+            let net = NetworkAddress::parse_strict(address).expect("an address");
+            assert_eq!(is_private(net), expected, "{address}");
+        }
+    }
 }
