@@ -5,7 +5,8 @@
 #   start    enable and start the node's services (all other provisioners)
 # To use your own playbook instead, give it the same tags and set `provisioner: /path/of/it.yml`.
 - name: Provision a node
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun add-node NODE') }}"
   gather_facts: false
   become: true
   roles:

@@ -6,7 +6,8 @@
 #   reset   remove the kubelet's credentials, so that it cannot rejoin the cluster
 # kopsrun itself drains and deletes the node, between these tags.
 - name: Decommission a node
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun remove-node NODE') }}"
   gather_facts: false
   become: true
   roles:

@@ -5,7 +5,8 @@
 #   start    start etcd
 # kopsrun itself adds, promotes and removes members, between these tags.
 - name: Provision an etcd member
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun replace-node NODE') }}"
   gather_facts: false
   become: true
   roles:

@@ -9,7 +9,8 @@
 #   control-plane  start the Kubernetes control plane again, as static pods or as services
 #   back           undo aside, if the restore is rolled back before etcd starts
 - name: Restore an etcd member
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun restore etcd SET') }}"
   gather_facts: false
   become: true
   roles:

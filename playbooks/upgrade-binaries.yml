@@ -7,7 +7,8 @@
 # kopsrun itself drains each node before and checks it afterwards. To use your own playbook instead, give it the same tags and set
 # `provisioner: /path/of/it.yml`.
 - name: Upgrade the Kubernetes binaries
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun upgrade --to VERSION') }}"
   gather_facts: false
   become: true
   roles:

@@ -7,7 +7,8 @@
 #   follow install and run only kubeadm; the kubelet keeps running (all worker nodes that skip this version, not drained)
 # kopsrun itself drains each node before and checks it afterwards.
 - name: Upgrade the Kubernetes packages
-  hosts: all
+  # Played by hand, its tags would run all at once, on all hosts, and without any check.
+  hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun upgrade --to VERSION') }}"
   gather_facts: false
   become: true
   roles:

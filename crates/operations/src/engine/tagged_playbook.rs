@@ -79,6 +79,8 @@ impl StepFileRun<'_> {
                 ("ansible_become_user", Json::from("root")),
             ]));
         }
+        // The step files refuse to run without it.
+        (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
         request.roles_path.splice(0..0, file.roles);
         request.tags = vec![part.to_owned()];
         Ok(request)
