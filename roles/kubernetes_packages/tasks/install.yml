@@ -1,27 +1,37 @@
 ---
-- name: Install from the bundle
-  command:
-    argv: "{{ ['sh', kubernetes_bundle_installer] + kubernetes_names }}"
-  when: kubernetes_bundle.stat.exists
+# apt forgets the hold of a package that it upgrades. The file outlives a run that is killed in between.
+- name: Remember the held packages
+  shell: |
+    set -eu
+    mkdir -p {{ kubernetes_kept }}
+    apt-mark showhold >>{{ kubernetes_kept }}/held
+    {% if kubernetes_prepared.stat.exists %}printf '%s\n' {{ kubernetes_names | join(' ') }} >>{{ kubernetes_kept }}/held{% endif %}
+  changed_when: false
+  when: ansible_pkg_mgr == 'apt'
 
-- name: Install from Debian packages
-  apt:
-    name: "{{ kubernetes_names | map('regex_replace', '$', kubernetes_of) | list }}"
-    state: present
-    allow_change_held_packages: true
-    allow_downgrade: true
-  when: ansible_pkg_mgr == 'apt' and not kubernetes_bundle.stat.exists
+- name: Install the packages
+  block:
+    - name: Install from the bundle
+      command:
+        argv: "{{ ['sh', kubernetes_bundle_installer] + kubernetes_names }}"
+      when: kubernetes_bundle.stat.exists
 
-# apt forgets the hold of a package that it upgrades.
-- name: Hold the packages again
-  command:
-    argv: "{{ ['apt-mark', 'hold'] + kubernetes_names }}"
-  when: ansible_pkg_mgr == 'apt' and kubernetes_prepared.stat.exists
+    - name: Install from Debian packages
+      apt:
+        name: "{{ kubernetes_names | map('regex_replace', '$', kubernetes_of) | list }}"
+        state: present
+        allow_change_held_packages: true
+        allow_downgrade: true
+      when: ansible_pkg_mgr == 'apt' and not kubernetes_bundle.stat.exists
 
-- name: Install from RPM packages
-  dnf:
-    name: "{{ kubernetes_names | map('regex_replace', '$', kubernetes_of) | list }}"
-    state: present
-    disable_excludes: all
-    allow_downgrade: true
-  when: ansible_pkg_mgr != 'apt' and not kubernetes_bundle.stat.exists
+    - name: Install from RPM packages
+      dnf:
+        name: "{{ kubernetes_names | map('regex_replace', '$', kubernetes_of) | list }}"
+        state: present
+        disable_excludes: all
+        allow_downgrade: true
+      when: ansible_pkg_mgr != 'apt' and not kubernetes_bundle.stat.exists
+  always:
+    - name: Hold the packages again
+      shell: xargs -r apt-mark hold <{{ kubernetes_kept }}/held && rm {{ kubernetes_kept }}/held
+      when: ansible_pkg_mgr == 'apt'
