@@ -78,6 +78,17 @@ fn security_updates_are_installed(cluster: &KubeCluster, hosts: &[&str]) {
         "trivy.json",
         &json!({ "Results": [{ "Class": "os-pkgs", "Vulnerabilities": found }] }).to_string(),
     );
+    lab.write(
+        "host_vars/node5/patch.yml",
+        "kopsrun_restart_services: ['myapp@*']\n",
+    );
+    let started = |unit: &str| {
+        lab.sh(
+            "node5",
+            &format!("systemctl show {unit} -p InvocationID --value"),
+        )
+    };
+    let before = ["tailscaled", "myapp@1"].map(started);
     let limit = hosts.join(",");
     let patch = [
         &PATCH[..],
@@ -121,6 +132,12 @@ fn security_updates_are_installed(cluster: &KubeCluster, hosts: &[&str]) {
         );
         assert!(!used.contains("deleted"), "{host}: {used}");
     }
+    assert_eq!(started("tailscaled"), before[0]);
+    assert_ne!(started("myapp@1"), before[1]);
+    assert!(
+        report["node5"]["stale"].to_string().contains("tailscaled"),
+        "{report}"
+    );
     lab.kopsrun(&patch).says(0, &["nothing to install"]);
 }
 

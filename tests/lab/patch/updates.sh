@@ -24,6 +24,8 @@ mkdir -p /tmp/p/DEBIAN
 dpkg -L $ssl | grep '\.so' | xargs -I{} install -Dm 644 {} /tmp/p{}
 dpkg -s $ssl | grep -v '^Status\|^Version' >/tmp/p/DEBIAN/control
 package $ssl 9 security
+# Both use libssl. Nobody knows what the first one carries.
+for name in tailscaled myapp@1; do systemd-run --quiet --unit=$name sh -c 'sleep infinity | openssl dgst' >&2; done
 mv /etc/apt/sources.list.d /root/
 printf 'deb [trusted=yes] file:/srv/%s ./\n' security updates >/etc/apt/sources.list
 echo $ssl

@@ -53,6 +53,31 @@ pub(super) fn words_after(output: &str, word: &str) -> Vec<String> {
         .collect()
 }
 
+/// Services that a drained node can restart without harm. Nobody can list the others: VPNs, routing, storage.
+const RESTARTABLE: &str = "ssh sshd cron crond atd rsyslog systemd-journald systemd-timesyncd chrony chronyd ntp ntpd ntpsec \
+    polkit irqbalance postfix postfix@- exim4 node_exporter prometheus-node-exporter \
+    containerd crio etcd kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler";
+const MORE_RESTARTABLE: &str = "kopsrun_restart_services";
+
+/// Patterns of the shell, between spaces: ours, and those of the inventory.
+fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
+    let Some(value) = (site.value)(host, MORE_RESTARTABLE)? else {
+        return Ok(RESTARTABLE.to_owned());
+    };
+    let is_pattern = |name: &String| !name.is_empty() && is_plain(&name.replace(['*', '@'], "x"));
+    match serde_json::from_value::<Vec<String>>(value) {
+        Ok(names) if names.iter().all(is_pattern) => {
+            Ok(format!("{RESTARTABLE} {}", names.join(" ")))
+        }
+        _ => Err(StepFailure::new(format!(
+            "{host}: {MORE_RESTARTABLE} is not a list of service names"
+        ))
+        .hint(format!(
+            "write it like this: {MORE_RESTARTABLE}: [nginx, 'myapp@*']"
+        ))),
+    }
+}
+
 pub(super) struct HostPackages {
     pub(super) remote: RemoteHost,
     functions: String,
@@ -67,7 +92,8 @@ impl HostPackages {
     ) -> Result<Self, StepFailure> {
         let manager = quote(&(site.variable)(host, "ansible_pkg_mgr").unwrap_or_default());
         let functions = format!(
-            "manager={manager}; named={}; security={}\n{FUNCTIONS}",
+            "manager={manager}; restartable={}; named={}; security={}\n{FUNCTIONS}",
+            quote(&restartable_services(site, host)?),
             quote(&options.packages.join(" ")),
             options.security
         );

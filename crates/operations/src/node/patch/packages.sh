@@ -1,5 +1,6 @@
 # What `kopsrun patch` runs on a host: one of these functions is called at the end.
 # $manager is apt or dnf, or empty; $named are the packages that the operator has named; $security is true or false.
+# $restartable are patterns of the services that may be restarted.
 set -e
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 state=/var/lib/kopsrun/patch
@@ -89,15 +90,19 @@ install() { # packages
   [ $# = 0 ] || upgrade "$@"
 }
 
-# Services that use a program or library which was replaced. Those that carry the network, disks or sessions get it at the next boot.
+may_restart() { # unit
+  set -f
+  for pattern in $restartable; do
+    case $1 in $pattern | $pattern.service) ! systemctl show -p RefuseManualStop -p RefuseManualStart -- "$1" | grep -q yes; return ;; esac
+  done
+  return 1
+}
+
+# Services that use a program or library which was replaced. An unknown one may carry the network or disks, and gets it at the next boot.
 restart() {
   grep -lsE ' r-xp .* /(usr|lib|lib64|bin|sbin|opt)/.* \(deleted\)$' /proc/[0-9]*/maps | sed 's/maps$/cgroup/' | xargs -r cat 2>/dev/null |
     sed -nE 's,^(0:|[0-9]+:name=systemd):.*/system\.slice/([^/]*\.slice/)*([^/]*\.service)$,\3,p' | sort -u | while read -r unit; do
-    case $(systemctl show -p RefuseManualStop -p RefuseManualStart -- "$unit" | grep -c yes):$unit in
-      [12]:* | *:dbus* | *logind* | *getty* | *[nN]etwork* | *:ifup* | *:firewalld* | *:ovs* | *:iscsi* | *:cloud-* | *:apt-daily* | *:unattended* | *:kopsrun* | *:ssh*@*)
-        echo "stale $unit" ;;
-      *) systemctl try-restart -- "$unit" </dev/null; echo "restarted $unit" ;;
-    esac
+    if may_restart "$unit"; then systemctl try-restart -- "$unit" </dev/null; echo "restarted $unit"; else echo "stale $unit"; fi
   done
 }
 
