@@ -86,13 +86,19 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
     - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
-    - run: cargo install --locked cargo-cyclonedx && cargo cyclonedx --format json
+    - run: cargo install --locked cargo-cyclonedx@0.5.10 && cargo cyclonedx --format json
     - uses: actions/upload-artifact@330a01c490aca151604b8cf639adc76d48f6c5d4  # v5
-      with: {name: dist-bill, path: kopsrun.cdx.json, if-no-files-found: error}
+      with: {name: bill, path: kopsrun.cdx.json, if-no-files-found: error}
+
+  advisories:
+    runs-on: ubuntu-24.04
+    steps:
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09  # v5
+    - run: cargo install --locked cargo-deny@0.19.0 && cargo deny fetch && .ci/deny --require-advisories
 
   publish:
     if: github.event_name == 'push'
-    needs: [package, bill]
+    needs: [package, bill, advisories]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -101,8 +107,16 @@ jobs:
       attestations: write
     steps:
     - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0  # v5
-      with: {pattern: 'dist-*', path: dist, merge-multiple: true}
-    - run: cd dist && sha256sum -- * >SHA256SUMS
+      with: {path: artifacts}
+    # Any job can upload any artifact, so only these files are signed, each from the artifact that should have it.
+    - run: |
+        mkdir dist
+        for cpu in x86_64 aarch64; do
+          cp "artifacts/dist-agents/kopsrun-agent-$cpu.packed" "artifacts/dist-deb-$cpu-unknown-linux-musl"/kopsrun_*.deb dist/
+          cp artifacts/dist-packages/kopsrun-"$cpu"-{unknown-linux-musl,apple-darwin}.tar.gz dist/
+        done
+        cp artifacts/dist-packages/{kopsrun.rb,kopsrun-image.tar} artifacts/bill/kopsrun.cdx.json dist/
+        cd dist && sha256sum -- * >SHA256SUMS
     - uses: actions/attest-build-provenance@977bb373ede98d70efdf65b84cb5f73e068dcc2a  # v3
       with: {subject-path: 'dist/*'}
     # A version like 1.0.0-rc.1 doesn't become the latest.
