@@ -27,7 +27,7 @@ pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     let role =
         |kind: &str| json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": NAME });
     let rbac = "rbac.authorization.k8s.io/v1";
-    vec![
+    let mut objects = vec![
         json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": meta }),
         json!({ "apiVersion": rbac, "kind": "ClusterRole", "metadata": whole, "rules": cluster_rules(settings) }),
         json!({ "apiVersion": rbac, "kind": "ClusterRoleBinding", "metadata": whole, "roleRef": role("ClusterRole"), "subjects": subject }),
@@ -36,6 +36,36 @@ pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
         // Whoever knows the URL of a receiver may write there.
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": object_meta(&meta, "settings"), "stringData": { "heal.yml": wanted.settings } }),
         workload(settings, wanted, &meta),
+    ];
+    if wanted.agent {
+        objects.splice(0..0, own_node_policy(&whole));
+    }
+    objects
+}
+
+/// RBAC can't bind a right to the pod's own node, and root on any node has an agent's token. Since Kubernetes 1.30 that token names its
+/// node: <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#additional-metadata-in-pod-bound-tokens>.
+fn own_node_policy(meta: &Value) -> [Value; 2] {
+    let api = "admissionregistration.k8s.io/v1";
+    let node = "authentication.kubernetes.io/node-name";
+    let is_agent = format!(
+        "request.userInfo.username.startsWith('system:serviceaccount:') && request.userInfo.username.endsWith(':{NAME}') \
+         && has(request.userInfo.extra) && '{node}' in request.userInfo.extra"
+    );
+    let nodes = json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE", "DELETE"], "resources": ["nodes"] });
+    let spec = json!({
+        "failurePolicy": "Fail",
+        "matchConstraints": { "resourceRules": [nodes] },
+        "matchConditions": [{ "name": "is-agent", "expression": is_agent }],
+        "validations": [{
+            "expression": format!("oldObject.metadata.name in request.userInfo.extra['{node}']"),
+            "message": "a healing agent may change only its own node",
+        }],
+    });
+    let binding = json!({ "policyName": NAME, "validationActions": ["Deny"] });
+    [
+        json!({ "apiVersion": api, "kind": "ValidatingAdmissionPolicy", "metadata": meta, "spec": spec }),
+        json!({ "apiVersion": api, "kind": "ValidatingAdmissionPolicyBinding", "metadata": meta, "spec": binding }),
     ]
 }
 
@@ -114,8 +144,6 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
             { "name": "HOME", "value": STATE },
             { "name": "KOPSRUN_NODE", "valueFrom": { "fieldRef": { "fieldPath": "spec.nodeName" } } },
         ],
-        // Tokens of clouds.
-        "envFrom": [{ "secretRef": { "name": NAME, "optional": true } }],
         "resources": { "requests": { "cpu": "50m", "memory": "64Mi" }, "limits": { "memory": "512Mi" } },
         "securityContext": {
             "allowPrivilegeEscalation": false,
@@ -129,6 +157,10 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
             { "name": "tmp", "mountPath": "/tmp" },
         ],
     });
+    if !wanted.agent {
+        // Tokens of clouds, which can delete any machine.
+        container["envFrom"] = json!([{ "secretRef": { "name": NAME, "optional": true } }]);
+    }
     if let Some(address) = settings
         .listen
         .filter(|address| !address.ip().is_loopback())
@@ -158,6 +190,14 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
     if wanted.agent {
         // It has to be on sick nodes too.
         pod["tolerations"] = json!([{ "operator": "Exists" }]);
+    } else {
+        // Root on its node gets its rights over all nodes.
+        let [role, old_role] =
+            ["control-plane", "master"].map(|role| format!("node-role.kubernetes.io/{role}"));
+        pod["nodeSelector"] = json!({ &role: "" });
+        pod["tolerations"] = ([role, old_role].iter())
+            .map(|key| json!({ "key": key, "operator": "Exists", "effect": "NoSchedule" }))
+            .collect();
     }
     let template = json!({ "metadata": { "labels": labels() }, "spec": pod });
     let selector = json!({ "matchLabels": labels() });
@@ -212,6 +252,9 @@ pub fn chart(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use k8s_openapi::api::admissionregistration::v1::{
+        ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding,
+    };
     use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
     use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
     use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
@@ -256,10 +299,21 @@ mod tests {
                     "Secret" => fits::<Secret>(object),
                     "DaemonSet" => fits::<DaemonSet>(object),
                     "Deployment" => fits::<Deployment>(object),
+                    "ValidatingAdmissionPolicy" => fits::<ValidatingAdmissionPolicy>(object),
+                    "ValidatingAdmissionPolicyBinding" => {
+                        fits::<ValidatingAdmissionPolicyBinding>(object);
+                    }
                     other => panic!("{other} isn't checked"),
                 }
             }
-            assert_eq!(objects.len(), 7);
+            assert_eq!(objects.len(), if agent { 9 } else { 7 });
+            // Only what stays on a control-plane node gets the tokens of clouds.
+            let pod = &objects[objects.len() - 1]["spec"]["template"]["spec"];
+            assert_eq!(pod["containers"][0]["envFrom"].is_null(), agent);
+            assert_eq!(
+                pod["nodeSelector"]["node-role.kubernetes.io/control-plane"].is_null(),
+                agent
+            );
         }
     }
 

@@ -67,16 +67,37 @@ pub fn an_agent_needs_no_more_than_its_manifests_give(cluster: &KubeCluster) {
     });
     let said = lab.sh("node4", "systemctl stop agent; journalctl -u agent -o cat");
     assert!(!said.contains("forbidden"), "{said}");
+    let token = token_of_node4(cluster);
+    let patch = |node: &str| {
+        let curl = format!(
+            "curl -sk -X PATCH -H 'Authorization: Bearer {token}' -H 'Content-Type: application/merge-patch+json' \
+             -d '{{\"spec\": {{\"unschedulable\": true}}}}' https://127.0.0.1:6443/api/v1/nodes/{node}?dryRun=All"
+        );
+        lab.sh("node1", &curl)
+    };
+    assert!(patch("node4").contains("\"unschedulable\""));
+    let refused = patch("node1");
+    assert!(
+        refused.contains("may change only its own node"),
+        "{refused}"
+    );
     cluster.kubectl(&["delete", "daemonset", "kopsrun-heal", "-n", "kube-system"]);
+}
+
+/// It names its node, as the token of a pod does.
+fn token_of_node4(cluster: &KubeCluster) -> String {
+    let create = "create token kopsrun-heal -n kube-system --bound-object-kind=Node --bound-object-name=node4";
+    let token = cluster.kubectl(&Vec::from_iter(create.split(' ')));
+    token.trim().to_owned()
 }
 
 /// A kubeconfig of the service account.
 fn credentials(cluster: &KubeCluster) -> String {
-    let token = cluster.kubectl(&["create", "token", "kopsrun-heal", "-n", "kube-system"]);
+    let token = token_of_node4(cluster);
     let conf = fs::read_to_string(cluster.0.disk("node1").join("etc/kubernetes/admin.conf"));
     let conf = conf.expect("the administrator's");
     let (head, _) = conf
         .split_once("  user:\n    client-certificate-data:")
         .expect("a certificate");
-    format!("{head}  user:\n    token: {}\n", token.trim())
+    format!("{head}  user:\n    token: {token}\n")
 }
