@@ -20,17 +20,41 @@ pub(super) struct NodeSoftware<'a> {
     pub(super) links: &'a BTreeSet<(String, String)>,
     pub(super) kubeconfig: &'a str,
     pub(super) kubeconfig_path: &'a str,
+    /// All else that shapes a new node: what the plan calls it, and its value.
+    pub(super) choices: Vec<(&'static str, String)>,
 }
 
 impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
     fn from(peer: &'a TemplateNode) -> Self {
+        // Without `..`: a new field doesn't compile until it is compared.
+        let TemplateNode {
+            who,
+            remote: _,
+            services,
+            programs,
+            links,
+            files,
+            kubeconfig,
+            runtime,
+            kubeadm,
+            etcd_pod,
+            swaps,
+            kubeconfig_path,
+        } = peer;
         Self {
-            who: &peer.who,
-            programs: &peer.programs,
-            files: &peer.files,
-            links: &peer.links,
-            kubeconfig: &peer.kubeconfig,
-            kubeconfig_path: &peer.kubeconfig_path,
+            who,
+            programs,
+            files,
+            links,
+            kubeconfig,
+            kubeconfig_path,
+            choices: vec![
+                ("the services that run", services.join(" ")),
+                ("the container runtime", format!("{runtime:?}")),
+                ("the use of kubeadm", kubeadm.to_string()),
+                ("the etcd pod", etcd_pod.to_string()),
+                ("swap", swaps.to_string()),
+            ],
         }
     }
 }
@@ -87,6 +111,11 @@ impl NodeSoftware<'_> {
         let files = self.files.iter().filter(|file| !same(file));
         let links = self.links.difference(other.links).map(|(path, _)| path);
         let mut differ: Vec<String> = files.map(|(path, _)| path).chain(links).cloned().collect();
+        let choices = self
+            .choices
+            .iter()
+            .filter(|own| !other.choices.contains(own));
+        differ.extend(choices.map(|(name, _)| (*name).to_owned()));
         let server = |text: &str| kubeconfig::value(text, "server");
         let servers = [
             server(self.kubeconfig),
@@ -212,8 +241,27 @@ mod tests {
                 links: const { &BTreeSet::new() },
                 kubeconfig: &self.kubeconfig,
                 kubeconfig_path: "/etc/kubernetes/kubelet.conf",
+                choices: Vec::new(),
             }
         }
+    }
+
+    #[test]
+    fn another_runtime_is_a_difference() {
+        let (one, other) = (
+            node("node1", "10.0.0.1", "aa", "QUJD"),
+            node("node2", "10.0.0.2", "aa", "QUJD"),
+        );
+        let [mut one, mut other] = [one.witness(), other.witness()];
+        one.choices = vec![
+            ("the container runtime", "Crio".to_owned()),
+            ("swap", "false".to_owned()),
+        ];
+        other.choices = vec![
+            ("the container runtime", "Containerd".to_owned()),
+            ("swap", "false".to_owned()),
+        ];
+        assert_eq!(one.differing_settings(&other), ["the container runtime"]);
     }
 
     #[test]

@@ -36,7 +36,7 @@ impl JoinContext {
     }
 
     fn has_containerd(&self) -> bool {
-        self.peer.runtime.as_deref() == Some("containerd")
+        self.peer.runtime == Some(super::template_node::ContainerRuntime::Containerd)
     }
 
     /// containerd runs with its final settings, and the kubelet has not started yet.

@@ -45,6 +45,30 @@ pub(super) struct NodeProgram {
     pub(super) sha256: String,
 }
 
+/// A new node gets a service and a package of this name, so a host's word is not enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ContainerRuntime {
+    Containerd,
+    Crio,
+    Docker,
+}
+
+impl ContainerRuntime {
+    /// Of its process.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Containerd => "containerd",
+            Self::Crio => "crio",
+            Self::Docker => "dockerd",
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let all = [Self::Containerd, Self::Crio, Self::Docker];
+        all.into_iter().find(|runtime| runtime.name() == name)
+    }
+}
+
 /// A healthy node, read once.
 pub(super) struct TemplateNode {
     pub(super) who: NodeNames,
@@ -56,8 +80,8 @@ pub(super) struct TemplateNode {
     pub(super) files: BTreeMap<String, HostFile>,
     /// How its kubelet reaches the cluster.
     pub(super) kubeconfig: String,
-    /// What runs its containers, as far as that is known: `containerd`, `crio`.
-    pub(super) runtime: Option<String>,
+    /// What runs its containers, as far as that is known.
+    pub(super) runtime: Option<ContainerRuntime>,
     /// kubeadm has set it up.
     pub(super) kubeadm: bool,
     /// Its member of etcd is a static pod.
@@ -221,7 +245,7 @@ struct NodeReadings {
     programs: BTreeSet<NodeProgram>,
     links: BTreeSet<(String, String)>,
     kubeconfig: String,
-    runtime: Option<String>,
+    runtime: Option<ContainerRuntime>,
     swaps: bool,
 }
 
@@ -237,7 +261,9 @@ impl NodeReadings {
                 (Some("service"), Some(name), _) => look.services.push(name),
                 (Some("file"), Some(path), _) => drop(look.files.insert(path)),
                 (Some("kubeconfig"), Some(path), _) => look.kubeconfig = path,
-                (Some("runtime"), Some(name), _) => look.runtime = Some(name),
+                (Some("runtime"), Some(name), _) => {
+                    look.runtime = ContainerRuntime::parse(&name).or(look.runtime);
+                }
                 (Some("swap"), ..) => look.swaps = true,
                 (Some("link"), Some(path), Some(to)) => drop(look.links.insert((path, to))),
                 (Some("program"), Some(path), Some(sha256)) => {
@@ -273,11 +299,11 @@ mod tests {
     fn looks_are_read() {
         let look = NodeReadings::read(
             "service kubelet\nfile /etc/systemd/system/kubelet.service\nlink /usr/local/bin/kubelet kubernetes\n\
-             program /usr/local/bin/kubernetes ab12\nruntime containerd\n",
+             program /usr/local/bin/kubernetes ab12\nruntime containerd\nruntime debug-shell\n",
         );
         assert_eq!(look.services, ["kubelet"]);
         assert_eq!(look.kubeconfig, "/etc/kubernetes/kubelet.conf");
-        assert_eq!(look.runtime.as_deref(), Some("containerd"));
+        assert_eq!(look.runtime, Some(ContainerRuntime::Containerd));
         assert_eq!(
             look.programs.iter().next().map(|p| p.sha256.as_str()),
             Some("ab12")

@@ -5,6 +5,7 @@ use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::choose_template::has_packages;
 use crate::node::add::join_context::{JoinContext, NewNode};
 use crate::node::add::node_files::{NodeFile, files_to_copy};
+use crate::node::add::template_node::ContainerRuntime;
 use crate::node::add::template_node::NodeProgram;
 use crate::node::add::{credentials, kubeconfig};
 use crate::node::copy_binary;
@@ -133,7 +134,7 @@ impl JoinContext {
             ("node_groups", owners(2)),
             (
                 "container_runtime",
-                json!(self.peer.runtime.as_deref().unwrap_or_default()),
+                json!(self.peer.runtime.map_or("", ContainerRuntime::name)),
             ),
         ];
         self.run_part(new_node, "prepare", vars).await?;

@@ -5,6 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
 use crate::node::add::kubeconfig;
+use crate::node::add::template_node::ContainerRuntime;
 use crate::node::api_route::is_local;
 use crate::node::kubespray;
 use crate::node::provisioner::NodeProvisioner;
@@ -89,7 +90,10 @@ impl JoinContext {
     /// Its kubelet gets into the cluster.
     async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         // It may have started before its settings were there.
-        if let (Some(runtime), false) = (&self.peer.runtime, self.is_kubesprays()) {
+        if let (Some(runtime), false) = (
+            self.peer.runtime.map(ContainerRuntime::name),
+            self.is_kubesprays(),
+        ) {
             let args = json!({ "name": format!("{runtime}.service"), "state": "restarted" });
             let task = new_node.remote.task("systemd", args);
             new_node.remote.run(task, IndexMap::new()).await?;
