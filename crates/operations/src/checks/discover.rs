@@ -8,6 +8,7 @@ use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_language::inventory::import::{ImportedInventory, ImportedMachine};
+use std::collections::BTreeSet;
 
 /// kubeadm keeps its settings there, and needs them for `join` and `upgrade`.
 const KUBEADM_CONFIG: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
@@ -35,6 +36,11 @@ pub async fn discover(
         }
     };
     draft.machines = machines(&all, &members);
+    for address in contested_addresses(&all) {
+        draft.notes.push(format!(
+            "Several nodes report the address {address}, so none of them has it here: check their ansible_host."
+        ));
+    }
     match kube.object(KUBEADM_CONFIG).await {
         Ok(Some(_)) => draft.vars.push(("provisioner", "kubeadm".to_owned())),
         _ => draft.notes.push(
@@ -49,12 +55,23 @@ pub async fn discover(
 pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
+    let contested = contested_addresses(all);
     for node in all {
-        let addresses: Vec<&str> = node::addresses(node).filter(|at| is_plain(at)).collect();
-        let before = left.len();
-        left.retain(|member| !address(member).is_some_and(|at| addresses.contains(&at)));
+        let is_own = |at: &&str| is_plain(at) && !contested.contains(at);
+        let addresses: Vec<&str> = node::addresses(node).filter(is_own).collect();
         let plane = node::is_plane(node);
         let name = node::name(node);
+        // A worker can report any address. It counts as a member only at the address by which it will be reached.
+        let believed = &addresses[..if plane {
+            addresses.len()
+        } else {
+            addresses.len().min(1)
+        }];
+        let before = left.len();
+        left.retain(|member| {
+            let is_here = address(member).is_some_and(|at| believed.contains(&at));
+            !is_here && member.name != name
+        });
         machines.push(ImportedMachine {
             plane,
             etcd: left.len() < before,
@@ -73,6 +90,17 @@ pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
     // No real API server accepts other names.
     machines.retain(|machine| is_plain(&machine.name));
     machines
+}
+
+/// A node writes its addresses itself, so one that two nodes report belongs to neither.
+fn contested_addresses(all: &[Node]) -> BTreeSet<&str> {
+    let mut seen = BTreeSet::new();
+    let reported = all
+        .iter()
+        .flat_map(|node| BTreeSet::from_iter(node::addresses(node)));
+    reported
+        .filter(|at| is_plain(at) && !seen.insert(*at))
+        .collect()
 }
 
 /// A host name or an IP address. A node writes its addresses itself, and in an inventory `{{ … }}` would run on the controller.
@@ -129,6 +157,26 @@ mod tests {
                 ("b", false, true, false)
             ]
         );
+        let claiming = |addresses: &[&str]| -> Node {
+            let addresses = addresses
+                .iter()
+                .map(|at| json!({ "type": "InternalIP", "address": at }));
+            let status = json!({ "addresses": Vec::from_iter(addresses) });
+            serde_json::from_value(json!({ "metadata": { "name": "aa" }, "status": status }))
+                .expect("a node")
+        };
+        for claimed in [
+            &["10.0.0.3", "10.0.0.1"][..],
+            &["10.0.0.1"],
+            &["10.0.0.3", "10.0.0.9"],
+        ] {
+            let found = machines(&[claiming(claimed), nodes[0].clone()], &members);
+            let in_group = Vec::from_iter(found.iter().filter(|m| m.etcd).map(|m| m.name.as_str()));
+            assert!(
+                in_group.len() == 2 && !in_group.contains(&"aa"),
+                "{claimed:?}: {in_group:?}"
+            );
+        }
         for hostile in ["{{ lookup('pipe', 'id') }}", "-oProxyCommand=id"] {
             let found = machines(&[node("w", hostile, json!({}))], &[]);
             assert_eq!(
