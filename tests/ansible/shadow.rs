@@ -345,3 +345,13 @@ fn recording_keeps_the_callback_plugins_of_the_project() {
     assert_success(&output);
     assert!(String::from_utf8_lossy(&output.stdout).contains("own plugin"));
 }
+
+#[test]
+fn a_lookup_in_the_name_of_a_hidden_task_is_not_recorded() {
+    let project = ShadowProject::new(
+        "- hosts: one\n  gather_facts: false\n  tasks:\n    - {name: \"{{ lookup('pipe', 'cat token') }}\", debug: , no_log: true}\n",
+    );
+    project.write("token", "hidden-token");
+    assert_success(&project.record(&[]));
+    assert!(!project.read("run.jsonl").contains("hidden-token"));
+}

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 
 from ansible import context
 from ansible.executor.task_executor import TaskExecutor
+from ansible.playbook.task import Task
 from ansible.plugins.callback import CallbackBase
 from ansible.plugins.loader import action_loader, lookup_loader
 from ansible.release import __version__
@@ -104,6 +105,18 @@ def command_line():
     if given.get("connection") == "local":
         words += ["-c", "local"]
     return shlex.join(words + ["-b"] * bool(given.get("become")))
+
+
+def serves_hidden_task():
+    """Ansible renders a task's name and some keywords before any worker has it. Only the stack says for which task."""
+    frame = sys._getframe()
+    while frame:
+        for name in ("self", "task"):
+            task = frame.f_locals.get(name)
+            if isinstance(task, Task) and task.no_log:
+                return True
+        frame = frame.f_back
+    return False
 
 
 class Recorder:
@@ -212,10 +225,10 @@ class Recorder:
                 lookup["values"] = self.guard(plain, values)
                 return values
             finally:
-                if self.steps is None:
-                    self.guard(self.write, dict(lookup, kind="lookup"))
-                else:
+                if self.steps is not None:
                     self.lookups.append(lookup)
+                elif not serves_hidden_task():
+                    self.guard(self.write, dict(lookup, kind="lookup"))
 
         plugin.run = observed
         return plugin
