@@ -9,9 +9,8 @@ use crate::language::python_plugins::PluginKind;
 use crate::output::result_text::escape_control;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-const PATH_SETTINGS: [(PluginKind, &str); 6] = [
+pub(super) const PATH_SETTINGS: [(PluginKind, &str); 6] = [
     (PluginKind::Filter, "DEFAULT_FILTER_PLUGIN_PATH"),
     (PluginKind::Test, "DEFAULT_TEST_PLUGIN_PATH"),
     (PluginKind::Lookup, "DEFAULT_LOOKUP_PLUGIN_PATH"),
@@ -30,7 +29,7 @@ pub(super) fn describe(context: &CommandContext) -> InstalledAnsible {
         collections: run_playbooks::collections_path(context),
         python: run_playbooks::ansible_python(context),
         plugin_paths: plugin_paths.collect(),
-        only_reads: context.only_reads.load(Ordering::Relaxed),
+        only_reads: context.only_reads,
         verbosity: context.verbosity,
         print: printer(context.format),
     })

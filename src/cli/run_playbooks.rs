@@ -35,6 +35,7 @@ pub(crate) fn fill(
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     fill_for_reading(request, &run.extra_vars, context)?;
+    request.state = Some(context.state());
     request.check = run.check;
     request.diff = run.diff || context.config.flag("DIFF_ALWAYS");
     request.forks = Some(context.forks(connection.forks));
@@ -169,7 +170,7 @@ pub(super) fn collections_path(context: &CommandContext) -> Vec<PathBuf> {
 
 /// Collections on the `sys.path` of ansible-core's Python, such as those of the package `ansible`. Asking Python would cost
 /// every run a process, so these are the places where pip and distributions install.
-fn installed_collections(python: &Path, context: &CommandContext) -> Vec<PathBuf> {
+pub(super) fn installed_collections(python: &Path, context: &CommandContext) -> Vec<PathBuf> {
     let own = python.parent().and_then(Path::parent);
     let prefixes = match own {
         Some(venv) if venv.join("pyvenv.cfg").exists() => vec![venv.to_owned()],

@@ -9,7 +9,6 @@ use clap::Args;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::Ordering;
 use zeroize::Zeroizing;
 
 /// Secrets of vaults, as ansible-playbook and ansible-vault take them.
@@ -115,7 +114,7 @@ fn secret_sources(
     let config = &context.config;
     let default = config.text("DEFAULT_VAULT_IDENTITY");
     // Settings that came with the playbooks may name a program.
-    let reads = context.only_reads.load(Ordering::Relaxed);
+    let reads = context.only_reads;
     let listed = config.list("DEFAULT_VAULT_IDENTITY_LIST");
     let mut wanted: Vec<(String, String)> = listed
         .iter()

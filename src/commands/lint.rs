@@ -2,8 +2,8 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::run_playbooks;
 use crate::cli::shared_args::{HostArgs, OutputFormat};
+use crate::cli::{confine, output_file, run_playbooks};
 use crate::language::lint::{LintFinding, LintLevel, LintRule, RULES};
 use crate::language::source_location::{Diagnostic, SourceLocation};
 use crate::language::yaml;
@@ -14,7 +14,6 @@ use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -28,6 +27,8 @@ add `# noqa: RULE` to one of its lines. To silence it everywhere, add it to
 `skip_list` in .ansible-lint.
 
 Exit code 0: no findings, or only notes. Exit code 2: warnings or errors.";
+
+const CONFINED: &str = "lint reads only the repository, and installed roles and collections. Name other directories in ANSIBLE_ROLES_PATH or ANSIBLE_COLLECTIONS_PATH.";
 
 /// Check playbooks for mistakes and risks
 ///
@@ -65,8 +66,45 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
         return list(context);
     }
     check_rule_names(&args.skip)?;
+    // The operator has named these; they may lie anywhere.
+    context.unlock(&args.hosts.secrets)?;
+    let extra_files = args.extra_vars.iter();
+    let extra_files = extra_files.filter_map(|vars| vars.strip_prefix('@'));
+    let mut named = Vec::from_iter(extra_files.map(PathBuf::from));
+    for inventory in &args.hosts.inventory {
+        named.push(inventory.clone());
+        named.extend(["group_vars", "host_vars"].map(|name| inventory.with_file_name(name)));
+    }
+    let report = args.sarif.as_ref();
+    let report = report
+        .map(|file| confine::output_path(file, &args.playbooks, context))
+        .transpose()?;
     // The playbooks may be anybody's, and the settings beside them too.
-    context.only_reads.store(true, Ordering::Relaxed);
+    let findings = confine::to_reading(&args.playbooks, &named, context, || {
+        find_and_print(args, context)
+    })?;
+    if let Some(file) = report {
+        let text = format!("{:#}\n", sarif(&findings, context));
+        output_file::keep_other_content(&file, b"sarif-2.1.0", context)?;
+        host::files::write(
+            &file,
+            text.as_bytes(),
+            host::files::FileAttributes::default(),
+        )
+        .map_err(|error| {
+            CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
+        })?;
+    }
+    let bad = findings
+        .iter()
+        .any(|found| found.rule.level > LintLevel::Note);
+    Ok(if bad { ExitKind::Failed.code() } else { 0 })
+}
+
+fn find_and_print(
+    args: &LintArgs,
+    context: &CommandContext,
+) -> Result<Vec<LintFinding>, CliFailure> {
     let playbooks = args.playbooks.iter().map(|path| context.path(path));
     let source = PlaySource::Playbooks(playbooks.collect());
     // Hosts matter only to names of files that are made of groups.
@@ -80,26 +118,16 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
     let mut findings = lint(&request);
     let skip = [args.skip.clone(), configured_skip_list(context)?].concat();
     findings.retain(|finding| !skip.iter().any(|rule| rule == finding.rule.name));
-    if let Some(file) = &args.sarif {
-        let file = context.path(file);
-        let text = format!("{:#}\n", sarif(&findings, context));
-        host::files::write(
-            &file,
-            text.as_bytes(),
-            host::files::FileAttributes::default(),
-        )
-        .map_err(|error| {
-            CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
-        })?;
+    for finding in &mut findings {
+        if finding.message.contains("Permission denied") {
+            finding.hints = vec![CONFINED.to_owned()];
+        }
     }
     match context.format {
         OutputFormat::Json => context.print_json(&findings.iter().map(document).collect())?,
         OutputFormat::Text => print_findings(&findings, context)?,
     }
-    let bad = findings
-        .iter()
-        .any(|found| found.rule.level > LintLevel::Note);
-    Ok(if bad { ExitKind::Failed.code() } else { 0 })
+    Ok(findings)
 }
 
 /// Refuses rules that nobody has: a mistyped one would silence nothing.

@@ -107,6 +107,13 @@ pub(crate) enum CliCommand {
     Agent(agent::AgentArgs),
 }
 
+impl CliCommand {
+    /// The command reads files that may be anybody's.
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(self, Self::Lint(_))
+    }
+}
+
 /// Runs a command; its exit code.
 pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8, CliFailure> {
     match verb {

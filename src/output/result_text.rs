@@ -19,16 +19,17 @@ pub fn set_terminal(yes: bool) {
     WATCHED.store(yes, Ordering::Relaxed);
 }
 
-/// The text itself where it goes to files and programs, for a terminal without what that would obey.
+/// The text without what a terminal would obey. Logs are shown on terminals too. They get JSON's escapes, so that JSON keeps its meaning.
 pub fn escape_control(text: &str) -> Cow<'_, str> {
-    match WATCHED.load(Ordering::Relaxed) {
-        true => escape_for_terminal(text),
-        false => Cow::Borrowed(text),
-    }
+    escape(text, !WATCHED.load(Ordering::Relaxed))
 }
 
 /// Control characters become visible; colours, tabs and ends of lines stay.
 pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
+    escape(text, false)
+}
+
+fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
     let acts = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
@@ -47,9 +48,11 @@ pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
             continue;
         }
         let c = rest.chars().next().unwrap_or_default();
-        // The end of a line that came from Windows.
-        if !rest.starts_with("\r\n") {
-            out.extend(c.escape_default());
+        match as_json {
+            // The end of a line that came from Windows.
+            _ if rest.starts_with("\r\n") => {}
+            true => out.push_str(&format!("\\u{:04x}", u32::from(c))),
+            false => out.extend(c.escape_default()),
         }
         rest = &rest[c.len_utf8()..];
     }

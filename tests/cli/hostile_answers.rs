@@ -105,3 +105,151 @@ fn a_host_doesnt_move_the_cursor_of_a_terminal() {
         );
     }
 }
+
+/// What a host prints: as a template, as an expression, and where a text becomes a part of either.
+const ATTACKS: [&str; 4] = [
+    "2 format={{lookup('pipe','>proof')}}%d",
+    "{{ lookup('pipe', '>proof') }}",
+    "lookup('pipe', '>proof')",
+    "a if lookup('pipe', '>proof') else whole",
+];
+
+/// Whether anything ran when the host has said this, and these tasks have used it as `said.stdout`.
+fn is_run(attack: &str, used: &str) -> bool {
+    let play = format!(
+        "    - {{command: cat attack, register: said}}\n    - block:\n{used}\n      ignore_errors: true\n"
+    );
+    let case = tasks(&play)
+        .add("attack", attack)
+        .add("more.yml", "- debug: {var: item}\n");
+    let played = case.play();
+    assert!(
+        played.text.contains("TASK [command]") || played.text.contains("site.yml:"),
+        "{}",
+        played.text
+    );
+    case.path().join("proof").exists()
+}
+
+#[test]
+fn a_hosts_text_runs_in_no_lookup() {
+    let terms = [
+        "'{{ it }}'",
+        "'start=1 end={{ it }}'",
+        "[{x: '{{ it }}'}]",
+        "[{a: 1}, '{{ it }}']",
+    ];
+    // With these the playbook asks for it.
+    let names = kopsrun::language::template::lookup_names()
+        .filter(|name| !["lines", "pipe"].contains(name));
+    let mut used = String::new();
+    for name in names {
+        for terms in terms {
+            let task = "debug: {msg: '{{ item }}'}, vars: {it: '{{ said.stdout }}'}";
+            used.push_str(&format!("      - {{{task}, with_{name}: {terms}}}\n"));
+        }
+    }
+    for attack in ATTACKS {
+        assert!(!is_run(attack, &used), "{attack}");
+    }
+    let asked = "      - {debug: {msg: x}, with_pipe: '{{ said.stdout }}'}";
+    assert!(is_run(">proof", asked), "the trap works");
+}
+
+#[test]
+fn a_hosts_text_runs_in_no_keyword() {
+    let schema = kopsrun::language::playbook::schema();
+    let keywords = schema["definitions"]["task"]["properties"]
+        .as_object()
+        .expect("keywords");
+    let keywords = keywords
+        .iter()
+        .filter(|(_, about)| about.get("$ref").is_none());
+    let mut all = Vec::from_iter(
+        keywords.map(|(word, _)| format!("debug: {{var: item}}, {word}: '{{{{ said.stdout }}}}'")),
+    );
+    assert!(all.len() > 30, "{all:?}");
+    let mapping = "{{ {said.stdout: said.stdout} }}";
+    all.extend([
+        format!("set_fact: {{a: 1}}, module_defaults: {{set_fact: '{mapping}'}}"),
+        format!("set_fact: '{mapping}'"),
+        format!("debug: {{var: item}}, environment: '{mapping}'"),
+        format!("set_stats: {{data: '{mapping}'}}"),
+        "set_fact: {'{{ said.stdout }}': 1}".to_owned(),
+        "debug: {var: '{{ said.stdout }}'}".to_owned(),
+        "assert: {that: '{{ said.stdout }}'}".to_owned(),
+        "debug: {msg: '{{ {\"a\": 1} | ansible.utils.get_path(said.stdout) }}'}".to_owned(),
+        "debug: {msg: '{{ item }}'}, loop: '{{ dict(**{said.stdout: 1}) | list }}'".to_owned(),
+        "debug: {msg: '{{ said[said.stdout].x }}'}".to_owned(),
+    ]);
+    for name in ["loop_var", "index_var", "label", "pause", "break_when"] {
+        all.push(format!(
+            "include_tasks: more.yml, loop: [1], loop_control: {{{name}: '{{{{ said.stdout }}}}'}}"
+        ));
+    }
+    for task in all {
+        for attack in &ATTACKS[1..] {
+            assert!(
+                !is_run(attack, &format!("      - {{{task}}}")),
+                "{task} with {attack}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_host_doesnt_choose_among_the_groups_of_the_inventory() {
+    let inventory = "all: {vars: {ansible_connection: local}, hosts: {a: }, children: {kube_control_plane: {hosts: {b: }}, calico_rr: , os_Debian: }}";
+    let said = |word: &str, task: &str| {
+        tasks(&format!(
+            "    - {{command: 'echo {word}', register: said}}\n    - {task}\n"
+        ))
+        .add("inventory.yml", inventory)
+        .play()
+    };
+    for (word, task) in [
+        ("kube_control_plane", "group_by: key={{ said.stdout }}"),
+        ("calico_rr", "group_by: key={{ said.stdout }}"),
+        (
+            "x,calico_rr",
+            "add_host: {name: a, groups: 'os_{{ said.stdout }}'}",
+        ),
+        ("control_plane", "group_by: key=kube_{{ said.stdout }}"),
+        (
+            "kube_control_plane",
+            "group_by: {key: own, parents: ['{{ said.stdout }}']}",
+        ),
+        (
+            "kube_control_plane",
+            "add_host: {name: a, groups: '{{ said.stdout }}'}",
+        ),
+    ] {
+        said(word, task).says(2, &["can't join the inventory's group"]);
+    }
+    said("all", "group_by: {key: '{{ said.stdout }}', parents: os}")
+        .says(2, &["can't have a parent"]);
+    for task in [
+        "group_by: key={{ said.stdout }}",
+        "group_by: key=os_{{ said.stdout }}",
+        "group_by: key=kube_control_plane",
+    ] {
+        said("Debian", task).says(0, &["changed=2"]);
+    }
+}
+
+#[test]
+fn a_log_gets_no_escape_sequences_of_a_host() {
+    let case =
+        tasks("    - command: sh say\n").add("say", r"printf '\033[2Jgone\rover\302\233'; exit 1");
+    for words in [
+        &["exec", "a", "-a", "sh say"][..],
+        &["play", "site.yml"],
+        &["runs", "show", "last"],
+    ] {
+        let shown = case.kopsrun(words).text;
+        assert!(
+            shown.contains("[2Jgone") && !shown.contains(['\x1b', '\r', '\u{9b}']),
+            "{words:?}: {shown:?}"
+        );
+    }
+}

@@ -242,3 +242,63 @@ fn tests_of_one_crate_use_the_libraries_of_the_workspace() {
         );
     }
 }
+
+/// Trusted text may run programs on the controller. Made of a plain string at run time, it may be a host's.
+#[test]
+fn only_parsers_make_trusted_text() {
+    let makers = [
+        "from_operator(",
+        "from_written_json(",
+        "to_trusted(",
+        "trusted: true",
+        "keyword_values::text(",
+        ".render_text(",
+        ".render_file",
+        "syntax::template(",
+        "syntax::expression(",
+    ];
+    let allowed = [
+        // They read the operator's files and command line.
+        "language/src/inventory/",
+        "language/src/playbook/",
+        "runner/src/prompt.rs",
+        "runner/src/task_variables.rs",
+        "src/cli/extra_vars.rs",
+        // They render text that is trusted already, or a file that no host has written.
+        "language/src/template/conditions.rs",
+        "language/src/template/eval/include.rs",
+        "language/src/template/eval/output.rs",
+        "language/src/template/lookups/files.rs",
+        "language/src/template/syntax/",
+        "language/src/template/templar.rs",
+        "language/src/template/template_vars.rs",
+        "runner/src/actions/template.rs",
+        // They check the mark of the text first.
+        "language/src/template/filters/nested_values.rs",
+        "language/src/template/lookups/gather.rs",
+        // The definitions.
+        "language/src/value/json.rs",
+        "language/src/value/mod.rs",
+    ];
+    let mut wrong = Vec::new();
+    for path in controller_sources() {
+        let name = path.to_string_lossy();
+        let is_test =
+            ["tests.rs", "testing.rs", "template/host_variables.rs"].map(|end| name.ends_with(end));
+        if is_test.contains(&true) || allowed.iter().any(|place| name.contains(place)) {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("readable");
+        for line in text.lines().take_while(|line| *line != "mod tests {") {
+            let is_marked = line.contains("OperatorText::new(") && line.contains(", true)");
+            let is_evaluated = line.contains("templar.expr(") && !line.contains("templar.expr(\"");
+            if is_marked || is_evaluated || makers.iter().any(|maker| line.contains(maker)) {
+                wrong.push(format!("{name}: {}", line.trim()));
+            }
+        }
+    }
+    assert!(
+        wrong.is_empty(),
+        "pass a Value, which carries its mark: {wrong:#?}"
+    );
+}

@@ -111,12 +111,19 @@ impl RemoteHost {
         }
     }
 
-    /// Run a shell script and return its output.
+    /// Run a shell script and return its output. Callers build lists of it, so more than 16 MiB or 200,000 lines are an error.
     pub async fn script(&self, script: &str) -> Result<String, RemoteHostError> {
         let task = self.task("shell", json!({ "_raw_params": script }));
         let outcome = self.run(task, IndexMap::new()).await?;
         let output = outcome.data.get("stdout").and_then(Value::as_str);
-        Ok(output.unwrap_or_default().to_owned())
+        let output = output.unwrap_or_default();
+        if output.len() > 16 << 20 || output.lines().nth(200_000).is_some() {
+            return Err(RemoteHostError {
+                message: format!("{}: the output of a script is too long", self.name),
+                hints: Vec::new(),
+            });
+        }
+        Ok(output.to_owned())
     }
 
     /// Give a file of the host the content of one of this machine. It never is in memory as a whole.

@@ -156,13 +156,21 @@ impl ModuleOutcome {
         self.with("diff", diff)
     }
 
-    /// Adds `stdout_lines` and `stderr_lines`, which Ansible derives from `stdout` and `stderr`. The controller calls
-    /// this on what it receives, so that the lines don't travel twice.
+    /// Adds `stdout_lines` and `stderr_lines`, which Ansible derives from `stdout` and `stderr`. The runner calls
+    /// this on what it receives, so that the lines don't travel twice. More than [`wire::MAX_VALUES`] lines are a failure.
     pub fn add_lines(&mut self) {
         for (text, lines) in [("stdout", "stdout_lines"), ("stderr", "stderr_lines")] {
             if let Some(Value::String(all)) = self.data.get(text)
                 && !self.data.contains_key(lines)
             {
+                if all.lines().nth(wire::MAX_VALUES).is_some() {
+                    let limit = wire::MAX_VALUES;
+                    let message = format!("{text} has more than {limit} lines: write it to a file");
+                    self.failed = true;
+                    self.data.insert("msg".to_owned(), message.into());
+                    self.data.insert(text.to_owned(), "".into());
+                    continue;
+                }
                 let split: Vec<Value> = all.lines().map(Value::from).collect();
                 self.data.insert(lines.to_owned(), Value::Array(split));
             }

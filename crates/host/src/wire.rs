@@ -20,6 +20,9 @@ pub const MAX_NOISE: usize = 64 * 1024;
 /// The longest body of a frame that is accepted or sent.
 pub const MAX_FRAME: usize = 96 * 1024 * 1024;
 
+/// The most values in a frame, and the most lines of a module's output. A value of two bytes costs about a hundred when it is decoded.
+pub const MAX_VALUES: usize = 2_000_000;
+
 /// The longest piece of data in one frame.
 pub const MAX_DATA: usize = 64 * 1024;
 
@@ -121,6 +124,8 @@ pub enum RefusalKind {
 pub enum WireError {
     #[error("a frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(u64),
+    #[error("a frame has more than {MAX_VALUES} values")]
+    TooManyValues,
     #[error("unknown frame type {0:#04x}")]
     UnknownKind(u8),
     #[error("malformed frame: {0}")]
@@ -177,11 +182,11 @@ impl Frame {
             return Self::decode(kind, &unpack(kind, body)?);
         }
         if kind == CONTROL {
-            let mut control = serde_json::from_slice(body)
-                .map_err(|error| WireError::Malformed(error.to_string()))?;
-            if let ControlMessage::Done { outcome, .. } = &mut control {
-                outcome.add_lines();
+            if count_values(body) > MAX_VALUES {
+                return Err(WireError::TooManyValues);
             }
+            let control = serde_json::from_slice(body)
+                .map_err(|error| WireError::Malformed(error.to_string()))?;
             return Ok(Self::Control(control));
         }
         let (id, data) = body
@@ -189,6 +194,25 @@ impl Frame {
             .ok_or_else(|| WireError::Malformed("data without an id".to_owned()))?;
         Ok(Self::Data(u64::from_be_bytes(*id), data.to_vec()))
     }
+}
+
+/// An upper bound of the number of values in a text of JSON. It allocates nothing.
+fn count_values(json: &[u8]) -> usize {
+    // Each needs a byte at least.
+    if json.len() <= MAX_VALUES {
+        return json.len();
+    }
+    let (mut count, mut in_text, mut escaped) = (0, false, false);
+    for byte in json {
+        match byte {
+            _ if escaped => escaped = false,
+            b'\\' => escaped = in_text,
+            b'"' => in_text = !in_text,
+            b',' | b'[' | b'{' if !in_text => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 /// A body in fewer bytes, when it is long and can be made shorter by at least a sixteenth.
@@ -433,12 +457,29 @@ mod tests {
             .encode()
             .expect("short");
         assert!(!String::from_utf8_lossy(&sent).contains("stdout_lines"));
-        let Ok(Some(Frame::Control(ControlMessage::Done { outcome, .. }))) =
+        let Ok(Some(Frame::Control(ControlMessage::Done { mut outcome, .. }))) =
             read_frame(&mut &sent[..])
         else {
             panic!("it was sent")
         };
+        assert!(!outcome.data.contains_key("stdout_lines"));
+        outcome.add_lines();
         assert_eq!(outcome.data["stdout_lines"], serde_json::json!(["a", "b"]));
+    }
+
+    #[test]
+    fn few_bytes_dont_become_many_values() {
+        let done = |value: &str| format!(r#"{{"done":{{"id":1,"outcome":{{"x":{value}}}}}}}"#);
+        for item in ["0,", "[],", r#""\\","#] {
+            let flood = done(&format!("[{}0]", item.repeat(MAX_VALUES)));
+            let decoded = Frame::decode(CONTROL, flood.as_bytes());
+            assert!(matches!(decoded, Err(WireError::TooManyValues)), "{item}");
+        }
+        let text = done(&format!(r#""\"{}""#, ",".repeat(2 * MAX_VALUES)));
+        assert!(count_values(text.as_bytes()) < 10);
+        let mut lines = ModuleOutcome::ok().with("stdout", "\n".repeat(MAX_VALUES + 1));
+        lines.add_lines();
+        assert!(lines.failed && !lines.data.contains_key("stdout_lines"));
     }
 
     #[test]

@@ -431,18 +431,13 @@ impl PlayBatch {
             let receivers: &[HostName] = everyone.map_or(&alone, Vec::as_slice);
             let mut includes_something = false;
             for (to, effect) in effects {
-                let to_all = to == host;
                 match effect {
                     TaskEffect::Include(include) => {
                         includes_something = true;
                         includes.push((host.clone(), include.copy()));
                     }
                     other => {
-                        let targets: &[HostName] = if to_all {
-                            receivers
-                        } else {
-                            std::slice::from_ref(&to)
-                        };
+                        let targets = to.as_ref().map_or(receivers, std::slice::from_ref);
                         self.apply(other, targets, &host)
                             .map_err(|fault| StopReason::Fault(fault.at(&task.place)))?;
                     }

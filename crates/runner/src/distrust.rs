@@ -11,15 +11,43 @@ use std::path::Path;
 impl ModuleCall<'_> {
     /// Names that came from a host can't be those of settings: `add_host` and `set_fact` would make them some.
     pub(super) fn refuse_setting(&self, name: &str) -> Result<(), Diagnostic> {
-        let plain = |c: char| c.is_alphanumeric() || c == '_';
-        if name.chars().all(plain) && !is_setting(name) {
+        match is_plain_name(name) {
+            true => Ok(()),
+            false => Err(refused_name(name).at(&self.attempt.task.place)),
+        }
+    }
+
+    /// A host doesn't choose among the groups of the inventory: it would get their plays and their variables. `group` is a name in the
+    /// argument `arg`, and `host` is about to join it.
+    ///
+    /// A group without hosts may be joined if the operator wrote a part of its name, as in `os_{{ ansible_distribution }}`.
+    pub(super) fn refuse_group(
+        &self,
+        arg: &str,
+        group: &str,
+        host: &str,
+    ) -> Result<(), Diagnostic> {
+        let inventory = &self.attempt.batch.run.request.inventory;
+        let Some(members) = inventory.group_hosts(group) else {
+            return Ok(());
+        };
+        // Other arguments are lists, in which a comma of the host would begin a name of its own.
+        let written = self.attempt.task.args.get(arg).filter(|_| arg == "key");
+        let written = written.and_then(|var| var.value.as_str()).map(str::trim);
+        let is_partly_written =
+            written.is_some_and(|text| !text.starts_with('{') || !text.ends_with('}'));
+        if !self.is_foreign(arg)
+            || group == "all"
+            || members.iter().any(|member| &**member == host)
+            || members.is_empty() && is_partly_written
+        {
             return Ok(());
         }
-        Err(self
-            .fault(format!(
-                "the name `{name}` came from a host, so it is refused as an argument name"
-            ))
-            .hint("Write the name into the playbook; its value may come from a host."))
+        Err(Diagnostic::new(format!(
+            "{host} can't join the inventory's group `{group}`: that name came from a host"
+        ))
+        .at(self.place(arg))
+        .hint("Put a prefix before the name, such as `os_{{ ansible_distribution }}`. Or write the group's name, and use `when`."))
     }
 
     /// Tasks, variables and templates run on the controller. A path that a host had a part in leads to none outside of the playbook.
@@ -126,6 +154,18 @@ impl ModuleCall<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// Whether a host may choose this as the name of a variable or an argument.
+pub(super) fn is_plain_name(name: &str) -> bool {
+    name.chars().all(|c| c.is_alphanumeric() || c == '_') && !is_setting(name)
+}
+
+pub(super) fn refused_name(name: &str) -> Diagnostic {
+    Diagnostic::new(format!(
+        "the name `{name}` came from a host, so it is refused as a variable or argument name"
+    ))
+    .hint("Write the name into the playbook; its value may come from a host.")
 }
 
 /// True for names under which variables say how a host is reached, and who works on it.

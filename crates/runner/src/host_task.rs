@@ -140,7 +140,7 @@ impl HostTask {
         for effect in done.effects.drain(..) {
             let host = match effect {
                 TaskEffect::Facts(_) | TaskEffect::Set(_) | TaskEffect::Included(_) => to.clone(),
-                _ => self.host.clone(),
+                _ => None,
             };
             host_done.effects.push((host, effect));
         }
@@ -178,16 +178,16 @@ impl HostTask {
     }
 
     /// With `delegate_facts`, facts belong to the host that the task is delegated to.
-    fn effect_host(&self, templar: &Templar, done: &TaskResult) -> HostName {
+    fn effect_host(&self, templar: &Templar, done: &TaskResult) -> Option<HostName> {
         let keep = RenderedKeywords {
             frame: &self.task.frame,
             templar,
         };
         match &done.delegate.name {
             Some(to) if keep.flag(InheritedKeyword::DelegateFacts).ok().flatten() == Some(true) => {
-                HostName::from(to.as_str())
+                Some(HostName::from(to.as_str()))
             }
-            _ => self.host.clone(),
+            _ => None,
         }
     }
 

@@ -12,7 +12,7 @@ use kopsrun_language::inventory::InventoryVar;
 use kopsrun_language::playbook::TaskLoop;
 use kopsrun_language::source_location::Diagnostic;
 use kopsrun_language::template::Templar;
-use kopsrun_language::value::{TextOrigin, Value};
+use kopsrun_language::value::Value;
 use serde_json::Value as Json;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -108,16 +108,18 @@ impl HostTask {
         if !names.into_iter().flatten().any(|name| is_template(name)) {
             return Ok(Cow::Borrowed(looping));
         }
-        let name = |name: &Arc<str>| {
-            let var = InventoryVar {
-                value: Value::from_operator(&**name, TextOrigin::File(&self.task.place)),
-                place: self.task.place.clone(),
-            };
-            Ok::<_, Diagnostic>(Arc::from(as_text(&render(templar, &var)?)))
+        let name = |var: InventoryVar| {
+            let name = render(templar, &var)?;
+            // The items of a host would become settings, such as `ansible_ssh_executable`.
+            if name.holds_untrusted() && !crate::distrust::is_plain_name(&as_text(&name)) {
+                return Err(crate::distrust::refused_name(&as_text(&name)).at(&var.place));
+            }
+            Ok(Arc::from(as_text(&name)))
         };
+        let (var, index_var) = looping.written_vars(&self.task.place);
         let mut named = looping.clone();
-        named.var = name(&looping.var)?;
-        named.index_var = looping.index_var.as_ref().map(name).transpose()?;
+        named.var = name(var)?;
+        named.index_var = index_var.map(name).transpose()?;
         Ok(Cow::Owned(named))
     }
 

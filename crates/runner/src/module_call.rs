@@ -11,10 +11,10 @@ use super::transport::{BlobContent, BlobsByName, HostTarget};
 use host::{BecomeUser, ModuleTask};
 use indexmap::IndexMap;
 use kopsrun_language::inventory::{HostName, InventoryVar};
-use kopsrun_language::playbook::{InheritedKeyword, module_of};
+use kopsrun_language::playbook::{InheritedKeyword, module_of, path_arguments};
 use kopsrun_language::source_location::{Diagnostic, not_found_words};
 use kopsrun_language::template::Templar;
-use kopsrun_language::value::{TextOrigin, Value};
+use kopsrun_language::value::{Key, Value, read};
 use kopsrun_language::vars::FACTS_GATHERED;
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
@@ -56,6 +56,8 @@ pub(super) struct ModuleCall<'a> {
     pub does: Arc<str>,
     /// Rendered; omitted ones left out.
     pub args: IndexMap<String, Value>,
+    /// The names of the arguments that came from a mapping, each with its mark. `set_fact` renders them.
+    pub mapped_names: Vec<Value>,
     /// The rendered free-form line.
     pub free: Option<String>,
     /// Text of a host is in that line.
@@ -83,6 +85,7 @@ impl<'a> ModuleCall<'a> {
             locals,
             does: attempt.task.module.clone(),
             args: IndexMap::new(),
+            mapped_names: Vec::new(),
             free: None,
             free_foreign: false,
             delegated: None,
@@ -111,11 +114,7 @@ impl<'a> ModuleCall<'a> {
         if !task.action.contains("{{") {
             return Ok(());
         }
-        let name = InventoryVar {
-            value: Value::from_operator(&*task.action, TextOrigin::File(&task.place)),
-            place: task.place.clone(),
-        };
-        let name = as_text(&render(self.templar, &name)?);
+        let name = as_text(&render(self.templar, &task.written_action())?);
         let module = module_of(&name).ok_or_else(|| {
             self.fault(format!(
                 "couldn't resolve module/action '{name}'. This often indicates a misspelling, missing collection, or \
@@ -143,7 +142,7 @@ impl<'a> ModuleCall<'a> {
 
     fn render_args(&mut self) -> Result<(), Diagnostic> {
         let task = &self.attempt.task;
-        self.args = self.defaults(&self.does)?;
+        let mut mapped = self.marked_defaults(&self.does)?;
         if let Some(whole) = &task.args.whole {
             let value = render(self.templar, whole)?;
             let Value::Dict(entries) = &value else {
@@ -154,16 +153,14 @@ impl<'a> ModuleCall<'a> {
                 .hint("Templated arguments must evaluate to a mapping of names to values.")
                 .at(&whole.place));
             };
-            let entries = entries
-                .read()
-                .map(|entries| entries.clone())
-                .unwrap_or_default();
-            for (name, value) in entries {
-                if name.0.holds_untrusted() {
-                    self.refuse_setting(&as_text(&name.0))?;
-                }
-                self.args.insert(as_text(&name.0), value);
+            mapped.extend(read(entries).clone());
+        }
+        for (Key(name), value) in mapped {
+            if name.holds_untrusted() {
+                self.refuse_setting(&as_text(&name))?;
             }
+            self.args.insert(as_text(&name), value);
+            self.mapped_names.push(name);
         }
         for (name, var) in &task.args.map {
             let raw = matches!((&*self.does, name.as_str()), ("assert", "that"))
@@ -182,11 +179,50 @@ impl<'a> ModuleCall<'a> {
             self.free_foreign = line.holds_untrusted();
             self.free = Some(as_text(&line));
         }
+        self.drop_empty_paths()
+    }
+
+    /// An empty path, as an empty variable gives it, would mean the current directory. So it counts as not given.
+    fn drop_empty_paths(&mut self) -> Result<(), Diagnostic> {
+        // Playbooks ask `stat` whether an optional file is there.
+        if &*self.does == "stat" || self.attempt.task.args.foreign.is_some() {
+            return Ok(());
+        }
+        let is_empty = |value: &Value| value.as_str() == Some("");
+        for arg in path_arguments(&self.does) {
+            for name in [&arg.name].into_iter().chain(arg.aliases) {
+                let refused = match self.args.get(*name) {
+                    Some(Value::List(paths)) => read(paths).iter().any(is_empty),
+                    Some(path) if is_empty(path) && arg.required => true,
+                    Some(path) if is_empty(path) => {
+                        self.args.shift_remove(*name);
+                        false
+                    }
+                    _ => false,
+                };
+                if refused {
+                    return Err(self.empty_path(name));
+                }
+            }
+        }
         Ok(())
+    }
+
+    fn empty_path(&self, arg: &str) -> Diagnostic {
+        Diagnostic::new(format!("{}: `{arg}` has an empty path", self.does))
+            .at(self.place(arg))
+            .hint("Check the variables in it. Write `.` for the current directory.")
     }
 
     /// Arguments that `module_defaults` gives a module.
     pub(super) fn defaults(&self, module: &str) -> Result<IndexMap<String, Value>, Diagnostic> {
+        let found = self.marked_defaults(module)?.into_iter();
+        Ok(found
+            .map(|(name, value)| (as_text(&name.0), value))
+            .collect())
+    }
+
+    fn marked_defaults(&self, module: &str) -> Result<IndexMap<Key, Value>, Diagnostic> {
         let frame = &self.attempt.task.frame;
         let levels = frame.defaults().into_iter();
         let levels: Vec<Value> = levels
@@ -218,6 +254,7 @@ impl<'a> ModuleCall<'a> {
             locals: self.locals,
             does: self.does.clone(),
             args: IndexMap::new(),
+            mapped_names: Vec::new(),
             free: None,
             free_foreign: false,
             delegated: None,
@@ -305,6 +342,9 @@ impl<'a> ModuleCall<'a> {
 
     /// The file of the controller that an argument names.
     pub(super) fn find(&self, folder: &str, name: &str, arg: &str) -> Result<PathBuf, Diagnostic> {
+        if name.is_empty() {
+            return Err(self.empty_path(arg));
+        }
         let candidates = self.candidates(folder, name);
         if let Some(path) = candidates.iter().find(|path| path.exists()) {
             // Templates and variables have a stricter rule (`own_file`). What lies in a folder `files` is meant for hosts.

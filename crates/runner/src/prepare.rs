@@ -54,6 +54,7 @@ pub(super) fn reader(
     let vault = Arc::clone(&request.vault);
     let ansible = request.ansible.clone();
     let (native, semantics) = (request.native, request.semantics);
+    let only_reads = request.only_reads();
     let replay = request.shadow.as_ref().map(ShadowReplay::lookup_source);
     PlaybookLoader::new(PlaybookSettings {
         statics: statics(request),
@@ -86,6 +87,7 @@ pub(super) fn reader(
                 ansible: ansible.clone(),
                 native,
                 semantics,
+                only_reads,
                 replay: replay.clone(),
                 ..TemplateSettings::default()
             };

@@ -80,10 +80,7 @@ impl PromptQuestion {
         ];
         let known = known.map(|(name, value)| (name.to_owned(), value));
         let hashed = InventoryVar {
-            value: Value::from_operator(
-                "{{ answer | password_hash(kind, salt, size) }}",
-                TextOrigin::Program,
-            ),
+            value: Value::constant("{{ answer | password_hash(kind, salt, size) }}"),
             place: place.clone(),
         };
         render(&templar.with_locals(known.into_iter().collect()), &hashed)

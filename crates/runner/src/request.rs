@@ -81,6 +81,8 @@ pub struct PlaybookRequest {
     pub environment: Arc<BTreeMap<String, String>>,
     /// Where relative paths start that no playbook gives a place (ad hoc).
     pub working_directory: PathBuf,
+    /// The controller's state directory. `etcd_snapshot` needs it for its signing key.
+    pub state: Option<PathBuf>,
     /// `--step`: who decides before every task whether it is run.
     pub step: Option<Arc<dyn PromptAnswerer>>,
     /// The person who answers when `pause` asks; none: nobody is there.
@@ -188,6 +190,11 @@ impl Default for FactSettings {
 const FORKS: usize = 50;
 
 impl PlaybookRequest {
+    /// The playbooks may be anybody's: none of their code runs.
+    pub(crate) fn only_reads(&self) -> bool {
+        (self.ansible.as_ref()).is_some_and(|ansible| !ansible.runs_plugins())
+    }
+
     /// How many hosts are worked on at a time.
     pub(super) fn width(&self) -> usize {
         self.forks.filter(|forks| *forks > 0).unwrap_or(FORKS)
@@ -246,6 +253,7 @@ impl PlaybookRequest {
             config: Arc::default(),
             environment: Arc::default(),
             working_directory: PathBuf::from("."),
+            state: None,
             step: None,
             asker: None,
             profile: None,

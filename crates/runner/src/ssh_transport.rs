@@ -119,7 +119,9 @@ impl HostTransport for SshTransport {
             let result = link.send(task, blobs, sent).await.map_err(transport_error);
             let took = result.as_ref().map_or(0, |outcome| outcome.micros);
             self.remote(at, begun, Duration::from_micros(took));
-            result
+            let mut outcome = result?;
+            outcome.add_lines();
+            Ok(outcome)
         })
     }
 

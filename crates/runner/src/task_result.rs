@@ -265,7 +265,8 @@ pub(super) struct HostTaskResult {
     /// The task has a loop that ran.
     pub looped: bool,
     /// Effects with the host that they are for.
-    pub effects: Vec<(HostName, TaskEffect)>,
+    /// With `delegate_facts` also whose they are; else they are the host's, or with `run_once` everybody's.
+    pub effects: Vec<(Option<HostName>, TaskEffect)>,
     pub ignored: bool,
     /// Unreachable, but the task says that the host stays.
     pub stays: bool,

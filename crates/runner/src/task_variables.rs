@@ -366,6 +366,7 @@ pub(super) fn template_settings(
         environment: Arc::clone(&request.environment),
         vault: Arc::clone(&request.vault),
         command: request.command.clone(),
+        only_reads: request.only_reads(),
         ansible: request.ansible.clone(),
         replay: request.shadow.as_ref().map(ShadowReplay::lookup_source),
         native: request.native,

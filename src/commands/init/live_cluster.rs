@@ -8,7 +8,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cluster::kube::{KubeClient, Node};
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
-use crate::language::value::{TextOrigin, Value};
+use crate::language::value::Value;
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::{checks::discover, etcd, node};
@@ -132,12 +132,8 @@ fn temporary_site(
     let mut inventory = Inventory::default();
     for machine in machines {
         // `discover` lets only plain names and addresses through.
-        let vars = machine.vars.iter().map(|(name, text)| {
-            (
-                (*name).to_owned(),
-                Value::from_operator(text.as_str(), TextOrigin::CommandLine),
-            )
-        });
+        let vars = machine.vars.iter();
+        let vars = vars.map(|(name, text)| ((*name).to_owned(), Value::name(text)));
         inventory.add_host(&machine.name, vars.collect())?;
         if machine.plane {
             inventory.add_to_group(node::PLANES[0], &machine.name)?;

@@ -219,6 +219,7 @@ impl ConstructedRules {
     {
         let template = TemplateSettings {
             vault: Arc::clone(&settings.vault),
+            only_reads: (settings.ansible.as_ref()).is_some_and(|ansible| !ansible.runs_plugins()),
             ..TemplateSettings::default()
         };
         let templar = Templar::new(Arc::new(KnownHostVars(vars.clone())), Arc::new(template));

@@ -102,7 +102,12 @@ impl LoadContext<'_> {
         let groups = cx.frame.default_groups().with_level(&draft.keywords);
         // Templated ones are only known when the task runs.
         let known = levels.iter().all(|level| matches!(level, Value::Dict(_)));
-        let defaults = known.then(|| groups.arguments(&levels, spec.name));
+        let defaults = known.then(|| {
+            let found = groups.arguments(&levels, spec.name).into_iter();
+            found
+                .map(|(name, value)| (name.0.to_text(), value))
+                .collect()
+        });
         match check(spec, &args, defaults, &places, &place) {
             // Ansible looks at arguments when a task runs.
             Err(fault) if self.loader.settings.listing => {

@@ -9,7 +9,7 @@ use super::model::{InheritanceFrame, Keywords};
 use super::modules;
 use crate::inventory::InventoryVar;
 use crate::source_location::Diagnostic;
-use crate::value::Value;
+use crate::value::{Key, Value};
 use crate::yaml::YamlNode;
 use indexmap::IndexMap;
 use std::collections::HashMap;
@@ -78,7 +78,7 @@ impl<'a> ModuleDefaults<'a> {
 
     /// Arguments for `module`: of `levels`, outermost first, the last that names it or a group with it; the module's own
     /// win over those of its groups.
-    pub fn arguments(&self, levels: &[Value], module: &str) -> IndexMap<String, Value> {
+    pub fn arguments(&self, levels: &[Value], module: &str) -> IndexMap<Key, Value> {
         let mut merged: IndexMap<String, Value> = IndexMap::new();
         for level in levels {
             let Value::Dict(entries) = level else {
@@ -101,7 +101,6 @@ impl<'a> ModuleDefaults<'a> {
                 _ => None,
             })
             .flatten()
-            .map(|(name, value)| (name.0.to_text(), value))
             .collect()
     }
 }

@@ -125,6 +125,11 @@ pub struct Task {
 }
 
 impl Task {
+    /// The module's name as it is written, which may be a template.
+    pub fn written_action(&self) -> InventoryVar {
+        written_name(&self.action, &self.place)
+    }
+
     /// A task that nobody wrote: no loop, no conditions of its own, nothing registered.
     pub fn implicit_task(
         id: u64,
@@ -176,6 +181,31 @@ pub struct TaskArgs {
 impl TaskArgs {
     pub fn get(&self, name: &str) -> Option<&InventoryVar> {
         self.map.get(name)
+    }
+
+    /// The name of an argument as it is written, which may be a template. None: the task itself has no such argument.
+    pub fn written_name(&self, name: &str) -> Option<InventoryVar> {
+        let (name, var) = self.map.get_key_value(name)?;
+        Some(written_name(name, &var.place))
+    }
+}
+
+/// A name that the parser has read from a playbook.
+fn written_name(name: &str, place: &SourceLocation) -> InventoryVar {
+    InventoryVar {
+        value: super::keyword_values::text(name, place),
+        place: place.clone(),
+    }
+}
+
+impl TaskLoop {
+    /// `loop_var` and `index_var` as they are written.
+    pub fn written_vars(&self, place: &SourceLocation) -> (InventoryVar, Option<InventoryVar>) {
+        let index = self.index_var.as_ref();
+        (
+            written_name(&self.var, place),
+            index.map(|name| written_name(name, place)),
+        )
     }
 }
 

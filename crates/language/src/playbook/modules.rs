@@ -523,6 +523,15 @@ pub(super) fn resolve(name: &str) -> Option<&'static ModuleSpec> {
         .or_else(|| host::spec(name))
 }
 
+/// The arguments of a module that name files or directories, on the controller or on the host.
+pub fn path_arguments(module: &str) -> impl Iterator<Item = &'static ArgSpec> {
+    let args = resolve(module).into_iter().flat_map(|spec| spec.args);
+    // An empty `shell` of an account is the default shell.
+    args.filter(|arg| arg.name != "shell").filter(|arg| {
+        [arg.kind, arg.elements].contains(&ArgKind::Path) || ["src", "dest"].contains(&arg.name)
+    })
+}
+
 /// True for a word that names a module, also one that isn't supported.
 pub(super) fn is_module_name(name: &str) -> bool {
     resolve(name).is_some() || refusal_reason(name).is_some()

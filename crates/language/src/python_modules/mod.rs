@@ -12,7 +12,7 @@ pub(crate) use process::lock;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -53,6 +53,8 @@ pub struct InstalledAnsible {
     pub plugins: PluginDirs,
     /// The error says why it can't be asked.
     process: OnceLock<Result<Arc<PythonProcess>, String>>,
+    /// In place of kopsrun's own.
+    environment: OnceLock<BTreeMap<String, String>>,
     packed: Mutex<HashMap<PathBuf, Arc<PackedModule>>>,
 }
 
@@ -63,8 +65,14 @@ impl InstalledAnsible {
             plugins: PluginDirs::new(&settings.plugin_paths),
             settings,
             process: OnceLock::new(),
+            environment: OnceLock::new(),
             packed: Mutex::default(),
         }
+    }
+
+    /// Python will start with these variables only. The first call counts.
+    pub fn set_environment(&self, environment: BTreeMap<String, String>) {
+        self.environment.get_or_init(|| environment);
     }
 
     /// The module that Ansible means by a name: `collections` are searched for a name without one, `library` are more
@@ -135,7 +143,8 @@ impl InstalledAnsible {
                 "verbosity": settings.verbosity,
             },
         });
-        PythonProcess::start(&settings.python, &start, Arc::clone(&settings.print)).map(Arc::new)
+        let (environment, print) = (self.environment.get(), Arc::clone(&settings.print));
+        PythonProcess::start(&settings.python, environment, &start, print).map(Arc::new)
     }
 }
 

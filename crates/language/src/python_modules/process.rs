@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -62,8 +62,17 @@ pub(super) struct PythonProcess {
 
 impl PythonProcess {
     /// `start` has the sources and the settings. Like all else it goes through the pipe, never through the command line.
-    pub(super) fn start(python: &Path, start: &Json, print: PrintText) -> Result<Self, String> {
-        let mut child = Command::new(python)
+    pub(super) fn start(
+        python: &Path,
+        environment: Option<&BTreeMap<String, String>>,
+        start: &Json,
+        print: PrintText,
+    ) -> Result<Self, String> {
+        let mut command = Command::new(python);
+        if let Some(environment) = environment {
+            command.env_clear().envs(environment);
+        }
+        let mut child = command
             .args(["-c", BOOTSTRAP])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

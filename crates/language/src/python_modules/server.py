@@ -124,6 +124,10 @@ def start_ansible(settings):
     from ansible.utils.display import Display
 
     if settings["only_reads"]:
+        # Ansible makes locks for its workers, which are files in /dev/shm. Here it has no workers, and may write no files.
+        import multiprocessing.context
+
+        multiprocessing.context.BaseContext.Lock = lambda self: threading.Lock()
         # To find a file in a collection, Ansible imports the packages around it.
         _collection_finder._AnsibleCollectionPkgLoaderBase.get_code = lambda self, name: None
     init_plugin_loader(settings["collections"])

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const MARK: &str = "evil";
 
 /// Expressions that hold some of it; `{}` is another expression.
-const SOURCES: [&str; 26] = [
+const SOURCES: [&str; 40] = [
     "f",
     "json",
     "ini",
@@ -40,10 +40,24 @@ const SOURCES: [&str; 26] = [
     "f[1:] ~ f",
     "{'a': f, 'b': {f: 1}}",
     "'a,b' | replace('a', f)",
+    "f if f else 'x'",
+    "'' or f",
+    "'x' and f",
+    "f * 2",
+    "['x'] + [f]",
+    "('x', f)[1]",
+    "','.join(l[:2])",
+    "'%(a)s' % {'a': f}",
+    "missing | default(f)",
+    "dict(**t)",
+    "namespace(**{'x': f}).x",
+    "cycler(f).next()",
+    "query('sequence', 'end=1 format=' ~ f ~ '%d', allow_unsafe=true)",
+    "query('items', l, allow_unsafe=true)",
 ];
 
 /// What may be around an expression.
-const SHAPES: [&str; 10] = [
+const SHAPES: [&str; 16] = [
     "{{ {} }}",
     "x {{ {} }}",
     "{% set x = {} %}{{ x }}",
@@ -54,6 +68,12 @@ const SHAPES: [&str; 10] = [
     "{{ [{}] | map('string') | list }}",
     "{{ {'a': {}}.a }}",
     "{% set x %}{{ {} }}{% endset %}{{ x }}",
+    "{% with x = {} %}{{ x }}{% endwith %}",
+    "{% if false %}{% else %}{{ {} }}{% endif %}",
+    "{% for x in [] %}{% else %}{{ {} }}{% endfor %}",
+    "{% macro m(x={}) %}{{ x }}{% endmacro %}{{ m() }}",
+    "{% macro m() %}{{ kwargs }}{{ varargs }}{% endmacro %}{{ m({}, **t) }}",
+    "{% macro m() %}{{ caller() }}{% endmacro %}{% call m() %}{{ {} }}{% endcall %}",
 ];
 
 /// Variables of a host, as `hostvars` gives them.
@@ -102,6 +122,7 @@ fn templar() -> Templar {
         "path": "/evil/../tmp/evil.txt",
         "url": "https://evil.example:80/evil?a=evil",
         "d": {"evil": "evil", "a": {"evil": 1}},
+        "t": {"{{ evil }}": 1},
         "l": ["evil", "evil", ["evil"]],
     });
     let marked = foreign.as_object().into_iter().flatten();

@@ -33,7 +33,7 @@ mod testing;
 mod tests;
 
 pub use error::TemplateError;
-pub use lookups::problem as lookup_problem;
+pub use lookups::{names as lookup_names, problem as lookup_problem};
 pub use settings::{ReplayLookup, RunCommand, TemplateSettings, VariableScope};
 pub use syntax::SyntaxOptions;
 pub use templar::Templar;

@@ -45,6 +45,8 @@ pub struct TemplateSettings {
     pub environment: Arc<BTreeMap<String, String>>,
     /// For `lookup('pipe')`; None: refused.
     pub command: Option<RunCommand>,
+    /// For `kopsrun lint`: the templates may be anybody's, so only harmless lookups run.
+    pub only_reads: bool,
     /// For `kopsrun shadow replay`.
     pub replay: Option<ReplayLookup>,
     /// `jinja2_native`: templates give what their expressions give, and text that reads as a literal of Python is one.
@@ -86,8 +88,11 @@ impl TemplateSettings {
     }
 
     /// A file of a task by name: absolute, or in `kind` (`files`, `templates`, `vars`) below a directory of the search
-    /// path, or in the directory itself.
+    /// path, or in the directory itself. An empty name is none: it would mean the directory.
     pub fn find(&self, kind: &str, name: &str) -> Option<PathBuf> {
+        if name.is_empty() {
+            return None;
+        }
         let path = self.expand_home(name);
         if path.is_absolute() {
             return path.exists().then_some(path);

@@ -207,6 +207,14 @@ impl Templar {
         })
     }
 
+    /// The same for a value. None: it is data, or no text.
+    pub fn evaluate(&self, expression: &Value) -> Option<Result<Value, TemplateError>> {
+        match expression {
+            Value::Str(text) if text.trusted => Some(self.expr(&text.text)),
+            _ => None,
+        }
+    }
+
     /// A variable, rendered; None when there is none of the name.
     pub fn variable(&self, name: &str) -> Result<Option<Value>, TemplateError> {
         self.public(|trail| match self.resolve(&name.into(), trail)? {
@@ -242,7 +250,7 @@ impl Templar {
             if name.ends_with("first_found") {
                 args.named.push((FOLDER.into(), Value::from(folder)));
             }
-            let found = super::lookups::run(&mut interp, name, &mut args)?;
+            let found = super::lookups::loop_items(&mut interp, name, &mut args)?;
             let found = found.into_iter().map(|item| match item {
                 Value::Tuple(items) => Value::list(items.to_vec()),
                 other => other,
@@ -344,6 +352,8 @@ impl Templar {
                 names.extend(self.scope.names());
                 names
             }
+            // A key in it may have come from a host.
+            Some(base) if !syntax::is_plain_path(base) => Vec::new(),
             Some(base) => {
                 let keys = syntax::expression(base).ok().and_then(|template| {
                     let value = TemplateInterpreter::new(

@@ -1,6 +1,6 @@
 //! Arithmetic of Python: whole numbers without bounds, `/` gives a float, `//` and `%` round towards minus infinity.
 
-use super::{Key, OperatorText, TextOrigin, TimeValue, Value, ValueError, read, time};
+use super::{Key, OperatorText, TimeValue, Value, ValueError, read, time};
 use num_bigint::BigInt;
 use num_integer::Integer;
 use num_traits::{Signed, ToPrimitive, Zero};
@@ -301,7 +301,7 @@ impl Value {
     pub fn record(entries: impl IntoIterator<Item = (&'static str, Value)>) -> Self {
         let entries = entries
             .into_iter()
-            .map(|(name, value)| (Key(Self::from_operator(name, TextOrigin::Program)), value));
+            .map(|(name, value)| (Key(Self::constant(name)), value));
         Self::dict(entries.collect())
     }
 }

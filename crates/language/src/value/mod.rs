@@ -185,6 +185,11 @@ impl OperatorText {
             from_vault: false,
         }
     }
+
+    /// The template that prints this expression. Of data it makes data, which nobody renders.
+    pub fn expression_as_template(&self) -> Value {
+        Value::Str(Self::new(format!("{{{{ {} }}}}", self.text), self.trusted))
+    }
 }
 
 /// The items of a list, for reading. A panic elsewhere doesn't make them unreadable.
@@ -199,9 +204,16 @@ pub fn write<T>(shared: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 
 impl Value {
     /// Text that the operator wrote: it may hold templates, which run on the controller. `source` says where it stands.
+    ///
+    /// Only the parsers of the operator's files and command line call this (`only_parsers_make_trusted_text`).
     pub fn from_operator(text: impl Into<Arc<str>>, source: TextOrigin<'_>) -> Self {
         let _only_to_be_asked_for = source;
         Self::Str(OperatorText::new(text, true))
+    }
+
+    /// Text that is a part of kopsrun, and so may hold templates.
+    pub fn constant(text: &'static str) -> Self {
+        Self::from_operator(text, TextOrigin::Program)
     }
 
     /// The name of a host or a group. Names come from hosts too (`group_by`, `add_host`), so one counts as the operator's only if no

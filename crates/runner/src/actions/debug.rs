@@ -3,9 +3,9 @@
 use crate::keywords::{as_text, number};
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
-use crate::task_variables::{fault, text_of};
+use crate::task_variables::fault;
 use kopsrun_journal::ResultDetail;
-use kopsrun_language::value::{TextOrigin, Value};
+use kopsrun_language::value::Value;
 
 pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let needed = call.args.get("verbosity").and_then(number).unwrap_or(0.0);
@@ -26,24 +26,21 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         done.detail = ResultDetail::Always;
         return Ok(done);
     };
-    let (name, value) = match text_of(var) {
+    let text = as_text(var);
+    let (name, value) = match var {
         // An expression that a host has written is only shown.
-        Some(text) if var.holds_untrusted() => (text, var.clone()),
-        Some(text) if text.contains("{{") || text.contains("{%") => {
+        _ if var.holds_untrusted() => (text, var.clone()),
+        Value::Str(_) if text.contains("{{") || text.contains("{%") => {
             let value = call.templar.render(var).map_err(fault)?;
             // A name that came out of a template is looked up in turn, unless a host has written it.
-            match text_of(&value).filter(|_| !value.holds_untrusted()) {
-                Some(name) => match call.templar.expr(&name) {
-                    Ok(found) => (name, found),
-                    Err(_) => (text, value),
-                },
-                None => (text, value),
+            match call.templar.evaluate(&value) {
+                Some(Ok(found)) => (as_text(&value), found),
+                _ => (text, value),
             }
         }
-        Some(text) => {
+        Value::Str(expression) => {
             // As a template of its own, so that the result has the type that it would have in one.
-            let template = format!("{{{{ {text} }}}}");
-            let template = Value::from_operator(template, TextOrigin::File(call.place("var")));
+            let template = expression.expression_as_template();
             let value = match call.templar.with_strict_undefined().render(&template) {
                 Ok(Value::Undefined(missing)) => not_defined(call, &missing.message()),
                 Err(error) if error.is_undefined() => not_defined(call, &error.message),
@@ -52,7 +49,7 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             };
             (text, value)
         }
-        None => (as_text(var), var.clone()),
+        _ => (text, var.clone()),
     };
     let json = value.to_json();
     let mut done = TaskResult::changed(false).with(&name, json.clone());

@@ -28,6 +28,17 @@ pub(super) fn add_host(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem>
     let (name, port) = parts.unwrap_or((&address, None));
     names::check("host", name)?;
     let groups = group_names(call)?;
+    // A playbook that takes new hosts from an API takes their groups from there too.
+    let is_from_data = |arg: &&str| call.args.get(*arg).is_some_and(Value::holds_untrusted);
+    let is_discovered =
+        NAMES.iter().any(is_from_data) && !call.attempt.batch.run.request.inventory.has_host(name);
+    if let Some(arg) = GROUPS.iter().find(|arg| call.args.contains_key(**arg))
+        && !is_discovered
+    {
+        for group in &groups {
+            call.refuse_group(arg, group, name)?;
+        }
+    }
     let mut vars = call.args.clone();
     vars.retain(|arg, _| !NO_VARIABLES.contains(&arg.as_str()));
     if let Some(port) = port.filter(|port| *port != 0) {
@@ -73,6 +84,15 @@ pub(super) fn group_by(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem>
     // The task fails on this host, and the others go on.
     for name in parents.iter().chain([&group]) {
         names::check("group", name)?;
+    }
+    if group == "all" && parents.iter().any(|parent| parent != "all") {
+        return Err(call
+            .fault("group_by: the group `all` can't have a parent")
+            .into());
+    }
+    call.refuse_group("key", &group, call.host())?;
+    for parent in &parents {
+        call.refuse_group("parents", parent, call.host())?;
     }
     let store = &call.attempt.batch.run.store;
     let changed = store.would_join(&group, &parents, call.host());

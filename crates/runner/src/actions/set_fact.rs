@@ -5,7 +5,7 @@ use crate::module_call::ModuleCall;
 use crate::task_result::{TaskEffect, TaskProblem, TaskResult};
 use indexmap::IndexMap;
 use kopsrun_language::inventory::InventoryVar;
-use kopsrun_language::value::{TextOrigin, Value};
+use kopsrun_language::value::Value;
 
 /// Ansible's classic rule: text that says yes or no is a switch, however it was quoted.
 fn coerce_boolean(value: &Value) -> Value {
@@ -32,10 +32,15 @@ pub(super) fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         if name == "cacheable" {
             continue;
         }
-        let var = InventoryVar {
-            value: Value::from_operator(name.as_str(), TextOrigin::File(call.place(&name))),
-            place: call.place(&name).clone(),
-        };
+        let var = call.attempt.task.args.written_name(&name);
+        let var = var.unwrap_or_else(|| {
+            let mut mapped = call.mapped_names.iter().rev();
+            let marked = mapped.find(|mapped| as_text(mapped) == name);
+            InventoryVar {
+                value: marked.cloned().unwrap_or_else(|| Value::name(&name)),
+                place: call.place(&name).clone(),
+            }
+        });
         let rendered = render(call.templar, &var).map_err(TaskProblem::Unready)?;
         let name = as_text(&rendered);
         if rendered.holds_untrusted() {

@@ -130,6 +130,12 @@ impl Module for DnfArgs {
         }
         let names: Vec<&str> = self.name.iter().map(|name| name.trim()).collect();
         let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
+        // Not every dnf knows `--`, and no package's name begins with a dash.
+        if let Some(option) = names.iter().find(|name| name.starts_with('-')) {
+            return Err(ModuleFailure::new(format!(
+                "`{option}` is an option, not a package name"
+            )));
+        }
         let state = match self.state.as_deref() {
             None if self.autoremove => "absent",
             None | Some("installed") => "present",

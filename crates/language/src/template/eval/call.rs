@@ -10,7 +10,7 @@ use super::scope::BlockScope;
 use super::{EvalResult, TemplateInterpreter, methods, recursion_limit};
 use crate::template::syntax::ast::{Arguments, Expr, ExprKind, TemplateName, TemplateSpan};
 use crate::template::{TemplateError, core_219, globals};
-use crate::value::{Key, TextOrigin, Value, ValueError};
+use crate::value::{Key, Value, ValueError};
 use std::sync::Arc;
 
 impl TemplateInterpreter<'_> {
@@ -195,9 +195,9 @@ impl TemplateInterpreter<'_> {
             )));
         }
         if definition.kwargs {
-            let rest = named.into_iter().map(|(name, value)| {
-                (Key(Value::from_operator(name, TextOrigin::Template)), value)
-            });
+            let rest = named
+                .into_iter()
+                .map(|(name, value)| (Key(Value::name(&name)), value));
             frame.set(&"kwargs".into(), Value::dict(rest.collect()));
         } else if let Some((name, _)) = named.first() {
             return Err(TemplateError::new(format!(

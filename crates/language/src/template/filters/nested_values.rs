@@ -101,7 +101,13 @@ pub(in crate::template) fn get_path(
     args: CallArgs,
 ) -> EvalResult {
     let [path, list] = args.bind("get_path", ["path", "wantlist"])?;
-    let path = text_of(&require_argument("get_path", "path", path)?)?;
+    let given = require_argument("get_path", "path", path)?;
+    let path = text_of(&given)?;
+    if given.holds_untrusted() && !syntax::is_plain_path(&path) {
+        return Err(TemplateError::new(
+            "get_path: a path that came from a host may have only names, numbers and quoted keys",
+        ));
+    }
     let dot = if path.starts_with('[') { "" } else { "." };
     let text = format!("{{{{ whole{dot}{path} }}}}");
     let parsed = syntax::template(&text, &syntax::SyntaxOptions::default())?;

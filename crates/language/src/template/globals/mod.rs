@@ -8,7 +8,7 @@ use super::eval::args::{CallArgs, int_of, require_argument};
 use super::eval::objects::{GlobalFunction, JinjaCycler, JinjaJoiner, JinjaNamespace};
 use super::eval::{EvalResult, TemplateInterpreter};
 use super::lookups;
-use crate::value::{DynamicObject, Key, TextOrigin, Value};
+use crate::value::{DynamicObject, Key, Value};
 use std::any::Any;
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -156,7 +156,7 @@ fn dict(args: CallArgs) -> EvalResult {
         }
     };
     for (name, value) in args.named {
-        entries.insert(Key(Value::from_operator(name, TextOrigin::Template)), value);
+        entries.insert(Key(Value::name(&name)), value);
     }
     Ok(Value::dict(entries))
 }

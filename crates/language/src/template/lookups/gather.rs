@@ -202,8 +202,14 @@ fn expand_level(
         return Ok(());
     };
     let values = match source {
+        Value::Str(expression) if !expression.trusted => {
+            return Err(TemplateError::new(
+                "dependent: an expression that came from a host is never evaluated",
+            )
+            .hint("Write the expression without `{{ }}`, or give a list."));
+        }
         Value::Str(expression) => {
-            let text = format!("{{{{ {} }}}}", expression.text);
+            let text = expression.expression_as_template().to_text();
             let parsed = syntax::template(&text, &syntax::SyntaxOptions::default())?;
             let vars = IndexMap::from([("item".to_owned(), Value::dict(item.clone()))]);
             interp.render_other(&vars, &parsed, &text, true)?

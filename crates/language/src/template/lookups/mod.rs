@@ -68,6 +68,36 @@ const LOOKUPS: &[(&str, LookupFunction)] = &[
     ("vars", variables::vars),
 ];
 
+/// Lookups that only regroup their terms or list the inventory's names: each item keeps its mark. All others give data.
+const KEEP_MARKS: [&str; 11] = [
+    "cartesian",
+    "dict",
+    "flattened",
+    "indexed_items",
+    "inventory_hostnames",
+    "items",
+    "list",
+    "nested",
+    "random_choice",
+    "subelements",
+    "together",
+];
+
+/// With those above, all that `kopsrun lint` evaluates: they read no content of a file, and change nothing. Its environment has no secrets.
+const ALSO_IN_LINT: [&str; 6] = [
+    "env",
+    "fileglob",
+    "first_found",
+    "sequence",
+    "varnames",
+    "vars",
+];
+
+/// The names of the built-in lookups.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    LOOKUPS.iter().map(|(name, _)| *name)
+}
+
 /// Lookups of Ansible and of its collections that this program doesn't have, and what to do instead. The table in
 /// docs/language.md is made from this one.
 pub const REFUSED: &[(&str, &str)] = &[
@@ -197,8 +227,22 @@ fn is_plugin(interp: &TemplateInterpreter, name: &str) -> EvalResult<bool> {
     plugins::is_plugin(interp, PluginKind::Lookup, name, built_in)
 }
 
-/// Runs a lookup by name on its terms.
-pub fn run(
+/// The items of a loop `with_NAME`.
+pub fn loop_items(
+    interp: &mut TemplateInterpreter,
+    name: &str,
+    args: &mut CallArgs,
+) -> EvalResult<Vec<Value>> {
+    let keeps_marks = KEEP_MARKS.contains(&short_name(name)) && !is_plugin(interp, name)?;
+    let found = run(interp, name, args)?;
+    Ok(match keeps_marks {
+        true => found,
+        false => found.iter().map(Value::to_untrusted).collect(),
+    })
+}
+
+/// Runs a lookup by name on its terms. The caller marks the result.
+fn run(
     interp: &mut TemplateInterpreter,
     name: &str,
     args: &mut CallArgs,
@@ -215,7 +259,14 @@ pub fn run(
         return plugins::lookup(interp, name, std::mem::take(args));
     }
     let own = short_name(name);
+    let refused = interp.templar.settings().only_reads
+        && !KEEP_MARKS.contains(&own)
+        && !ALSO_IN_LINT.contains(&own);
     match LOOKUPS.iter().find(|(known, _)| *known == own) {
+        Some(_) if refused => Err(TemplateError::new(format!(
+            "lint doesn't run the lookup '{name}'"
+        ))
+        .hint("Pass the value with -e NAME=VALUE.")),
         Some((_, run)) => run(interp, args),
         None => Err(problem(name)
             .unwrap_or_else(|| TemplateError::new(format!("there is no lookup named '{name}'")))),

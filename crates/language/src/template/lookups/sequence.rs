@@ -123,7 +123,7 @@ impl SequenceOptions {
                 "sequence: more than {MAX} items"
             )));
         }
-        let format = OperatorText::new(self.format, true);
+        let format = OperatorText::new(self.format, false);
         let mut found = Vec::new();
         let mut at = self.start;
         while (self.stride > 0 && at <= end) || (self.stride < 0 && at >= end) {

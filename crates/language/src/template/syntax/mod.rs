@@ -140,6 +140,24 @@ fn split_header(line: &str) -> Vec<&str> {
     parts
 }
 
+/// Whether text is only a way into a value, as in `a.b[0]['c d']`: as an expression it calls nothing and names one variable at most.
+pub fn is_plain_path(text: &str) -> bool {
+    let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.');
+    let mut rest = text.trim_start_matches(is_name);
+    while let Some((key, after)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        let quoted = ['\'', '"'].map(|mark| key.strip_prefix(mark)?.strip_suffix(mark));
+        let is_constant = match quoted.into_iter().flatten().next() {
+            Some(inner) => !inner.contains(['\'', '"', '\\', '{', '}']),
+            None => key.parse::<i64>().is_ok(),
+        };
+        if !is_constant {
+            return false;
+        }
+        rest = after.trim_start_matches(is_name);
+    }
+    rest.is_empty()
+}
+
 /// True when the text may hold a tag; without one it is itself.
 pub fn may_be_template(text: &str) -> bool {
     text.contains("{{")

@@ -23,6 +23,10 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
         .text("dest")
         .ok_or_else(|| call.fault("etcd_snapshot: the argument dest is missing"))?;
     let dest = call.attempt.batch.play.dir().join(Path::new(&dest));
+    let state = call.attempt.batch.run.request.state.as_ref();
+    let state =
+        state.ok_or_else(|| call.fault("etcd_snapshot: this run has no state directory"))?;
+    let dest = kopsrun_backup::SetDirectory::in_state(state).at(dest);
     let etcd = match open(call).await? {
         Ok(etcd) => etcd,
         Err(done) => return Ok(done),

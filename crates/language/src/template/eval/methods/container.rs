@@ -3,9 +3,7 @@
 use crate::template::TemplateError;
 use crate::template::eval::EvalResult;
 use crate::template::eval::args::{CallArgs, int_of, optional_int, require_argument};
-use crate::value::{
-    Dict, Key, List, TextOrigin, Value, ValueError, index_of, read, try_sort, write,
-};
+use crate::value::{Dict, Key, List, Value, ValueError, index_of, read, try_sort, write};
 use indexmap::IndexMap;
 
 pub(super) const LIST: [&str; 11] = [
@@ -217,7 +215,7 @@ fn update(entries: &Dict, args: CallArgs) -> EvalResult {
         new.extend(pairs(given)?);
     }
     for (name, value) in args.named {
-        new.insert(Key(Value::from_operator(name, TextOrigin::Template)), value);
+        new.insert(Key(Value::name(&name)), value);
     }
     write(entries).extend(new);
     Ok(Value::None)
