@@ -83,7 +83,6 @@ impl OperationArgs {
         Ok(BackupLocations {
             here: self.backups(context),
             stores: open(&self.stores, &nobody, context)?,
-            signer: context.signer(),
         })
     }
 }

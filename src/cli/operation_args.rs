@@ -7,7 +7,7 @@ use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
-use crate::backup::{DecryptionKeys, encryption};
+use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
 use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::journal::{RecordedRun, RunMeta};
@@ -77,10 +77,14 @@ pub(crate) struct OperationArgs {
 }
 
 impl OperationArgs {
-    pub(crate) fn backups(&self, context: &CommandContext) -> PathBuf {
-        self.backups_dir
-            .as_deref()
-            .map_or_else(|| context.state().join("backups"), |dir| context.path(dir))
+    pub(crate) fn backups(&self, context: &CommandContext) -> SetDirectory {
+        let mut directory = SetDirectory::in_state(&context.state());
+        let keys = self.identities.iter().map(|file| context.path(file));
+        directory.signer.key_files.extend(keys);
+        match &self.backups_dir {
+            Some(dir) => directory.at(context.path(dir)),
+            None => directory,
+        }
     }
 
     /// The same once more, for another process: words with absolute paths.
@@ -238,8 +242,8 @@ impl OperationArgs {
             runs: run_record::root(&self.records, context),
             locks: context.state().join("locks"),
             backups: self.backups(context),
+            schedules: context.schedules(),
             stores,
-            signer: context.signer(),
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,
             cluster,

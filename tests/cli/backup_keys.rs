@@ -36,7 +36,9 @@ impl ControllerHome {
     }
 
     fn sets(&self) -> Vec<BackupSet> {
-        backup::list(&self.state("backups")).expect("sets").sets
+        backup::list(&backup::SetDirectory::in_state(&self.state("")))
+            .expect("sets")
+            .sets
     }
 
     fn output(&self, command: &mut Command, line: &str) -> (Option<i32>, String) {
@@ -148,4 +150,132 @@ fn a_terminal_is_asked_once() {
     home.says("backup verify", 2, "--identity");
     let add = "backup schedule add nightly --every 1d --drill --print cron -i inventory.ini";
     home.says(add, 4, "--drill can't open them");
+}
+
+/// A share that others can write to, with one set of this controller in it.
+fn with_share() -> (ControllerHome, PathBuf, String) {
+    let home = ControllerHome::new();
+    home.says(
+        "backup import snapshot.db -i inventory.ini --backups-dir share",
+        0,
+        "",
+    );
+    let share = home.0.path().join("share");
+    let mut names = fs::read_dir(&share).expect("a share").flatten();
+    let set = names
+        .next()
+        .expect("a set")
+        .file_name()
+        .into_string()
+        .expect("a name");
+    assert!(
+        names.next().is_none(),
+        "nothing but the set is written there"
+    );
+    (home, share, set)
+}
+
+#[test]
+fn a_directory_of_sets_is_as_foreign_as_a_store() {
+    let (home, share, set) = with_share();
+    let verify = format!("backup verify {set} --backups-dir share");
+    home.says(&verify, 0, "intact");
+    // A new controller needs only the set and its key.
+    let other = ControllerHome::new();
+    let there = format!("backup verify {set} --backups-dir {}", share.display());
+    let told = other.says(&there, 2, "signed by another controller");
+    assert!(!told.contains("trust SHA256"), "{told}");
+    let key = home.state("backup-key/identity.txt");
+    other.says(
+        &format!("{there} --identity {}", key.display()),
+        0,
+        "intact",
+    );
+
+    // Another controller's plain set takes its place.
+    other.says("backup import snapshot.db -i inventory.ini --plain", 0, "");
+    let forged = other.sets().remove(0).dir;
+    for file in ["manifest.json", "snapshot.db"] {
+        let text = fs::read(forged.join(file)).expect("a file");
+        fs::write(share.join(&set).join(file), text).expect("written");
+    }
+    let manifest = share.join(&set).join("manifest.json");
+    let name = forged.file_name().expect("a name").to_str().expect("text");
+    fs::write(
+        &manifest,
+        fs::read_to_string(&manifest)
+            .expect("read")
+            .replace(name, &set),
+    )
+    .expect("written");
+    home.says(&verify, 2, "its signature doesn't match");
+    fs::remove_file(share.join(&set).join("manifest.json.sig")).expect("removed");
+    home.says(&verify, 2, "it is not signed");
+    let trust = format!("backup trust {set} --backups-dir share");
+    home.says(
+        &format!("{trust} --identity {}", key.display()),
+        5,
+        "although you gave a key",
+    );
+    home.says(&trust, 0, "is trusted");
+    home.says(&verify, 0, "intact");
+    home.says(&format!("{trust} --remove"), 0, "");
+    home.says(&verify, 2, "it is not signed");
+
+    // The same behind a link in the place of the default directory.
+    fs::remove_dir_all(home.state("backups")).expect("removed");
+    std::os::unix::fs::symlink(&share, home.state("backups")).expect("a link");
+    home.says(&format!("backup verify {set}"), 2, "it is not signed");
+}
+
+#[test]
+fn a_manifest_without_its_place_or_its_files_is_no_set() {
+    let (home, share, set) = with_share();
+    let copy = share.join("etcd-20990101-000000");
+    fs::create_dir(&copy).expect("a folder");
+    for file in ["manifest.json", "manifest.json.sig"] {
+        fs::copy(share.join(&set).join(file), copy.join(file)).expect("a copy");
+    }
+    for place in ["--store", "--backups-dir"] {
+        home.says(
+            &format!("backup list {place} share"),
+            2,
+            "sets were swapped, copied or renamed",
+        );
+    }
+    fs::remove_dir_all(copy).expect("removed");
+    fs::remove_file(share.join(&set).join("snapshot.db.zst.age")).expect("removed");
+    home.says(
+        "backup list --store share",
+        2,
+        "it is missing, but the manifest lists it",
+    );
+}
+
+#[test]
+fn a_proof_is_written_through_no_link_and_needs_whole_files() {
+    let (home, share, name) = with_share();
+    let directory = backup::SetDirectory::in_state(&home.state("")).at(share.clone());
+    let set = backup::load(&directory, &name).expect("a set");
+    let key = home.state("backup-key/identity.txt");
+    let before = fs::read(&key).expect("a key");
+    for file in ["verified.json", "verified.json.sig"] {
+        std::os::unix::fs::symlink(&key, set.dir.join(file)).expect("a link");
+    }
+    let mark = serde_json::json!({
+        "at": "2026-12-28T00:00:00Z", "manifest_sha256": set.manifest_sha256().expect("a hash"),
+        "etcd_version": "3.5.16", "revision": 1, "keys": 1, "hash_compared": false, "seconds": 1,
+    });
+    set.set_mark(&serde_json::from_value(mark).expect("a proof"))
+        .expect("written");
+    assert_eq!(fs::read(&key).expect("a key"), before);
+    let is_verified = || {
+        ["--store", "--backups-dir"].map(|place| {
+            home.says(&format!("backup list {place} share"), 0, &name)
+                .contains("VERIFIED")
+        })
+    };
+    assert_eq!(is_verified(), [true, true]);
+    fs::write(set.dir.join("snapshot.db.zst.age"), "").expect("cut off");
+    assert_eq!(is_verified(), [false, false]);
 }

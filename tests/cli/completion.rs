@@ -20,9 +20,11 @@ fn commands_options_and_names_are_offered() {
     let set = set["set"].as_str().expect("a name");
     let case = case(&[
         ("hosts.ini", HOSTS),
-        ("group_vars/all.yml", "$ANSIBLE_VAULT;1.1;AES256\n3132\n"),
         (&format!("sets/{set}/manifest.json"), manifest),
     ]);
+    case.kopsrun(&["backup", "trust", set, "--backups-dir", "sets"])
+        .says(0, &[]);
+    let case = case.add("group_vars/all.yml", "$ANSIBLE_VAULT;1.1;AES256\n3132\n");
     for (line, expected) in [
         ("node re", "replace remove"),
         ("drain --delete", "--delete-emptydir-data"),

@@ -40,7 +40,7 @@ pub fn a_set_follows_the_api_servers_flags(lab: &TestLab) {
             "not a regular file",
         ],
     );
-    let sets = kopsrun::backup::list(&lab.state().join("backups"))
+    let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()))
         .expect("sets")
         .sets;
     let set = &sets.last().expect("a set").manifest;

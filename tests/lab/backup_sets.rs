@@ -66,7 +66,9 @@ fn sealed(dir: &Path) -> bool {
         let path = entry.expect("an entry").path();
         let bytes = fs::read(&path).expect("read");
         assert_eq!(mode(&path), 0o600, "{}", path.display());
-        path.ends_with("manifest.json") || bytes.starts_with(b"age-encryption.org/v1\n")
+        path.ends_with("manifest.json")
+            || bytes.starts_with(b"-----BEGIN SSH SIGNATURE")
+            || bytes.starts_with(b"age-encryption.org/v1\n")
     })
 }
 
@@ -397,6 +399,7 @@ fn damaged_sets_are_never_verified(lab: &TestLab, set: &str) {
     lab.succeed(&["backup", "drill", set])
         .says(0, &["VERIFIED"]);
     // A manifest that was touched isn't the one that was proven.
+    crate::machines::remove_signature(&dir);
     let text = fs::read_to_string(&manifest).expect("read");
     fs::write(&manifest, format!("{text}\n")).expect("written");
     lab.succeed(&["backup", "show", set])
@@ -451,6 +454,7 @@ fn stranger(lab: &TestLab) -> PathBuf {
 fn sets_of_other_clusters_are_never_verified(lab: &TestLab, set: &str) {
     let dir = backups(lab).join(set);
     let path = dir.join("manifest.json");
+    crate::machines::remove_signature(&dir);
     let told = manifest(lab, set);
     let write = |told: &Value| {
         fs::write(&path, serde_json::to_vec(told).expect("JSON")).expect("written");
@@ -523,6 +527,7 @@ fn old_sets_go_by_rule(lab: &TestLab, plain: &str) {
         .arg(&other)
         .status();
     assert!(copied.expect("cp").success());
+    crate::machines::remove_signature(&other);
     let mut told = manifest(lab, plain);
     told["set"] = "cluster-20200101-000000".into();
     told["taken"] = "2020-01-01T00:00:00Z".into();

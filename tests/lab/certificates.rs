@@ -122,6 +122,8 @@ fn what_would_do_harm_is_refused_and_says_what_to_do() {
         manifest.replace("\"0640\"", "\"0666\""),
     )
     .expect("written");
+    restore(&lab, &host, &["--yes"]).says(5, &["its signature doesn't match"]);
+    crate::machines::remove_signature(&set);
     restore(&lab, &host, &["--yes"]).says(5, &["its files don't match the manifest"]);
     fs::write(set.join("manifest.json"), "{").expect("written");
     restore(&lab, &host, &["--yes"]).says(5, &["can't be read", "manifest.json"]);

@@ -164,7 +164,7 @@ fn a_lost_cluster_comes_back_from_s3_on_other_machines() {
     let (token, old_marks) = fill_cluster(&lab);
     apply(&lab, WEBHOOK);
     with_store(&["backup", "create"]).says(0, &[]);
-    let sets = kopsrun::backup::list(&lab.state().join("backups"))
+    let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()))
         .expect("sets")
         .sets;
     let set = &sets[0].manifest.set;
@@ -217,7 +217,8 @@ fn killed_after_each_step_it_rebuilds_three_control_plane_nodes() {
     let (token, old_marks) = fill_cluster(&lab);
     apply(&lab, WEBHOOK);
     lab.succeed(&["backup", "create"]);
-    let sets = kopsrun::backup::list(&lab.state().join("backups")).expect("sets");
+    let sets = kopsrun::backup::list(&kopsrun::backup::SetDirectory::in_state(&lab.state()))
+        .expect("sets");
     let set = &sets.sets[0].manifest.set;
 
     lab.run(&["rm", "node1"]);

@@ -151,6 +151,7 @@ fn rke_clears_the_nodes_before_it_looks_at_the_snapshot(lab: &TestLab, set: &str
 
 fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
     let path = lab.state().join("backups").join(set).join("manifest.json");
+    crate::machines::remove_signature(path.parent().expect("a set"));
     let whole = fs::read_to_string(&path).expect("read");
     let mut told: Value = serde_json::from_str(&whole).expect("JSON");
     told["cluster"]["authorities"]["/etc/ssl/etcd/ssl/ca.pem"] = "0000".into();

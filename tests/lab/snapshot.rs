@@ -40,7 +40,7 @@ fn backups(lab: &TestLab) -> PathBuf {
 }
 
 fn snapshots(lab: &TestLab) -> Vec<BackupSet> {
-    let found = backup::list(&backups(lab)).expect("sets");
+    let found = backup::list(&backup::SetDirectory::in_state(&lab.state())).expect("sets");
     assert!(found.damaged.is_empty());
     let sets = found.sets.into_iter();
     sets.filter(|s| s.manifest.snapshot.is_some()).collect()

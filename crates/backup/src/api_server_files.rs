@@ -56,13 +56,13 @@ impl BackupSet {
     /// The API server of `node` when the set was taken. None: the node had none.
     ///
     /// # Errors
-    /// The node is not in the set, or its archive is damaged or can't be opened.
+    /// Its archive is damaged or can't be opened.
     pub async fn read_api_server(
         &self,
-        node: &str,
+        node: crate::ControlPlaneArchive<'_>,
         keys: &DecryptionKeys,
     ) -> Result<Option<ApiServerFiles>, BackupError> {
-        let (tar, archive) = self.read_verified_archive(node, keys)?;
+        let (tar, archive) = self.read_verified_archive(&node.node, keys)?;
         Ok(ApiServerFiles::read(&NodeFiles::Archived(tar.path(), archive)).await)
     }
 }

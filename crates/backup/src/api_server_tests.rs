@@ -49,6 +49,7 @@ fn archive_of(dir: &tempfile::TempDir, files: &[(&str, &str)]) -> NodeArchive {
     }
     tar.finish().expect("whole");
     NodeArchive {
+        roles: None,
         node: "node1".to_owned(),
         archive: FileName::made_of("tar"),
         sha256: String::new(),

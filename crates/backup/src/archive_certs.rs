@@ -1,11 +1,12 @@
 //! Archives of certificates: all nodes at once into one set.
 
 use super::archive;
-use super::backup_set::{BackupSet, IncompleteSet, finish, private_file};
+use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::manifest::{MissingNode, NodeArchive, SetManifest};
 use super::seal::pack_set;
+use crate::{RolesOfHosts, SetDirectory};
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
@@ -28,16 +29,17 @@ pub const PATHS: &[&str] = &[
 /// Archive `paths` of all `nodes` into a new set under `root`. A set appears only when it is complete on the disk; nodes
 /// that couldn't be read are named in it.
 pub async fn take(
-    root: &Path,
+    root: &SetDirectory,
     paths: &[String],
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    roles: &RolesOfHosts<'_>,
     seal: &SetEncryption,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "certs", taken)?;
-    let IncompleteSet { set, dir, part, .. } = &made;
-    let (archives, missing) = archive_all(part, &|_| paths.to_vec(), nodes, sink).await;
+    let IncompleteSet { set, part, .. } = &made;
+    let (archives, missing) = archive_all(part, &|_| paths.to_vec(), nodes, roles, sink).await;
     if archives.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
@@ -55,13 +57,9 @@ pub async fn take(
         gaps: Vec::new(),
     };
     if !seal.is_plain() {
-        manifest = pack_set(part, manifest, seal).await?;
+        manifest = pack_set(&made, manifest, seal).await?;
     }
-    finish(root, part, dir, &manifest)?;
-    Ok(BackupSet {
-        dir: dir.clone(),
-        manifest,
-    })
+    made.finish(manifest)
 }
 
 /// One archive a node in `part`, all at once; and the nodes that couldn't be read.
@@ -69,6 +67,7 @@ pub(super) async fn archive_all(
     part: &Path,
     paths_of: &(dyn Fn(&str) -> Vec<String> + Sync),
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    roles: &RolesOfHosts<'_>,
     sink: &dyn EventSink,
 ) -> (Vec<NodeArchive>, Vec<MissingNode>) {
     let read = join_all(nodes.into_iter().map(|(node, remote)| async move {
@@ -82,7 +81,10 @@ pub(super) async fn archive_all(
     let (mut archives, mut missing) = (Vec::new(), Vec::new());
     for (node, result) in read {
         match result {
-            Ok(archive) => archives.push(archive),
+            Ok(archive) => archives.push(NodeArchive {
+                roles: Some(roles(&node)),
+                ..archive
+            }),
             Err(error) => {
                 let reason = error.to_string();
                 sink.emit(RunEvent::Note {
@@ -136,6 +138,7 @@ fn describe(node: String, archive: String, path: &Path) -> Result<NodeArchive, B
     let files = archive::entries(path).map_err(BackupError::io(path))?;
     Ok(NodeArchive {
         node,
+        roles: None,
         archive: FileName::made_of(&archive),
         sha256,
         size,

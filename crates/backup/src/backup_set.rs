@@ -2,6 +2,8 @@
 
 use super::error::BackupError;
 use super::manifest::SetManifest;
+use super::set_directory::SetDirectory;
+use super::sign::{self, SignatureDoubt};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder, File};
@@ -19,21 +21,27 @@ const KINDS: [&str; 3] = ["certs", "etcd", "cluster"];
 pub struct BackupSet {
     pub dir: PathBuf,
     pub manifest: SetManifest,
+    /// Where it lies.
+    pub directory: SetDirectory,
 }
 
-/// A set that is being made. Its directory is locked for as long as its process lives.
+/// A set that is being made, in the state directory: it has plain files at first. It is locked for as long as its process lives.
 pub(super) struct IncompleteSet {
     pub(super) set: String,
-    pub(super) dir: PathBuf,
+    pub(super) directory: SetDirectory,
     pub(super) part: PathBuf,
     _lock: File,
 }
 
 impl IncompleteSet {
     /// `kind` begins the set's name.
-    pub(super) fn new(root: &Path, kind: &str, taken: Timestamp) -> Result<Self, BackupError> {
-        private_dir(root)?;
-        remove_incomplete_sets(root)?;
+    pub(super) fn new(
+        directory: &SetDirectory,
+        kind: &str,
+        taken: Timestamp,
+    ) -> Result<Self, BackupError> {
+        private_dir(&directory.path)?;
+        let root = prepare_private(directory)?;
         let name = format!("{kind}-{}", taken.strftime("%Y%m%d-%H%M%S"));
         let mut count = 1;
         loop {
@@ -43,53 +51,116 @@ impl IncompleteSet {
                 _ => format!("{name}-{count}"),
             };
             count += 1;
-            let (dir, part) = (root.entry(&set), root.entry(format!(".{set}.part")));
-            if dir.exists() {
+            let part = root.entry(format!(".{set}.part"));
+            if directory.path.entry(&set).exists() {
                 continue;
             }
             match DirBuilder::new().mode(0o700).create(&part) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(BackupError::io(&part)(error)),
-                Ok(()) => return Self::lock_directory(set, dir, part),
+                Ok(()) => return Self::lock_directory(set, directory, part),
             }
         }
     }
 
     /// One that comes from elsewhere and has its name.
-    pub(super) fn with_name(root: &Path, set: &str) -> Result<Self, BackupError> {
-        private_dir(root)?;
-        remove_incomplete_sets(root)?;
-        let (dir, part) = (root.entry(set), root.entry(format!(".{set}.part")));
+    pub(super) fn with_name(directory: &SetDirectory, set: &str) -> Result<Self, BackupError> {
+        private_dir(&directory.path)?;
+        let part = prepare_private(directory)?.entry(format!(".{set}.part"));
         DirBuilder::new()
             .mode(0o700)
             .create(&part)
             .map_err(BackupError::io(&part))?;
-        Self::lock_directory(set.to_owned(), dir, part)
+        Self::lock_directory(set.to_owned(), directory, part)
     }
 
-    fn lock_directory(set: String, dir: PathBuf, part: PathBuf) -> Result<Self, BackupError> {
+    fn lock_directory(
+        set: String,
+        directory: &SetDirectory,
+        part: PathBuf,
+    ) -> Result<Self, BackupError> {
         let lock = File::open(&part).map_err(BackupError::io(&part))?;
         lock.lock().map_err(BackupError::io(&part))?;
         Ok(Self {
             set,
-            dir,
+            directory: directory.clone(),
             part,
             _lock: lock,
         })
     }
+
+    /// Signs the manifest, and gives the set the name under which it is found.
+    pub(super) fn finish(&self, manifest: SetManifest) -> Result<BackupSet, BackupError> {
+        let text = serde_json::to_vec_pretty(&manifest).map_err(|e| BackupError::Damaged {
+            path: self.part.join(MANIFEST),
+            reason: e.to_string(),
+        })?;
+        (self.directory.signer).write_signed(&self.part, MANIFEST, &text)?;
+        self.publish(manifest)
+    }
+
+    /// All of the set is written: from here on it is found.
+    pub(super) fn publish(&self, manifest: SetManifest) -> Result<BackupSet, BackupError> {
+        let root = &self.directory.path;
+        let dir = root.entry(&self.set);
+        if *root != self.directory.private {
+            remove_incomplete_sets(root, |_| {})?;
+        }
+        File::open(&self.part)
+            .and_then(|part| part.sync_all())
+            .and_then(|()| match fs::rename(&self.part, &dir) {
+                Err(error) if error.kind() == io::ErrorKind::CrossesDevices => self.copy_to(&dir),
+                renamed => renamed,
+            })
+            .and_then(|()| File::open(root)?.sync_all())
+            .map_err(BackupError::io(&dir))?;
+        Ok(BackupSet {
+            dir,
+            manifest,
+            directory: self.directory.clone(),
+        })
+    }
+
+    fn copy_to(&self, dir: &Path) -> io::Result<()> {
+        let beside = self.directory.path.entry(format!(".{}.part", self.set));
+        DirBuilder::new().mode(0o700).create(&beside)?;
+        let lock = File::open(&beside)?;
+        lock.lock()?;
+        let copy_all = || {
+            for entry in fs::read_dir(&self.part)? {
+                let entry = entry?;
+                // Our own path.
+                let to = beside.join(entry.file_name());
+                let mut copy = private_file(&to).map_err(io::Error::other)?;
+                io::copy(&mut File::open(entry.path())?, &mut copy)?;
+                copy.sync_all()?;
+            }
+            lock.sync_all()?;
+            fs::rename(&beside, dir)
+        };
+        copy_all().inspect_err(|_| drop(fs::remove_dir_all(&beside)))
+    }
+}
+
+/// The private directory, without what killed processes have left in it.
+pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupError> {
+    private_dir(&directory.private)?;
+    remove_incomplete_sets(&directory.private, end_orphan)?;
+    Ok(&directory.private)
 }
 
 /// Removes what processes left behind that were killed while they took a set: private keys lie in it.
-fn remove_incomplete_sets(root: &Path) -> Result<(), BackupError> {
+fn remove_incomplete_sets(root: &Path, before: fn(&Path)) -> Result<(), BackupError> {
     for entry in fs::read_dir(root).map_err(BackupError::io(root))? {
         let path = entry.map_err(BackupError::io(root))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.starts_with('.')
             && name.ends_with(".part")
+            && path.symlink_metadata().is_ok_and(|meta| meta.is_dir())
             && let Ok(left) = File::open(&path)
             && left.try_lock().is_ok()
         {
-            end_orphan(&path);
+            before(&path);
             fs::remove_dir_all(&path).map_err(BackupError::io(&path))?;
         }
     }
@@ -125,7 +196,7 @@ impl Drop for IncompleteSet {
     }
 }
 
-/// A private directory beside the sets, for what is unpacked for a while. Goes with its owner, or with the next set.
+/// A private directory in the state directory, for what is unpacked for a while. Goes with its owner, or with the next set.
 #[derive(Debug)]
 pub struct UnpackDirectory {
     path: PathBuf,
@@ -133,9 +204,8 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
-    pub fn new(root: &Path) -> Result<Self, BackupError> {
-        private_dir(root)?;
-        remove_incomplete_sets(root)?;
+    pub fn new(directory: &SetDirectory) -> Result<Self, BackupError> {
+        let root = prepare_private(directory)?;
         for count in 0u32.. {
             let path = root.entry(format!(".open-{}-{count}.part", std::process::id()));
             match DirBuilder::new().mode(0o700).create(&path) {
@@ -162,34 +232,6 @@ impl Drop for UnpackDirectory {
     }
 }
 
-/// The manifest, then everything to the disk, then the name under which the set is found.
-pub(super) fn finish(
-    root: &Path,
-    part: &Path,
-    dir: &Path,
-    manifest: &SetManifest,
-) -> Result<(), BackupError> {
-    let path = part.join(MANIFEST);
-    let text = serde_json::to_vec_pretty(manifest).map_err(|e| BackupError::Damaged {
-        path: path.clone(),
-        reason: e.to_string(),
-    })?;
-    let mut file = private_file(&path)?;
-    io::Write::write_all(&mut file, &text)
-        .and_then(|()| file.sync_all())
-        .map_err(BackupError::io(&path))?;
-    publish(root, part, dir)
-}
-
-/// All of a set is written: from here on it is found.
-pub(super) fn publish(root: &Path, part: &Path, dir: &Path) -> Result<(), BackupError> {
-    File::open(part)
-        .and_then(|part| part.sync_all())
-        .and_then(|()| fs::rename(part, dir))
-        .and_then(|()| File::open(root)?.sync_all())
-        .map_err(BackupError::io(dir))
-}
-
 pub(super) fn private_dir(path: &Path) -> Result<(), BackupError> {
     DirBuilder::new()
         .recursive(true)
@@ -207,10 +249,30 @@ pub(super) fn private_file(path: &Path) -> Result<File, BackupError> {
         .map_err(BackupError::io(path))
 }
 
-/// A small private file: whole or not there, also after a crash.
+/// A small private file: whole or not there, also after a crash. `dir` may be a set on a share, so no link is followed: neither one
+/// in the place of `dir`, nor one in the place of the file.
 pub(super) fn write_private(dir: &Path, name: &str, text: &[u8]) -> Result<(), BackupError> {
-    let path = dir.entry(name);
-    host::files::put(&path, text, 0o600).map_err(BackupError::io(&path))
+    use rustix::fs::{AtFlags, Mode, OFlags};
+    let write = || -> io::Result<()> {
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let dir = File::from(rustix::fs::open(dir, flags, Mode::empty())?);
+        let part = format!(".{name}.{:x}", rand::random::<u64>());
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut file = File::from(rustix::fs::openat(
+            &dir,
+            &part,
+            flags,
+            Mode::RUSR | Mode::WUSR,
+        )?);
+        io::Write::write_all(&mut file, text)
+            .and_then(|()| file.sync_all())
+            .and_then(|()| Ok(rustix::fs::renameat(&dir, &part, &dir, name)?))
+            .inspect_err(|_| {
+                let _best_effort = rustix::fs::unlinkat(&dir, &part, AtFlags::empty());
+            })?;
+        dir.sync_all()
+    };
+    write().map_err(BackupError::io(&dir.entry(name)))
 }
 
 /// What lies under the directory of backups.
@@ -218,12 +280,18 @@ pub(super) fn write_private(dir: &Path, name: &str, text: &[u8]) -> Result<(), B
 pub struct SetListing {
     /// The oldest first.
     pub sets: Vec<BackupSet>,
-    /// Sets whose manifest can't be read: name and reason.
+    /// Sets whose manifest can't be read or isn't trusted: name and reason.
     pub damaged: Vec<(String, BackupError)>,
 }
 
-/// All sets under `root`.
-pub fn list(root: &Path) -> Result<SetListing, BackupError> {
+/// All sets of a directory.
+pub fn list(directory: &SetDirectory) -> Result<SetListing, BackupError> {
+    list_as(directory, &directory.path)
+}
+
+/// The same for the copies of manifests that lie elsewhere. Errors name that place, `origin`.
+pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetListing, BackupError> {
+    let root = &directory.path;
     let mut found = SetListing::default();
     let entries = match fs::read_dir(root) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(found),
@@ -238,7 +306,7 @@ pub fn list(root: &Path) -> Result<SetListing, BackupError> {
         if name.starts_with('.') || !(named && dir.is_dir() || dir.join(MANIFEST).exists()) {
             continue;
         }
-        match load(&dir) {
+        match load_as(directory, &name, origin) {
             Ok(set) => found.sets.push(set),
             Err(error) => found.damaged.push((name.into_owned(), error)),
         }
@@ -248,33 +316,106 @@ pub fn list(root: &Path) -> Result<SetListing, BackupError> {
     Ok(found)
 }
 
-/// The set in this directory.
-pub fn load(dir: &Path) -> Result<BackupSet, BackupError> {
-    let path = dir.join(MANIFEST);
-    let text = match fs::read(&path) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            return Err(BackupError::Damaged {
-                path,
-                reason: "there is no manifest, so the contents of the set are unknown".to_owned(),
-            });
-        }
-        text => text.map_err(BackupError::io(&path))?,
+/// The set of this name.
+///
+/// # Errors
+/// Its manifest can't be read, is another set's, or has no trusted signature.
+pub fn load(directory: &SetDirectory, name: &str) -> Result<BackupSet, BackupError> {
+    load_as(directory, name, &directory.path)
+}
+
+fn load_as(directory: &SetDirectory, name: &str, origin: &Path) -> Result<BackupSet, BackupError> {
+    let dir = directory.path.entry(name);
+    let Some((text, doubt)) = read_signed(directory, name, MANIFEST)? else {
+        return Err(BackupError::Damaged {
+            path: origin.entry(name).join(MANIFEST),
+            reason: "there is no manifest, so the contents of the set are unknown".to_owned(),
+        });
     };
-    let manifest = serde_json::from_slice(&text).map_err(|e| BackupError::Damaged {
-        path,
-        reason: e.to_string(),
-    })?;
-    let set = BackupSet {
-        dir: dir.to_owned(),
-        manifest,
-    };
-    match set.manifest.open_file() {
-        None => Ok(set),
-        Some(open) => Err(BackupError::Damaged {
-            path: dir.entry(open),
-            reason: "this file is not encrypted, but the rest of the set is: the set may have been tampered with"
-                .to_owned(),
+    let manifest = parse_manifest(&text, name, origin)?;
+    match doubt {
+        Some(doubt) => Err(doubt.error(name, &origin.to_string_lossy())),
+        None => Ok(BackupSet {
+            dir,
+            manifest,
+            directory: directory.clone(),
         }),
+    }
+}
+
+/// The manifest of the set `name`, which lies in `origin`.
+pub(super) fn parse_manifest(
+    text: &[u8],
+    name: &str,
+    origin: &Path,
+) -> Result<SetManifest, BackupError> {
+    let damaged = |file: &str, reason: String| BackupError::Damaged {
+        path: origin.entry(name).entry(file),
+        reason,
+    };
+    let manifest: SetManifest =
+        serde_json::from_slice(text).map_err(|error| damaged(MANIFEST, error.to_string()))?;
+    // A signature says nothing about the place. Copies of one manifest would count as so many sets.
+    if manifest.set != name {
+        let reason = format!(
+            "it belongs to {}: sets were swapped, copied or renamed",
+            manifest.set
+        );
+        return Err(damaged(MANIFEST, reason));
+    }
+    if let Some(open) = manifest.open_file() {
+        let reason = "this file is not encrypted, but the rest of the set is: the set may have been tampered with";
+        return Err(damaged(open, reason.to_owned()));
+    }
+    Ok(manifest)
+}
+
+/// A file's content, and why it isn't trusted.
+type SignedFile = (Vec<u8>, Option<SignatureDoubt>);
+
+/// A manifest or a drill's proof. None: there is no such file.
+pub(super) fn read_signed(
+    directory: &SetDirectory,
+    set: &str,
+    file: &str,
+) -> Result<Option<SignedFile>, BackupError> {
+    let dir = directory.path.entry(set);
+    let Some(text) = read_small(&dir.entry(file))? else {
+        return Ok(None);
+    };
+    let signature = read_small(&dir.entry(sign::signature_file(file)))?;
+    // Older versions signed only what went to a store.
+    if signature.is_none() && directory.is_private() {
+        return Ok(Some((text, None)));
+    }
+    let doubt = (directory.signer).check_signature(set, &text, signature.as_deref())?;
+    Ok(Some((text, doubt)))
+}
+
+/// No manifest is longer.
+pub(super) const LONGEST: u64 = 256 << 20;
+
+pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
+    let mut text = Vec::new();
+    match open_regular(path)
+        .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, LONGEST), &mut text))
+    {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(|_| Some(text)).map_err(BackupError::io(path)),
+    }
+}
+
+/// A link may lead to a secret of the controller, and a pipe or a device has no end.
+pub(super) fn open_regular(path: &Path) -> io::Result<File> {
+    let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
+    let mut options = fs::OpenOptions::new();
+    let file = options
+        .read(true)
+        .custom_flags(flags.bits().cast_signed())
+        .open(path)?;
+    match file.metadata()?.is_file() {
+        true => Ok(file),
+        false => Err(io::Error::other("it is not a regular file")),
     }
 }
 
@@ -293,13 +434,17 @@ impl BackupSet {
 /// The newest set that has `node`, or the one that is named.
 ///
 /// A damaged set that may be newer isn't passed over in silence: whoever wants an older one has to name it.
-pub fn newest(root: &Path, node: &str, set: Option<&str>) -> Result<BackupSet, BackupError> {
+pub fn newest(
+    root: &SetDirectory,
+    node: &str,
+    set: Option<&str>,
+) -> Result<BackupSet, BackupError> {
     newest_of(root, node, set, &|_| true)
 }
 
 /// The same among the sets that are `wanted`.
 pub fn newest_of(
-    root: &Path,
+    root: &SetDirectory,
     node: &str,
     set: Option<&str>,
     wanted: &dyn Fn(&BackupSet) -> bool,

@@ -94,6 +94,22 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
     Ok(files)
 }
 
+/// The files whose name promises a certificate, a key or a kubeconfig, and that are empty or cut off, as a full disk leaves them.
+pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item = &String> {
+    let is_damaged = |path: &str, content: &[u8]| {
+        let text = String::from_utf8_lossy(content);
+        let has_name = [".pem", ".crt", ".key", ".conf"].map(|end| path.ends_with(end));
+        let is_cut_off = text.matches("-----BEGIN ").count() > text.matches("-----END ").count();
+        let is_unreadable = text.starts_with("-----BEGIN CERTIFICATE-----")
+            && CertificateInfo::all(content).is_empty();
+        has_name.contains(&true) && (text.trim().is_empty() || is_cut_off || is_unreadable)
+    };
+    let damaged = files
+        .iter()
+        .filter(move |(path, file)| is_damaged(path, file.bytes.expose()));
+    damaged.map(|(path, _)| path)
+}
+
 /// All certificates in the tar, ordered by path.
 pub fn certificates(tar: &[u8]) -> io::Result<Vec<FoundCertificate>> {
     let files = files(tar)?;

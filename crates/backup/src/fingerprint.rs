@@ -85,7 +85,12 @@ impl ClusterFingerprint {
 /// The authorities that tell clusters apart, from archives of nodes. An error: nodes have different ones at one path.
 pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, String> {
     let mut found: BTreeMap<String, (String, String)> = BTreeMap::new();
-    for node in nodes {
+    // Workers count only in a set that is about them alone.
+    let has_others = nodes.iter().any(|node| !node.is_of_worker());
+    for node in nodes
+        .iter()
+        .filter(|node| !has_others || !node.is_of_worker())
+    {
         for (path, key) in node.authorities() {
             if !AUTHORITIES.contains(&path) {
                 continue;

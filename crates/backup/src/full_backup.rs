@@ -3,7 +3,7 @@
 use super::added_files::{AddedFiles, add_files};
 use super::archive;
 use super::archive_certs::archive_all;
-use super::backup_set::{BackupSet, IncompleteSet, finish};
+use super::backup_set::{BackupSet, IncompleteSet};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
 use super::fingerprint::{ClusterFingerprint, authorities};
@@ -11,6 +11,7 @@ use super::manifest::{EntryKind, NodeArchive, SetManifest, SnapshotManifest};
 use super::seal::pack_set;
 use super::set_gaps::{find_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, snapshot_into};
+use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
 use jiff::Timestamp;
 use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
@@ -36,6 +37,9 @@ pub enum SnapshotSource<'a> {
 pub struct FullBackup<'a> {
     pub origin: SnapshotSource<'a>,
     pub paths: &'a [String],
+    /// The part of `paths` that a worker is asked for.
+    pub worker_paths: &'a [String],
+    pub roles: &'a RolesOfHosts<'a>,
     /// Hosts, or why they can't be entered.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     pub added: AddedFiles,
@@ -46,15 +50,15 @@ pub struct FullBackup<'a> {
 /// Take a complete set under `root`. It appears only when everything was read back from the disk and found to be what was
 /// written; nodes that couldn't be read are named in it.
 pub async fn take(
-    root: &Path,
+    root: &SetDirectory,
     what: FullBackup<'_>,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "cluster", taken)?;
-    let IncompleteSet { set, dir, part, .. } = &made;
+    let IncompleteSet { set, part, .. } = &made;
     // The machines first: what is in the snapshot then is at least as new.
-    let api_servers = list_named_files(&what.nodes, what.paths).await;
+    let api_servers = list_named_files(&what.nodes, what.roles, what.paths).await;
     let paths_of = |node: &str| {
         let named = api_servers
             .get(node)
@@ -63,9 +67,13 @@ pub async fn take(
         let extra = named
             .filter(|named| named.extra)
             .map(|named| named.file.to_string());
-        what.paths.iter().cloned().chain(extra).collect()
+        let usual = match (what.roles)(node).is_worker() {
+            true => what.worker_paths,
+            false => what.paths,
+        };
+        usual.iter().cloned().chain(extra).collect()
     };
-    let (mut nodes, missing) = archive_all(part, &paths_of, what.nodes, sink).await;
+    let (mut nodes, missing) = archive_all(part, &paths_of, what.nodes, what.roles, sink).await;
     for node in &mut nodes {
         if let Some(named) = api_servers.get(&node.node) {
             node.named_files.clone_from(&named.entries);
@@ -116,19 +124,15 @@ pub async fn take(
             host: None,
         });
     }
-    manifest = pack_set(part, manifest, what.seal).await?;
-    finish(root, part, dir, &manifest)?;
-    Ok(BackupSet {
-        dir: dir.clone(),
-        manifest,
-    })
+    manifest = pack_set(&made, manifest, what.seal).await?;
+    made.finish(manifest)
 }
 
 /// The tag of the API server's image in the first manifest of it.
 fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
     const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
-    nodes
-        .iter()
+    ControlPlaneArchive::select(nodes)
+        .into_iter()
         .filter(|node| {
             node.file(API_SERVER)
                 .is_some_and(|f| f.kind == EntryKind::File)

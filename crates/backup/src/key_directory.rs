@@ -3,13 +3,15 @@
 use super::backup_set::private_dir;
 use super::encryption::{self, PublicKey, SetEncryption};
 use super::error::BackupError;
+use super::sign::{SIGNED_BY, SetSigner};
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::secret::Secret;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+const DIRECTORY: &str = "backup-key";
 const IDENTITY: &str = "identity.txt";
 const PASSPHRASE: &str = "passphrase.txt";
 const RECIPIENTS: &str = "recipients.txt";
@@ -18,12 +20,20 @@ const RECIPIENTS: &str = "recipients.txt";
 #[derive(Debug, Clone)]
 pub struct KeyDirectory {
     dir: PathBuf,
+    signer: SetSigner,
+}
+
+pub(super) fn identity_in_state(state: &Path) -> PathBuf {
+    state.join(DIRECTORY).join(IDENTITY)
 }
 
 impl KeyDirectory {
-    /// `dir` is private to the operator.
-    pub fn new(dir: PathBuf) -> Self {
-        Self { dir }
+    /// `state` is private to the operator.
+    pub fn in_state(state: &Path) -> Self {
+        Self {
+            dir: state.join(DIRECTORY),
+            signer: SetSigner::in_state(state),
+        }
     }
 
     pub fn identity_file(&self) -> PathBuf {
@@ -95,8 +105,9 @@ impl KeyDirectory {
     pub fn create_identity(&self) -> Result<Vec<Identity>, BackupError> {
         let identity = Identity::generate();
         let text = Secret::new(format!(
-            "# Opens kopsrun's backup sets. Keep a copy outside the controller and the cluster.\n# public key: {}\n{}\n",
+            "# Opens kopsrun's backup sets. Keep a copy outside the controller and the cluster.\n# public key: {}\n{SIGNED_BY}{}\n{}\n",
             identity.to_public(),
+            self.signer.fingerprint()?,
             identity.to_string().expose_secret()
         ));
         self.write_once(IDENTITY, text.expose())?;

@@ -1,14 +1,14 @@
-//! What was last seen of a cluster, kept beside its backups: the one thing that is left to compare with when it is lost.
+//! What was last seen of a cluster, kept in the state directory: the one thing that is left to compare with when it is lost.
 
 use super::backup_set::{private_dir, write_private};
 use super::error::BackupError;
 use super::fingerprint::ClusterFingerprint;
+use super::set_directory::SetDirectory;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::path::Path;
 
 const FILE: &str = ".seen.json";
 
@@ -41,9 +41,8 @@ impl KnownCluster {
 pub struct KnownClusters(pub BTreeMap<String, KnownCluster>);
 
 impl KnownClusters {
-    /// What lies under the directory of backups.
-    pub fn read(root: &Path) -> Result<Self, BackupError> {
-        let path = root.join(FILE);
+    pub fn read(directory: &SetDirectory) -> Result<Self, BackupError> {
+        let path = directory.private.join(FILE);
         match fs::read(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(e) => Err(BackupError::io(&path)(e)),
@@ -80,9 +79,14 @@ impl KnownClusters {
         self.0.insert(inventory.to_owned(), self.with_history(now));
     }
 
-    pub fn write(&self, root: &Path) -> Result<(), BackupError> {
+    pub fn write(&self, directory: &SetDirectory) -> Result<(), BackupError> {
+        let root = &directory.private;
         private_dir(root)?;
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
-        write_private(root, FILE, &text)
+        write_private(
+            &root.canonicalize().map_err(BackupError::io(root))?,
+            FILE,
+            &text,
+        )
     }
 }

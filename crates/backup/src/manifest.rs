@@ -2,6 +2,7 @@
 
 use super::certificate::CertificateInfo;
 use super::fingerprint::ClusterFingerprint;
+use super::roles::HostRoles;
 use super::snapshot::SnapshotSummary;
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::{self, FileName, HostPath};
@@ -167,6 +168,9 @@ pub struct MissingNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeArchive {
     pub node: String,
+    /// None in older sets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roles: Option<HostRoles>,
     /// Name of the tar file beside the manifest.
     pub archive: FileName,
     pub sha256: String,

@@ -1,7 +1,7 @@
 //! Files out of a set: compared with the manifest, unpacked where they are packed.
 
 use super::archive;
-use super::backup_set::{BackupSet, UnpackDirectory, private_file};
+use super::backup_set::{BackupSet, UnpackDirectory, open_regular, private_file};
 use super::compress;
 use super::encryption::DecryptionKeys;
 use super::error::BackupError;
@@ -36,14 +36,36 @@ impl BackupSet {
         let Some(stored) = self.manifest.stored_file(name) else {
             let path = self.dir.entry(name);
             self.unpack_to(&path)?;
+            if self.directory.is_private() {
+                return Ok(PlainFile {
+                    path,
+                    _scratch: None,
+                });
+            }
+            if !keys.identities.is_empty() || keys.passphrase.is_some() {
+                return Err(BackupError::Refused {
+                    message: format!(
+                        "{} is not encrypted, although you gave a key",
+                        path.display()
+                    ),
+                    hints: vec![
+                        "if you took it with --plain, run this command without the key".to_owned(),
+                    ],
+                });
+            }
+            // Others could change it between the comparison and its use.
+            let scratch = UnpackDirectory::new(&self.directory)?;
+            let copy = scratch.path().entry(name);
+            let mut into = private_file(&copy)?;
+            (open_regular(&path).and_then(|mut from| io::copy(&mut from, &mut into)))
+                .map_err(BackupError::io(&path))?;
             return Ok(PlainFile {
-                path,
-                _scratch: None,
+                path: copy,
+                _scratch: Some(scratch),
             });
         };
         self.verify_stored(stored)?;
-        let root = self.dir.parent().unwrap_or(&self.dir);
-        let scratch = UnpackDirectory::new(root)?;
+        let scratch = UnpackDirectory::new(&self.directory)?;
         let path = scratch.path().entry(name);
         let file = private_file(&path)?;
         self.unpack(stored, keys, file)?;
@@ -89,7 +111,11 @@ impl BackupSet {
 
     fn unpack_to(&self, path: &Path) -> Result<u64, BackupError> {
         match fs::symlink_metadata(path) {
-            Ok(meta) => Ok(meta.len()),
+            Ok(meta) if meta.is_file() => Ok(meta.len()),
+            Ok(_) => Err(BackupError::Damaged {
+                path: path.to_owned(),
+                reason: "it is not a regular file".to_owned(),
+            }),
             Err(e) if e.kind() == io::ErrorKind::NotFound => Err(BackupError::Damaged {
                 path: path.to_owned(),
                 reason: "it is missing, but the manifest lists it".to_owned(),

@@ -1,22 +1,25 @@
 //! The files of a new set are compressed, encrypted and read back.
 
-use super::backup_set::{BackupSet, private_file};
+use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::compress;
 use super::encryption::{DecryptionKeys, SetEncryption};
 use super::error::BackupError;
 use super::manifest::{SetManifest, SetRecipients, StoredFile};
+use super::set_directory::SetDirectory;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use std::fs::{self, File};
 use std::path::Path;
 
 /// [`pack_all`] beside the runtime.
-pub(crate) async fn pack_set(
-    part: &Path,
+pub(super) async fn pack_set(
+    IncompleteSet {
+        part, directory, ..
+    }: &IncompleteSet,
     manifest: SetManifest,
     seal: &SetEncryption,
 ) -> Result<SetManifest, BackupError> {
-    let (within, seal) = (part.to_owned(), seal.clone());
-    tokio::task::spawn_blocking(move || pack_all(&within, manifest, &seal))
+    let (within, directory, seal) = (part.clone(), directory.clone(), seal.clone());
+    tokio::task::spawn_blocking(move || pack_all(&within, directory, manifest, &seal))
         .await
         .map_err(std::io::Error::other)
         .map_err(BackupError::io(part))?
@@ -25,6 +28,7 @@ pub(crate) async fn pack_set(
 /// Pack every file, read it back, remove the plain one.
 pub(crate) fn pack_all(
     part: &Path,
+    directory: SetDirectory,
     mut manifest: SetManifest,
     seal: &SetEncryption,
 ) -> Result<SetManifest, BackupError> {
@@ -65,6 +69,7 @@ pub(crate) fn pack_all(
     let set = BackupSet {
         dir: part.to_owned(),
         manifest,
+        directory,
     };
     read_back(&set, &files, &keys)?;
     Ok(set.manifest)

@@ -6,6 +6,7 @@ use super::manifest::{EntryKind, NamedFileEntry, SetGap, SetManifest};
 use super::node_files::NodeFiles;
 use super::secrets_at_rest::{self, keys_in_archive};
 use super::snapshot::objects::count_encrypted;
+use crate::{ControlPlaneArchive, RolesOfHosts};
 use futures::future::join_all;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_safe_types::foreign::JoinName;
@@ -22,9 +23,11 @@ pub(crate) struct NamedFiles {
 /// By node. A path is read only from the node that named it. `paths` are archived anyway.
 pub(crate) async fn list_named_files(
     nodes: &[(String, Result<RemoteHost, RemoteHostError>)],
+    roles: &RolesOfHosts<'_>,
     paths: &[String],
 ) -> BTreeMap<String, NamedFiles> {
-    let found = nodes.iter().map(|(node, remote)| async move {
+    let planes = nodes.iter().filter(|(node, _)| roles(node).control_plane);
+    let found = planes.map(|(node, remote)| async move {
         let found = ApiServerFiles::read(&NodeFiles::Live(remote.as_ref().ok()?)).await?;
         let entries = found.files.into_iter().map(|file| NamedFileEntry {
             extra: !paths
@@ -50,8 +53,7 @@ pub(crate) async fn find_gaps(
         .snapshot
         .as_ref()
         .map(|snapshot| part.entry(&snapshot.file));
-    let tars: Vec<PathBuf> = manifest
-        .nodes
+    let tars: Vec<PathBuf> = ControlPlaneArchive::select(&manifest.nodes)
         .iter()
         .map(|node| part.entry(&node.archive))
         .collect();

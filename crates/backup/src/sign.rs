@@ -1,10 +1,11 @@
-//! Who has made a set. What leaves this machine is signed by it, and what comes back from a store is taken only with the signature of a
-//! controller that is trusted here: who can write to a store could write a set of his own, with any file for any node.
+//! Who has made a set. A set is signed when it is made, and read only with the signature of a controller that is trusted here: who can
+//! write to a store or a share could write a set of his own, with any file for any node.
 //!
 //! Signatures are OpenSSH's, so `ssh-keygen -Y verify -n kopsrun-backup` reads them too.
 
 use super::error::BackupError;
 use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_safe_types::secret::Secret;
 use rand::Rng;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{HashAlg, LineEnding, SshSig};
@@ -12,29 +13,59 @@ use russh::keys::{PrivateKey, PublicKey};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// What a signature is behind the name of the file that it is of.
 pub const ENDING: &str = ".sig";
 const NAMESPACE: &str = "kopsrun-backup";
 const KEY: &str = "key";
 const TRUSTED: &str = "trusted";
+const ANNOUNCED: &str = "announced";
+/// Begins the line of a backup key that names the controller which made the key.
+pub(super) const SIGNED_BY: &str = "# sets are signed by: ";
 
 /// This controller's key, and whom it trusts beside itself. Both are made when they are needed first.
 #[derive(Debug, Clone)]
 pub struct SetSigner {
     dir: PathBuf,
+    /// Backup keys of the operator. The controllers that they name are trusted, so a set and its key are enough on a new controller.
+    pub key_files: Vec<PathBuf>,
 }
 
 impl SetSigner {
-    /// `dir` is private to the operator.
-    pub fn new(dir: PathBuf) -> Self {
-        Self { dir }
+    /// `state` is private to the operator.
+    pub fn in_state(state: &Path) -> Self {
+        Self {
+            dir: state.join("signing"),
+            key_files: vec![super::key_directory::identity_in_state(state)],
+        }
     }
 
-    /// Nothing was signed here yet.
-    pub fn is_new(&self) -> bool {
-        !self.dir.join(KEY).exists()
+    /// The fingerprint, the first time that this is asked: the operator is to write it down.
+    pub fn fingerprint_to_announce(&self) -> Option<String> {
+        let key = self.fingerprint().ok()?;
+        fs::File::create_new(self.dir.join(ANNOUNCED)).ok()?;
+        Some(key)
+    }
+
+    /// The file of the private key, which is made if there is none.
+    pub fn key_file(&self) -> Result<PathBuf, BackupError> {
+        self.key().map(|_| self.dir.join(KEY))
+    }
+
+    /// The controllers that backup keys name: each fingerprint, and the file that has it.
+    pub fn list_named_by_keys(&self) -> Vec<(String, &Path)> {
+        let mut named = Vec::new();
+        // A pipe can be read only once, and that is for the key in it.
+        for file in self.key_files.iter().filter(|file| file.is_file()) {
+            let text = Secret::new(fs::read_to_string(file).unwrap_or_default());
+            let keys = text
+                .expose()
+                .lines()
+                .filter_map(|line| line.strip_prefix(SIGNED_BY));
+            named.extend(keys.map(|key| (key.to_owned(), file.as_path())));
+        }
+        named
     }
 
     /// Of the key, as `ssh-keygen -l` prints it.
@@ -106,8 +137,23 @@ impl SetSigner {
             return Ok(Some(SignatureDoubt::Wrong));
         }
         let by = key.fingerprint(HashAlg::Sha256).to_string();
-        let known = self.fingerprint()? == by || trusted.contains(&by);
+        let is_own = self.dir.join(KEY).exists() && self.fingerprint()? == by;
+        let known = is_own
+            || trusted.contains(&by)
+            || self.list_named_by_keys().iter().any(|(key, _)| *key == by);
         Ok((!known).then_some(SignatureDoubt::Stranger(by)))
+    }
+
+    /// Writes a small file of a set, and before it its signature.
+    pub(super) fn write_signed(
+        &self,
+        dir: &Path,
+        file: &str,
+        text: &[u8],
+    ) -> Result<(), BackupError> {
+        let signature = self.sign(text)?;
+        super::backup_set::write_private(dir, &signature_file(file), signature.as_bytes())?;
+        super::backup_set::write_private(dir, file, text)
     }
 
     /// The other controllers and the sets that are trusted, a line each.
@@ -141,13 +187,27 @@ impl SetSigner {
         if !lines.iter().any(|known| known == line) {
             lines.push(line.to_owned());
         }
+        self.write_trusted(&lines)
+    }
+
+    /// Withdraws the trust in a key or a set. False: it had none.
+    pub fn withdraw(&self, whom: &str) -> Result<bool, BackupError> {
+        let mut lines = self.list_trusted()?;
+        let before = lines.len();
+        lines.retain(|line| line != whom && !line.starts_with(&format!("set {whom} ")));
+        self.write_trusted(&lines)?;
+        Ok(lines.len() < before)
+    }
+
+    fn write_trusted(&self, lines: &[String]) -> Result<(), BackupError> {
         super::backup_set::private_dir(&self.dir)?;
-        let text = lines.join("\n") + "\n";
-        super::backup_set::write_private(&self.dir, TRUSTED, text.as_bytes())
+        let text = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
+        let path = self.dir.join(TRUSTED);
+        host::files::put(&path, text.as_bytes(), 0o600).map_err(BackupError::io(&path))
     }
 }
 
-/// Why a set of a store isn't taken.
+/// Why a set isn't taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SignatureDoubt {
     Unsigned,
@@ -161,16 +221,16 @@ impl SignatureDoubt {
     pub(super) fn error(self, set: &str, store: &str) -> BackupError {
         let (why, hint) = match self {
             Self::Unsigned => (
-                "it is not signed: it comes from an older kopsrun, or somebody else put it into the store".to_owned(),
-                format!("if you know this set, trust it by name: kopsrun backup trust {set}"),
+                "it is not signed: it comes from an older kopsrun, or somebody else put it there".to_owned(),
+                "only if nobody else could write there, trust it by its name: kopsrun backup trust SET".to_owned(),
             ),
             Self::Wrong => (
-                "its signature doesn't match the manifest: it was changed in the store".to_owned(),
-                "use another set, and find out who can write to the store".to_owned(),
+                "its signature doesn't match the manifest: it was changed there".to_owned(),
+                "use another set, and find out who can write there".to_owned(),
             ),
             Self::Stranger(key) => (
                 format!("it was signed by another controller, with the key {key}"),
-                format!("if that is the key of your old controller: kopsrun backup trust {key}"),
+                "add --identity with the backup key of your old controller; or take its fingerprint from your own notes, never from this message: kopsrun backup trust KEY".to_owned(),
             ),
         };
         BackupError::Refused {
@@ -199,8 +259,8 @@ mod tests {
     fn only_trusted_controllers_and_named_sets_count() {
         let dir = tempfile::tempdir().expect("a directory");
         let (old, new) = (
-            SetSigner::new(dir.path().join("old")),
-            SetSigner::new(dir.path().join("new")),
+            SetSigner::in_state(&dir.path().join("old")),
+            SetSigner::in_state(&dir.path().join("new")),
         );
         let signature = old.sign(b"manifest").expect("signed");
         let of = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
@@ -229,5 +289,11 @@ mod tests {
         new.trust_set("a", b"unsigned").expect("written");
         assert_eq!(of(&new, b"unsigned", None), None);
         assert_eq!(of(&new, b"changed", None), Some(SignatureDoubt::Unsigned));
+        for whom in [key.as_str(), "a"] {
+            assert!(new.withdraw(whom).expect("written"));
+            assert!(!new.withdraw(whom).expect("written"));
+        }
+        assert!(of(&new, b"manifest", Some(&signature)).is_some());
+        assert!(of(&new, b"unsigned", None).is_some());
     }
 }

@@ -29,6 +29,13 @@ fn header(kind: EntryType, mode: u32, size: usize) -> Header {
     header
 }
 
+/// As the default directory, where sets of older versions have no signature.
+fn directory(root: &Path) -> SetDirectory {
+    let mut directory = SetDirectory::in_state(&root.join(".state")).at(root.to_owned());
+    directory.private = root.to_owned();
+    directory
+}
+
 /// A set with the archive of node3, as `take` leaves it.
 fn set(root: &Path, ca: &str) -> BackupSet {
     let dir = root.join("certs-1");
@@ -61,6 +68,7 @@ fn set(root: &Path, ca: &str) -> BackupSet {
         taken: "2026-11-20T00:00:00Z".parse().expect("a time"),
         paths: vec!["/etc/ssl/etcd/ssl".into()],
         nodes: vec![NodeArchive {
+            roles: None,
             node: "node3".into(),
             archive: FileName::made_of("node3.tar"),
             sha256,
@@ -80,14 +88,18 @@ fn set(root: &Path, ca: &str) -> BackupSet {
         serde_json::to_vec(&manifest).expect("json"),
     )
     .expect("written");
-    BackupSet { dir, manifest }
+    BackupSet {
+        dir,
+        manifest,
+        directory: directory(root),
+    }
 }
 
 #[test]
 fn an_archive_is_described_to_the_letter() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());
-    let found = newest(root.path(), "node3", None).expect("found");
+    let found = newest(&directory(root.path()), "node3", None).expect("found");
     let (opened, archive) = found
         .read_verified_archive("node3", &DecryptionKeys::default())
         .expect("whole");
@@ -173,9 +185,14 @@ fn unfinished_sets_do_not_show() {
     let hidden = root.path().join(".certs-2.part");
     fs::create_dir(&hidden).expect("made");
     fs::write(hidden.join("manifest.json"), "{}").expect("written");
-    assert!(list(root.path()).expect("listed").sets.is_empty());
+    assert!(
+        list(&directory(root.path()))
+            .expect("listed")
+            .sets
+            .is_empty()
+    );
     assert_eq!(
-        newest(root.path(), "node3", None)
+        newest(&directory(root.path()), "node3", None)
             .expect_err("none")
             .to_string(),
         "there is no backup set that contains node3"
@@ -197,8 +214,8 @@ fn a_cluster_is_known_by_the_ids_that_it_had() {
 fn sets_that_are_not_wanted_are_passed_over() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());
-    assert!(newest_of(root.path(), "node3", None, &|_| true).is_ok());
-    let error = newest_of(root.path(), "node3", None, &|_| false).expect_err("none");
+    assert!(newest_of(&directory(root.path()), "node3", None, &|_| true).is_ok());
+    let error = newest_of(&directory(root.path()), "node3", None, &|_| false).expect_err("none");
     assert!(
         matches!(&error, BackupError::NoSet { sets, .. } if sets.is_empty()),
         "{error}"
@@ -215,17 +232,20 @@ fn a_damaged_set_hides_no_other_and_is_not_passed_over() {
         fs::write(dir.join("manifest.json"), "{").expect("written");
     };
     damaged("certs-0");
-    let found = list(root.path()).expect("listed");
+    let found = list(&directory(root.path())).expect("listed");
     assert_eq!((found.sets.len(), found.damaged.len()), (1, 1));
-    assert!(newest(root.path(), "node3", None).is_ok(), "an older one");
+    assert!(
+        newest(&directory(root.path()), "node3", None).is_ok(),
+        "an older one"
+    );
     damaged("certs-2");
-    let error = newest(root.path(), "node3", None).expect_err("refused");
+    let error = newest(&directory(root.path()), "node3", None).expect_err("refused");
     let BackupError::Refused { message, hints } = error else {
         panic!("{error}");
     };
     assert!(message.contains("certs-2 can't be read"), "{message}");
     assert!(hints[0].contains("certs-1"), "{hints:?}");
-    assert!(newest(root.path(), "node3", Some("certs-1")).is_ok());
+    assert!(newest(&directory(root.path()), "node3", Some("certs-1")).is_ok());
 }
 
 #[tokio::test]
@@ -242,9 +262,10 @@ async fn what_a_killed_backup_left_is_swept_away_and_a_running_one_is_not() {
     let lock = fs::File::open(&live).expect("opened");
     lock.lock().expect("locked");
     let error = take(
-        root.path(),
+        &directory(root.path()),
         &[],
         Vec::new(),
+        &|_| HostRoles::default(),
         &super::SetEncryption::Open,
         &NoEvents,
     )
@@ -282,4 +303,39 @@ fn a_path_that_climbs_out_is_refused() {
         .expect_err("refused")
         .to_string();
     assert!(error.contains("points outside the archive"), "{error}");
+}
+
+#[test]
+fn only_control_planes_speak_for_the_cluster() {
+    let root = tempfile::tempdir().expect("a directory");
+    let archive = |name: &str, roles: Option<(bool, bool)>| NodeArchive {
+        node: name.to_owned(),
+        roles: roles.map(|(control_plane, etcd)| HostRoles {
+            control_plane,
+            etcd,
+        }),
+        ..set(root.path(), &authority()).manifest.nodes.remove(0)
+    };
+    let mut manifest = set(root.path(), &authority()).manifest;
+    let planes = |manifest: &SetManifest, inventory: &str| {
+        let planes = manifest.control_planes(&[inventory.to_owned()]);
+        Vec::from_iter(planes.iter().map(|plane| plane.node.clone()))
+    };
+    manifest.nodes = vec![
+        archive("app", Some((false, false))),
+        archive("cp", Some((true, true))),
+    ];
+    // Also where the worker's name is a control plane's in a later inventory.
+    assert_eq!(planes(&manifest, "app"), ["cp"]);
+    assert!(manifest.member_archive("app").is_none() && manifest.member_archive("cp").is_some());
+    let authorities =
+        fingerprint::authorities(&manifest.nodes).expect("the worker's CA doesn't count");
+    assert_eq!(
+        Ok(authorities),
+        fingerprint::authorities(&manifest.nodes[1..])
+    );
+    // A set from before roles were recorded.
+    manifest.nodes = vec![archive("app", None), archive("cp", None)];
+    assert_eq!(planes(&manifest, "cp"), ["cp"]);
+    assert!(planes(&manifest, "new").is_empty());
 }

@@ -1,8 +1,9 @@
 //! VERIFIED: what is written beside a set when a throwaway etcd was started from it and served what it should.
 
-use super::backup_set::{BackupSet, MANIFEST, write_private};
+use super::backup_set::{BackupSet, MANIFEST, read_signed};
 use super::error::BackupError;
 use jiff::Timestamp;
+use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs;
@@ -58,11 +59,15 @@ impl DrillVerification {
 }
 
 impl BackupSet {
-    /// The proof that the set can be restored, if it was made with this very manifest.
+    /// The proof that the set can be restored, if it was made with this very manifest, and no file was lost or cut off since.
     pub fn mark(&self) -> Option<DrillVerification> {
-        let text = fs::read(self.dir.join(FILE)).ok()?;
+        let (text, None) = read_signed(&self.directory, &self.manifest.set, FILE).ok()?? else {
+            return None;
+        };
         let mark: DrillVerification = serde_json::from_slice(&text).ok()?;
-        (self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
+        let size_here = |name: &str| Some(self.dir.entry(name).symlink_metadata().ok()?.len());
+        let is_whole = self.directory.has_only_manifests || self.manifest.has_all_files(&size_here);
+        (is_whole && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
     }
 
     /// The snapshot has objects of Kubernetes, under its usual prefix.
@@ -84,15 +89,18 @@ impl BackupSet {
     }
 
     pub fn set_mark(&self, mark: &DrillVerification) -> Result<(), BackupError> {
-        write_private(&self.dir, FILE, &mark.text())
+        (self.directory.signer).write_signed(&self.dir, FILE, &mark.text())
     }
 
     /// The set failed: whatever was proven once is true no more.
     pub fn revoke(&self) -> Result<(), BackupError> {
-        let path = self.dir.join(FILE);
-        match fs::remove_file(&path) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result.map_err(BackupError::io(&path)),
+        for file in [FILE.to_owned(), super::sign::signature_file(FILE)] {
+            let path = self.dir.entry(file);
+            match fs::remove_file(&path) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => {}
+                result => result.map_err(BackupError::io(&path))?,
+            }
         }
+        Ok(())
     }
 }

@@ -163,6 +163,7 @@ impl<'a> FullDrill<'a> {
             self.context.state().join("backup-key"),
             state.join("backup-key"),
         )?;
+        symlink(self.context.state().join("signing"), state.join("signing"))?;
         symlink(&self.bundle, directory.join("bundle"))?;
         let mut command = self.lab_command();
         // Variables of kopsrun and of Ansible are about the real cluster.

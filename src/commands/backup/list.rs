@@ -197,7 +197,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
     match context.format {
         OutputFormat::Json => context.print_json(&document(entry)?)?,
         OutputFormat::Text => {
-            context.print(&text(entry, &places.here).map_err(CliFailure::internal)?)?;
+            context.print(&text(entry, &places.here.path).map_err(CliFailure::internal)?)?;
         }
     }
     Ok(0)

@@ -47,15 +47,13 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
                 }
                 let verdict = match &location_listing.store {
                     None => snapshot::verify(set, &keys),
-                    Some(store) => {
-                        match backup_locations::verify(&places, store.as_ref(), set).await {
-                            Ok(verdict) => verdict,
-                            Err(why) => {
-                                closed.push(why);
-                                continue;
-                            }
+                    Some(store) => match backup_locations::verify(store.as_ref(), set).await {
+                        Ok(verdict) => verdict,
+                        Err(why) => {
+                            closed.push(why);
+                            continue;
                         }
-                    }
+                    },
                 };
                 lines.push(VerifiedSet {
                     set: set.manifest.set.clone(),

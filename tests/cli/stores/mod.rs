@@ -191,7 +191,7 @@ fn a_copy_comes_back_on_another_controller(here: &BackupController<'_>) {
     // Whoever can write to a store could have put it there.
     let refused = [
         "it was signed by another controller",
-        "kopsrun backup trust SHA256:",
+        "kopsrun backup trust KEY",
     ];
     there.says(&["list", "--store", store], 2, &refused);
     there.says(
@@ -260,7 +260,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
     let forged = manifest.replace("/etc/noise", "/etc/cron.d/x");
     assert!(forged != manifest);
     fs::write(folder.join("manifest.json"), &forged).expect("written");
-    let changed = ["it was changed in the store"];
+    let changed = ["it was changed there"];
     there.says(&["list", "--store", store], 2, &changed);
     there.says(
         &["fetch", SET, "--to", "out", "--store", store],
@@ -268,7 +268,7 @@ fn a_forged_set_is_not_taken(here: &BackupController<'_>) {
         &changed,
     );
     fs::remove_file(folder.join("manifest.json.sig")).expect("removed");
-    let unsigned = ["it is not signed", "kopsrun backup trust certs-"];
+    let unsigned = ["it is not signed", "kopsrun backup trust SET"];
     there.says(
         &["fetch", SET, "--to", "out", "--store", store],
         5,

@@ -577,6 +577,11 @@ impl fmt::Display for FinishedCommand {
     }
 }
 
+/// Makes a set of the state directory one as older versions left it, whose manifest a test can change.
+pub fn remove_signature(set: &Path) {
+    std::fs::remove_file(set.join("manifest.json.sig")).ok();
+}
+
 /// Permissions of a file on this machine.
 pub fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it is there").mode() & 0o7777

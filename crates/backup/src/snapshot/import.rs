@@ -2,7 +2,8 @@
 
 use super::objects::{self, ObjectLookup};
 use super::{FILE, check};
-use crate::backup_set::{IncompleteSet, finish, private_file};
+use crate::SetDirectory;
+use crate::backup_set::{IncompleteSet, private_file};
 use crate::manifest::{MemberThen, SetManifest, SnapshotManifest};
 use crate::seal::pack_all;
 use crate::{BackupError, BackupSet, ClusterFingerprint, SetEncryption};
@@ -19,7 +20,7 @@ use std::path::Path;
 /// # Errors
 /// The file is no sound snapshot, or the set can't be written.
 pub fn import(
-    root: &Path,
+    root: &SetDirectory,
     file: &Path,
     disks: &[WalIdentity],
     seal: &SetEncryption,
@@ -96,13 +97,9 @@ pub fn import(
         gaps: Vec::new(),
     };
     if !seal.is_plain() {
-        manifest = pack_all(&made.part, manifest, seal)?;
+        manifest = pack_all(&made.part, root.clone(), manifest, seal)?;
     }
-    finish(root, &made.part, &made.dir, &manifest)?;
-    Ok(BackupSet {
-        dir: made.dir.clone(),
-        manifest,
-    })
+    made.finish(manifest)
 }
 
 /// Empty where there is none.

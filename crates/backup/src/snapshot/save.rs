@@ -1,7 +1,8 @@
 //! A snapshot into a set of its own: streamed beside its place, read back, then named.
 
 use super::check::check;
-use crate::backup_set::{BackupSet, IncompleteSet, finish, private_file};
+use crate::SetDirectory;
+use crate::backup_set::{BackupSet, IncompleteSet, private_file};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
 use crate::manifest::{HashKv, MemberThen, SetManifest, SnapshotManifest};
@@ -84,7 +85,7 @@ pub fn member_entry(seen: &ObservedMember) -> MemberThen {
 
 /// [`take_with_encryption`] for a playbook, whose later tasks read the file: it is not encrypted.
 pub async fn take(
-    root: &Path,
+    root: &SetDirectory,
     etcd: &EtcdCluster,
     source: &SnapshotMember,
     sink: &dyn EventSink,
@@ -95,7 +96,7 @@ pub async fn take(
 /// Take a snapshot from the member into a new set under `root`. The set appears only when the file is on the disk and was
 /// found sound.
 pub async fn take_with_encryption(
-    root: &Path,
+    root: &SetDirectory,
     etcd: &EtcdCluster,
     source: &SnapshotMember,
     seal: &SetEncryption,
@@ -103,7 +104,7 @@ pub async fn take_with_encryption(
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "etcd", taken)?;
-    let IncompleteSet { set, dir, part, .. } = &made;
+    let IncompleteSet { set, part, .. } = &made;
     let mut manifest = SetManifest {
         version: 1,
         set: set.clone(),
@@ -118,13 +119,9 @@ pub async fn take_with_encryption(
         gaps: Vec::new(),
     };
     if !seal.is_plain() {
-        manifest = pack_set(part, manifest, seal).await?;
+        manifest = pack_set(&made, manifest, seal).await?;
     }
-    finish(root, part, dir, &manifest)?;
-    Ok(BackupSet {
-        dir: dir.clone(),
-        manifest,
-    })
+    made.finish(manifest)
 }
 
 /// Take a snapshot into a directory, read it back, and say what it is.

@@ -3,7 +3,7 @@
 use super::pending_transfer::{self, TransferNote};
 use super::remote_sets::{self, read_small_file};
 use super::{BackupStore, is_plain};
-use crate::backup_set::{BackupSet, MANIFEST};
+use crate::backup_set::{BackupSet, MANIFEST, open_regular, parse_manifest, prepare_private};
 use crate::compress::StreamDigest;
 use crate::error::BackupError;
 use crate::manifest::SetManifest;
@@ -40,15 +40,19 @@ pub enum CopyOutcome {
 pub async fn copy(
     set: &BackupSet,
     store: &dyn BackupStore,
-    signer: &SetSigner,
     sink: &dyn EventSink,
 ) -> Result<CopyOutcome, BackupError> {
-    let root = set.dir.parent().unwrap_or(&set.dir);
+    let (root, signer) = (prepare_private(&set.directory)?, &set.directory.signer);
     let name = &set.manifest.set;
     let failed = BackupError::store(store);
     pending_transfer::clean_up_killed(root, store).await?;
     let path = set.dir.join(MANIFEST);
     let text = fs::read(&path).map_err(BackupError::io(&path))?;
+    // It is about to be signed.
+    if parse_manifest(&text, name, &set.directory.path)? != set.manifest {
+        let reason = "it was changed after it was checked".to_owned();
+        return Err(BackupError::Damaged { path, reason });
+    }
     let there = store.list(Some(name)).await.map_err(&failed)?;
     let mut copied = CopyOutcome::New;
     if there.iter().any(|object| object.file == MANIFEST) {
@@ -76,7 +80,7 @@ pub async fn copy(
             {
                 upload_signature(store, name, MANIFEST, &text, signer).await?;
             }
-            remote_sets::sync_verification(set, store, signer).await?;
+            remote_sets::sync_verification(set, store).await?;
             return Ok(CopyOutcome::There);
         }
         copied = CopyOutcome::Mended;
@@ -123,7 +127,7 @@ async fn send(
     put(store, name, MANIFEST, manifest)
         .await
         .map_err(&failed)?;
-    remote_sets::sync_verification(set, store, signer).await
+    remote_sets::sync_verification(set, store).await
 }
 
 /// Put the signature of a file beside it.
@@ -177,7 +181,7 @@ async fn copy_file(
 ) -> Result<(), BackupError> {
     let failed = BackupError::store(store);
     let path = set.dir.entry(&file.name);
-    let from = fs::File::open(&path).map_err(BackupError::io(&path))?;
+    let from = open_regular(&path).map_err(BackupError::io(&path))?;
     let size = from.metadata().map_err(BackupError::io(&path))?.len();
     let mut from = UploadReader::new(tokio::fs::File::from_std(from), Some(watch));
     let name = &set.manifest.set;
@@ -285,6 +289,14 @@ impl OnDisk {
 }
 
 impl SetManifest {
+    /// Every file is there with its size. `size_of` gives none for a missing one.
+    pub(crate) fn has_all_files(&self, size_of: &dyn Fn(&str) -> Option<u64>) -> bool {
+        self.files().iter().all(|file| {
+            size_of(&file.name)
+                .is_some_and(|size| file.size().map_or(size > 0, |told| told == size))
+        })
+    }
+
     /// All files of the set but the manifest itself and its proof. Names that lead elsewhere aren't among them.
     pub(super) fn files(&self) -> Vec<OnDisk> {
         let snapshot = self.snapshot.iter().map(|s| (&s.file, s.size, &s.sha256));

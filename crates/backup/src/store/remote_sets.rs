@@ -4,25 +4,25 @@ use super::copy::{CopyProgress, UploadReader, drain, put, upload_signature};
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
-    BackupSet, IncompleteSet, MANIFEST, SetListing, list, load, private_file, publish,
+    BackupSet, IncompleteSet, LONGEST, MANIFEST, SetListing, list_as, parse_manifest,
+    prepare_private, private_file,
 };
 use crate::error::BackupError;
 use crate::progress::ProgressMeter;
-use crate::sign::{self, SetSigner, SignatureDoubt};
+use crate::set_directory::SetDirectory;
+use crate::sign;
 use crate::verification;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
 /// Manifests and proofs that are fetched at the same time.
 const AT_ONCE: usize = 16;
-/// No manifest is longer.
-const LONGEST: u64 = 256 << 20;
 
 /// A small file, whole.
 pub(super) async fn read_small_file(
@@ -37,11 +37,11 @@ pub(super) async fn read_small_file(
 }
 
 /// The sets of a store, listed as those here are: their manifests and proofs are brought into `scratch`, nothing else. What nobody has
-/// signed who is trusted here isn't a set, and a proof counts only with its signature.
+/// signed who is trusted here isn't a set, and neither is a folder that lacks a file.
 pub async fn list_sets(
     store: &dyn BackupStore,
+    here: &SetDirectory,
     scratch: &Path,
-    signer: &SetSigner,
 ) -> Result<SetListing, BackupError> {
     let failed = BackupError::store(store);
     let objects = store.list(None).await.map_err(&failed)?;
@@ -49,7 +49,11 @@ pub async fn list_sets(
     for set in sets.into_iter().filter(|set| is_plain(set)) {
         fs::create_dir(scratch.entry(set)).map_err(BackupError::io(scratch))?;
     }
-    let mut wanted = objects;
+    let sizes = objects
+        .iter()
+        .map(|object| ((&*object.set, &*object.file), object.size));
+    let sizes = BTreeMap::from_iter(sizes);
+    let mut wanted = objects.clone();
     let small_ones =
         [MANIFEST, verification::FILE].map(|file| [file.to_owned(), sign::signature_file(file)]);
     let small_ones = small_ones.concat();
@@ -66,46 +70,32 @@ pub async fn list_sets(
         .try_collect::<()>()
         .await
         .map_err(&failed)?;
-    let mut found = list(scratch)?;
-    for (_, error) in &mut found.damaged {
-        // It is damaged there, not here.
-        if let BackupError::Damaged { path, .. } = error
-            && let Ok(below) = path.strip_prefix(scratch)
-        {
-            // Our own path, or the operator's.
-            *path = PathBuf::from(store.name()).join(below);
-        }
-    }
+    let origin = Path::new(store.name());
+    let mut manifests = here.at(scratch.to_owned());
+    manifests.has_only_manifests = true;
+    let mut found = list_as(&manifests, origin)?;
     for set in std::mem::take(&mut found.sets) {
         let name = &set.manifest.set;
-        match check_signature(signer, &set.dir, name, MANIFEST)? {
+        let mut files = set.manifest.files().into_iter();
+        match files.find(|file| !sizes.contains_key(&(name, &file.name))) {
             None => {
-                if check_signature(signer, &set.dir, name, verification::FILE)?.is_some() {
+                // Only the copy of the proof in `scratch`.
+                if !set
+                    .manifest
+                    .has_all_files(&|file| sizes.get(&(name, file)).copied())
+                {
                     set.revoke()?;
                 }
                 found.sets.push(set);
             }
-            Some(doubt) => found
-                .damaged
-                .push((name.clone(), doubt.error(name, store.name()))),
+            Some(file) => {
+                let path = origin.entry(name).entry(&file.name);
+                let reason = "it is missing, but the manifest lists it".to_owned();
+                (found.damaged).push((name.clone(), BackupError::Damaged { path, reason }));
+            }
         }
     }
     Ok(found)
-}
-
-/// Why a file that came from a store, with its signature beside it, isn't trusted.
-fn check_signature(
-    signer: &SetSigner,
-    dir: &Path,
-    set: &str,
-    file: &str,
-) -> Result<Option<SignatureDoubt>, BackupError> {
-    let text = match fs::read(dir.entry(file)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(BackupError::io(dir))?,
-    };
-    let signature = fs::read(dir.entry(sign::signature_file(file))).ok();
-    signer.check_signature(set, &text, signature.as_deref())
 }
 
 /// The manifest of a set as the store has it, whoever has made it: for somebody who decides whether to trust it.
@@ -159,9 +149,9 @@ pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<S
 pub async fn sync_verification(
     set: &BackupSet,
     store: &dyn BackupStore,
-    signer: &SetSigner,
 ) -> Result<(), BackupError> {
     let (name, failed) = (&set.manifest.set, BackupError::store(store));
+    let signer = &set.directory.signer;
     let files = store.list(Some(name)).await.map_err(&failed)?;
     let there = |name: &str| files.iter().any(|object| object.file == name);
     let result = match set.mark() {
@@ -181,8 +171,7 @@ pub async fn sync_verification(
 pub async fn download(
     store: &dyn BackupStore,
     name: &str,
-    root: &Path,
-    signer: &SetSigner,
+    here: &SetDirectory,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let failed = BackupError::store(store);
@@ -191,7 +180,7 @@ pub async fn download(
             "'{name}' is not a valid backup set name"
         ))));
     }
-    let made = IncompleteSet::with_name(root, name)?;
+    let (made, signer) = (IncompleteSet::with_name(here, name)?, &here.signer);
     let manifest = read_small_file(store, name, MANIFEST)
         .await
         .map_err(&failed)?;
@@ -200,18 +189,9 @@ pub async fn download(
     if let Some(doubt) = signer.check_signature(name, &manifest, signature.as_deref())? {
         return Err(doubt.error(name, store.name()));
     }
-    fs::write(made.part.join(MANIFEST), &manifest).map_err(BackupError::io(&made.part))?;
-    let set = load(&made.part)?;
-    if set.manifest.set != name {
-        return Err(BackupError::Damaged {
-            path: PathBuf::from(store.name()).entry(name),
-            reason: format!(
-                "its manifest belongs to {}: sets were swapped",
-                set.manifest.set
-            ),
-        });
-    }
-    let files = set.manifest.files();
+    signer.write_signed(&made.part, MANIFEST, &manifest)?;
+    let manifest = parse_manifest(&manifest, name, Path::new(store.name()))?;
+    let files = manifest.files();
     let sizes = store.list(Some(name)).await.map_err(&failed)?;
     let meter = ProgressMeter::new(sink, &format!("from {}: ", store.name()));
     let watch = CopyProgress {
@@ -231,7 +211,7 @@ pub async fn download(
         .await
         .map_err(&failed)?;
         into.sync_all().await.map_err(BackupError::io(&path))?;
-        if let Some(reason) = file.describe_mismatch(&from.finish(), &set.manifest) {
+        if let Some(reason) = file.describe_mismatch(&from.finish(), &manifest) {
             let path = PathBuf::from(store.name()).entry(name).entry(&file.name);
             return Err(BackupError::Damaged { path, reason });
         }
@@ -246,12 +226,9 @@ pub async fn download(
             .check_signature(name, &text, signature.as_deref())?
             .is_none()
     {
-        let path = made.part.join(verification::FILE);
-        let written = private_file(&path)?.write_all(&text);
-        written.map_err(BackupError::io(&path))?;
+        signer.write_signed(&made.part, verification::FILE, &text)?;
     }
-    publish(root, &made.part, &made.dir)?;
-    load(&made.dir)
+    made.publish(manifest)
 }
 
 fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
@@ -262,7 +239,12 @@ fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Remove a set from a store. Its manifest goes first: what is half-removed is no set.
-pub async fn remove(store: &dyn BackupStore, name: &str, root: &Path) -> Result<(), BackupError> {
+pub async fn remove(
+    store: &dyn BackupStore,
+    name: &str,
+    here: &SetDirectory,
+) -> Result<(), BackupError> {
+    let root = prepare_private(here)?;
     let failed = BackupError::store(store);
     pending_transfer::clean_up_killed(root, store).await?;
     let files = store.list(Some(name)).await.map_err(&failed)?;

@@ -6,19 +6,16 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::snapshot::SnapshotVerdict;
 use futures::future::join_all;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
-use kopsrun_backup::{BackupError, BackupSet, SetListing, SetSigner, UnpackDirectory};
+use kopsrun_backup::{BackupError, BackupSet, SetDirectory, SetListing, UnpackDirectory};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Where sets lie.
 #[derive(Clone)]
 pub struct BackupLocations {
     /// The directory of backups: sets are made here, and restored from here.
-    pub here: PathBuf,
+    pub here: SetDirectory,
     pub stores: Vec<Arc<dyn BackupStore>>,
-    /// Signs what goes there, and says whose sets are taken from there.
-    pub signer: SetSigner,
 }
 
 /// The sets of one place.
@@ -48,7 +45,7 @@ pub async fn list_locations(
     }];
     let looked = join_all(places.stores.iter().map(|store| async move {
         let scratch = UnpackDirectory::new(&places.here)?;
-        let found = store::list_sets(store.as_ref(), scratch.path(), &places.signer).await?;
+        let found = store::list_sets(store.as_ref(), &places.here, scratch.path()).await?;
         Ok::<_, BackupError>(LocationListing {
             store: Some(Arc::clone(store)),
             found,
@@ -95,8 +92,7 @@ pub async fn copy(
         });
     }
     if !places.stores.is_empty()
-        && places.signer.is_new()
-        && let Ok(key) = places.signer.fingerprint()
+        && let Some(key) = places.here.signer.fingerprint_to_announce()
     {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Info,
@@ -107,7 +103,7 @@ pub async fn copy(
         });
     }
     join_all(places.stores.iter().map(|store| async move {
-        let copied = store::copy(set, store.as_ref(), &places.signer, sink).await;
+        let copied = store::copy(set, store.as_ref(), sink).await;
         (store.name().to_owned(), copied.map_err(StepFailure::from))
     }))
     .await
@@ -134,7 +130,7 @@ pub async fn find_set(
     for store in &places.stores {
         let brought = async {
             match store::contains(store.as_ref(), name).await? {
-                true => store::download(store.as_ref(), name, &places.here, &places.signer, sink)
+                true => store::download(store.as_ref(), name, &places.here, sink)
                     .await
                     .map(Some),
                 false => Ok(None),
@@ -209,7 +205,7 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
     let told = places
         .stores
         .iter()
-        .map(|store| store::sync_verification(set, store.as_ref(), &places.signer));
+        .map(|store| store::sync_verification(set, store.as_ref()));
     for why in join_all(told).await.into_iter().filter_map(Result::err) {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Warning,
@@ -224,7 +220,6 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
 
 /// Read a copy of a set in a store again. One that is damaged loses its proof.
 pub async fn verify(
-    places: &BackupLocations,
     store: &dyn BackupStore,
     set: &BackupSet,
 ) -> Result<SnapshotVerdict, StepFailure> {
@@ -232,7 +227,7 @@ pub async fn verify(
     let wrong = wrong.map_err(|why| StepFailure::new(format!("{}: {why}", store.name())))?;
     if !wrong.is_empty() {
         set.revoke()?;
-        store::sync_verification(set, store, &places.signer).await?;
+        store::sync_verification(set, store).await?;
     }
     Ok(SnapshotVerdict {
         wrong,

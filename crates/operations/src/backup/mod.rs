@@ -19,26 +19,30 @@ use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
-/// What a complete set holds of each node, beside the certificates: settings of etcd and its service, manifests of static
-/// pods, kubeconfigs, and the usual places of the encryption configuration. The files that an API server names are added.
-pub const SETTINGS: &[&str] = &[
+/// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
+/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server names are added.
+const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/etcd.env",
     "/etc/etcd/etcd.env",
     "/etc/default/etcd",
     "/etc/systemd/system/etcd.service",
-    "/etc/kubernetes/manifests",
     kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE,
     "/etc/kubernetes/kubeadm-config.yaml",
-    "/etc/kubernetes/kubeadm-client.conf",
     "/etc/kubernetes/admin.conf",
     "/etc/kubernetes/super-admin.conf",
     "/etc/kubernetes/controller-manager.conf",
     "/etc/kubernetes/scheduler.conf",
-    "/etc/kubernetes/kubelet.conf",
     "/etc/kubernetes/enc",
     "/etc/kubernetes/encryption-config.yaml",
     "/etc/kubernetes/encryption-provider-config.yaml",
     "/etc/kubernetes/secrets_encryption.yaml",
+];
+
+/// What it holds of every node. A worker is asked for nothing else.
+const NODE_SETTINGS: &[&str] = &[
+    "/etc/kubernetes/manifests",
+    "/etc/kubernetes/kubeadm-client.conf",
+    "/etc/kubernetes/kubelet.conf",
     "/var/lib/kubelet/config.yaml",
     "/var/lib/kubelet/pki",
 ];
@@ -93,14 +97,18 @@ pub(crate) async fn take_set(
             })
         }))
         .collect();
-    let usual = kopsrun_backup::PATHS.iter().chain(SETTINGS);
-    let paths: Vec<String> = usual
+    let usual = kopsrun_backup::PATHS.iter().chain(NODE_SETTINGS);
+    let worker_paths: Vec<String> = usual
         .map(|&path| path.to_owned())
         .chain(what.more.iter().cloned())
         .collect();
+    let mut paths = worker_paths.clone();
+    paths.extend(CONTROL_PLANE_SETTINGS.iter().map(ToString::to_string));
     let complete = FullBackup {
         origin,
         paths: &paths,
+        worker_paths: &worker_paths,
+        roles: &site.roles(),
         nodes,
         added,
         kube_system_uid,

@@ -55,7 +55,7 @@ pub async fn take(
             })
         }))
         .collect();
-    Ok(kopsrun_backup::take(&site.backups, paths, nodes, seal, sink).await?)
+    Ok(kopsrun_backup::take(&site.backups, paths, nodes, &site.roles(), seal, sink).await?)
 }
 
 /// What `restore certs` is asked to do.

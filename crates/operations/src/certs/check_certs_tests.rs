@@ -27,6 +27,7 @@ fn differences_are_told_in_words() {
         certificate,
     };
     let archive = NodeArchive {
+        roles: None,
         node: "node3".to_owned(),
         archive: FileName::made_of("tar"),
         sha256: String::new(),

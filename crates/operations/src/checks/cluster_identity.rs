@@ -268,6 +268,7 @@ mod tests {
     fn set(uid: Option<&str>) -> BackupSet {
         BackupSet {
             dir: "/nowhere".into(),
+            directory: kopsrun_backup::SetDirectory::in_state("/nowhere".as_ref()),
             manifest: SetManifest {
                 version: 1,
                 set: "cluster-1".to_owned(),

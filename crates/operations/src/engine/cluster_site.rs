@@ -3,8 +3,8 @@
 use crate::backup::backup_locations::BackupLocations;
 use crate::engine::StepFailure;
 use kopsrun_backup::DecryptionKeys;
-use kopsrun_backup::SetSigner;
 use kopsrun_backup::store::BackupStore;
+use kopsrun_backup::{HostRoles, SetDirectory};
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
@@ -53,10 +53,10 @@ pub struct ClusterSite {
     pub steps: Option<PathBuf>,
     pub runs: PathBuf,
     pub locks: PathBuf,
-    pub backups: PathBuf,
+    pub backups: SetDirectory,
+    pub schedules: crate::backup::schedule::JobDirectory,
     /// Where copies of backup sets lie.
     pub stores: Vec<Arc<dyn BackupStore>>,
-    pub signer: SetSigner,
     /// A kubeconfig of this machine, instead of the way through the control plane's hosts.
     pub kubeconfig: Option<PathBuf>,
     /// What opens encrypted sets.
@@ -162,11 +162,20 @@ impl ClusterSite {
         self.pool.limit_time(limit, attempt).await?.ok()
     }
 
+    /// From a host's name to its roles. The inventory alone decides them.
+    pub fn roles(&self) -> impl Fn(&str) -> HostRoles + Sync + use<> {
+        let planes = BTreeSet::from_iter(crate::node::planes(self));
+        let members = BTreeSet::from_iter(crate::etcd::list_group(self).unwrap_or_default());
+        move |host| HostRoles {
+            control_plane: planes.contains(host),
+            etcd: members.contains(host),
+        }
+    }
+
     pub fn places(&self) -> BackupLocations {
         BackupLocations {
             here: self.backups.clone(),
             stores: self.stores.clone(),
-            signer: self.signer.clone(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! the encryption keys.
 
 mod credentials;
+mod encryption_config;
 mod etcd_directory;
 mod find_program;
 mod launch;
@@ -199,48 +200,15 @@ impl ApiServerDrill<'_> {
 
     /// That of the first control-plane node in the set that has one.
     async fn read_encryption_config(&self) -> Result<Option<Secret<Vec<u8>>>, ApiDrillError> {
-        let mut hosts = node::planes(self.site);
-        // The inventory may have other names by now.
-        hosts.retain(|host| self.set.manifest.node(host).is_some());
-        if hosts.is_empty() {
-            hosts.extend(self.snapshot.members.iter().map(|one| one.name.clone()));
-            hosts.retain(|host| self.set.manifest.node(host).is_some());
-        }
-        for host in &hosts {
-            let files = self.set.read_api_server(host, &self.site.backup_keys);
+        for plane in self.set.manifest.control_planes(&node::planes(self.site)) {
+            let files = self.set.read_api_server(plane, &self.site.backup_keys);
             let files = files.await.map_err(StepFailure::from)?.unwrap_or_default();
             let Some(file) = files.file_of_flag(ENCRYPTION_FLAG) else {
                 continue;
             };
-            if names_kms(&String::from_utf8_lossy(file.content.expose())) {
-                return Err(ApiDrillError::Unavailable(
-                    "the encryption configuration names a KMS plugin, and a drill never calls the cluster's KMS".to_owned(),
-                ));
-            }
-            return Ok(Some(file.content.clone()));
+            let config = encryption_config::rewrite(file.content.expose());
+            return config.map(Some).map_err(ApiDrillError::Unavailable);
         }
         Ok(None)
-    }
-}
-
-/// In YAML or JSON. By the text, so that it holds also where kopsrun and the API server would parse it differently.
-fn names_kms(config: &str) -> bool {
-    let lines = config.lines().filter(|line| !line.trim().starts_with('#'));
-    lines
-        .map(|line| line.replace([' ', '"', '\''], ""))
-        .any(|line| line.contains("kms:"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::names_kms;
-
-    #[test]
-    fn a_kms_provider_is_recognised() {
-        assert!(names_kms("providers:\n- kms:\n    name: vault\n"));
-        assert!(names_kms(r#"{"providers": [{"kms" : {}}]}"#));
-        assert!(!names_kms(
-            "# - kms:\n- aescbc:\n    keys: [{secret: akms}]"
-        ));
     }
 }

@@ -63,7 +63,8 @@ pub async fn run(
             .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
             .hint("list the sets: kopsrun backup list")
     })?;
-    let contents = SetContents::open(set, site.backup_keys.clone()).await?;
+    let contents =
+        SetContents::open(set, site.backup_keys.clone(), declared.planes.clone()).await?;
     let presence = create::find_cluster(site).await?;
     if let ClusterPresence::Exists { evidence } = &presence {
         return Err(refuse_existing_cluster(evidence).into());
@@ -73,13 +74,14 @@ pub async fn run(
     let spec = configuration.spec;
     old_cluster::require_silence(site, &spec, &contents, &presence, options.isolated).await?;
     seed_files::require_named_files(site, &spec, &contents).await?;
+    let files = seed_files::select_files(&contents);
     let notes = [
         describe_loss(&contents.set, &spec, Timestamp::now()),
         configuration.notes,
         contents.notes.clone(),
+        seed_files::describe_outside(&files),
         differences::compare_manifests(&spec, &contents),
     ];
-    let files = seed_files::select_files(&contents);
     let work = Arc::new(RebuildContext {
         site: site.clone(),
         run: Arc::clone(run),

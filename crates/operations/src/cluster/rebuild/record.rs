@@ -2,6 +2,7 @@
 //!
 //! It lies in the nodes' archives, below a directory that no node has. So it is encrypted with them: a manifest may hold a Secret.
 
+use crate::cluster::settings;
 use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -25,9 +26,9 @@ pub(super) const MANIFEST_DIR: &str = "/kopsrun/manifests/";
 
 /// kubeadm's ConfigMaps in kube-system, each with the key of its document.
 pub(super) const CONFIG_MAPS: [(&str, &str); 3] = [
-    ("kubeadm-config", "ClusterConfiguration"),
-    ("kubelet-config", "kubelet"),
-    ("kube-proxy", "config.conf"),
+    settings::CLUSTER_CONFIGURATION,
+    settings::KUBELET_CONFIGURATION,
+    settings::PROXY_CONFIGURATION,
 ];
 /// A backup matters most when the cluster is in trouble, and must not wait for it.
 const API_LIMIT: Duration = Duration::from_secs(20);

@@ -7,6 +7,7 @@ use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use jiff::Timestamp;
+use kopsrun_backup::ControlPlaneArchive;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
@@ -86,9 +87,48 @@ pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
     paths.find(|path| node.file(path).is_none_or(|file| file.sha256.is_empty()))
 }
 
+/// Nobody can tell which of two keys is the cluster's. A CA certificate may have been renewed on one node only: its key counts.
+pub(super) fn require_same_keys(
+    source: ControlPlaneArchive<'_>,
+    planes: &[ControlPlaneArchive<'_>],
+) -> Result<(), StepFailure> {
+    let key = |node: &NodeArchive, path: &str| {
+        let file = node.file(path).filter(|file| !file.sha256.is_empty())?;
+        let certified = file.certificate.as_ref().map(|ca| &ca.spki_sha256);
+        Some(certified.unwrap_or(&file.sha256).clone())
+    };
+    for path in KEYS.split(' ').map(|name| format!("{PKI}/{name}")) {
+        let ours = key(&source, &path);
+        let mut others = planes.iter().filter(|other| key(other, &path).is_some());
+        if let Some(other) = others.find(|other| key(other, &path) != ours) {
+            return Err(StepFailure::new(format!(
+                "the control-plane nodes {} and {} have different keys in {path}",
+                source.node, other.node
+            ))
+            .hint("choose a set from before they differed: kopsrun backup list"));
+        }
+    }
+    Ok(())
+}
+
+/// For the plan: a mount can lead anywhere, also to files that root runs.
+pub(super) fn describe_outside(files: &[SeedFile]) -> Vec<String> {
+    let paths = files.iter().map(|file| file.path.as_str());
+    let outside =
+        Vec::from_iter(paths.filter(|path| relative_path(path, "/etc/kubernetes").is_none()));
+    let note = format!(
+        "these files are written outside /etc/kubernetes: {}",
+        outside.join(", ")
+    );
+    Vec::from_iter((!outside.is_empty()).then_some(note))
+}
+
 /// kubeadm would make a new key in silence, and nothing of the old cluster would trust it.
-pub(super) fn require_keys(node: &NodeArchive, now: Timestamp) -> Result<(), StepFailure> {
-    if let Some(path) = missing_key(node) {
+pub(super) fn require_keys(
+    node: ControlPlaneArchive<'_>,
+    now: Timestamp,
+) -> Result<(), StepFailure> {
+    if let Some(path) = missing_key(&node) {
         return Err(StepFailure::new(format!(
             "no control-plane node in the backup set has all CAs and keys: {} lacks {path}",
             node.node
@@ -160,7 +200,8 @@ pub(super) async fn require_named_files(
 /// What the old control-plane nodes had, and the new ones don't get.
 pub(super) fn describe_omissions(
     manifest: &SetManifest,
-    source: &NodeArchive,
+    source: ControlPlaneArchive<'_>,
+    planes: &[ControlPlaneArchive<'_>],
     cluster: &RecordedCluster,
 ) -> Vec<String> {
     let usual = [
@@ -178,11 +219,11 @@ pub(super) fn describe_omissions(
                 file.path, manifest.set
             ));
         }
-        let differs = |other: &&NodeArchive| {
+        let differs = |other: &&ControlPlaneArchive<'_>| {
             missing_key(other).is_none()
                 && (other.file(&file.path)).is_some_and(|other| other.sha256 != file.sha256)
         };
-        if let Some(other) = manifest.nodes.iter().find(differs)
+        if let Some(other) = planes.iter().find(differs)
             && is_shared(&file.path, cluster)
         {
             notes.push(format!(

@@ -3,12 +3,14 @@
 use super::configuration::{RecordedCluster, StaticPod};
 use super::record::{self, CONFIG_MAPS, ClusterSoftware, InstalledSoftware};
 use super::seed_files;
+use crate::cluster::settings;
 use crate::engine::StepFailure;
 use crate::etcd::snapshot;
 use kopsrun_backup::manifest::{EntryKind, NodeArchive, SnapshotManifest};
 use kopsrun_backup::snapshot::objects::{self, ObjectLookup};
 use kopsrun_backup::{
-    ApiServerFile, ApiServerFiles, BackupSet, DecryptionKeys, PlainFile, archive,
+    ApiServerFile, ApiServerFiles, BackupSet, ControlPlaneArchive, DecryptionKeys, PlainFile,
+    archive,
 };
 use kopsrun_cluster::etcd::etcd_settings::{MANIFESTS_ASIDE, host_of};
 use kopsrun_cluster::etcd::kube_object;
@@ -45,7 +47,12 @@ pub(super) struct SetContents {
 }
 
 impl SetContents {
-    pub(super) async fn open(set: BackupSet, keys: DecryptionKeys) -> Result<Self, StepFailure> {
+    /// `planes`: the inventory's control-plane nodes, for a set that records no roles.
+    pub(super) async fn open(
+        set: BackupSet,
+        keys: DecryptionKeys,
+        planes: Vec<String>,
+    ) -> Result<Self, StepFailure> {
         let snapshot = set.manifest.snapshot.clone();
         let Some(snapshot) = snapshot.filter(|_| !set.manifest.nodes.is_empty()) else {
             return Err(StepFailure::new(format!(
@@ -55,10 +62,10 @@ impl SetContents {
             .hint("choose a set whose name begins with `cluster-`: kopsrun backup list"));
         };
         let api_server = set
-            .read_api_server(&choose_source(&set)?.node, &keys)
+            .read_api_server(choose_source(&set, &planes)?, &keys)
             .await?;
         let api_server = api_server.unwrap_or_default();
-        tokio::task::spawn_blocking(move || Self::read(set, snapshot, api_server, &keys))
+        tokio::task::spawn_blocking(move || Self::read(set, snapshot, api_server, &keys, &planes))
             .await
             .map_err(|error| StepFailure::new(error.to_string()))?
     }
@@ -72,8 +79,10 @@ impl SetContents {
             ..
         }: ApiServerFiles,
         keys: &DecryptionKeys,
+        planes: &[String],
     ) -> Result<Self, StepFailure> {
-        let source = choose_source(&set)?;
+        let source = choose_source(&set, planes)?;
+        let planes = set.manifest.control_planes(planes);
         let mut files = read_files(&set, &source.node, keys, &|_| true)?;
         // What was a link on the old machine becomes a file.
         for ApiServerFile {
@@ -125,7 +134,8 @@ impl SetContents {
             return Err(refuse_layout(&set, why));
         }
         seed_files::require_keys(source, jiff::Timestamp::now())?;
-        let mut notes = seed_files::describe_omissions(&set.manifest, source, &cluster);
+        seed_files::require_same_keys(source, &planes)?;
+        let mut notes = seed_files::describe_omissions(&set.manifest, source, &planes, &cluster);
         let software = read_software(&set, keys, &mut notes);
         Ok(Self {
             source_node: source.node.clone(),
@@ -156,15 +166,24 @@ fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
 }
 
 /// A control-plane node, if possible one with all keys.
-fn choose_source(set: &BackupSet) -> Result<&NodeArchive, StepFailure> {
-    let is_plane = |node: &&NodeArchive| {
+fn choose_source<'a>(
+    set: &'a BackupSet,
+    planes: &[String],
+) -> Result<ControlPlaneArchive<'a>, StepFailure> {
+    let runs_static_pod = |node: &ControlPlaneArchive<'_>| {
         let has_pod = |dir| node.file(&format!("{dir}/kube-apiserver.yaml")).is_some();
         has_pod(MANIFESTS) || has_pod(MANIFESTS_ASIDE)
     };
-    let planes = set.manifest.nodes.iter().filter(is_plane);
+    let planes = set.manifest.control_planes(planes).into_iter();
     planes
+        .filter(runs_static_pod)
         .min_by_key(|node| seed_files::missing_key(node).is_some())
-        .ok_or_else(|| refuse_layout(set, "no node in it has the API server as a static pod"))
+        .ok_or_else(|| {
+            refuse_layout(
+                set,
+                "no control-plane node in it has the API server as a static pod",
+            )
+        })
 }
 
 fn read_files(
@@ -242,10 +261,7 @@ fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, StepF
 }
 
 pub(super) fn parse_mapping(text: &[u8], what: &str) -> Result<Json, StepFailure> {
-    let text = String::from_utf8_lossy(text);
-    let parsed = kopsrun_language::yaml::parse_one(&text, &Path::new(what).into(), &mut Vec::new());
-    let value = parsed.and_then(|node| node.value()).ok();
-    (value.map(|value| value.to_json()).filter(Json::is_object)).ok_or_else(|| {
+    settings::parse_document(text).ok_or_else(|| {
         StepFailure::new(format!("{what} in the backup set is not a YAML mapping"))
             .hint("choose another set: kopsrun backup list")
     })

@@ -461,6 +461,12 @@ async fn from_backup(
     node: &str,
 ) -> Result<(BackupSet, ArchivedHost), StepFailure> {
     let set = cluster_identity::newest(site, node, None).await?;
+    if set.manifest.member_archive(node).is_none() {
+        return Err(StepFailure::new(format!(
+            "{node} was a worker when {} was taken, so an etcd member gets nothing from its archive",
+            set.manifest.set
+        )));
+    }
     let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
     let node = node.to_owned();
     Ok((set, ArchivedHost { node, tar }))

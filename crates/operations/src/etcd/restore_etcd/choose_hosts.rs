@@ -35,7 +35,7 @@ pub(super) async fn choose_hosts(
     let (mut hosts, mut empty, mut first_lack) = (Vec::new(), Vec::new(), None);
     for remote in remotes {
         let name = &remote.name;
-        let in_set = set.is_some_and(|set| set.manifest.node(name).is_some());
+        let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
         let lack = match read_host(site, set, remote).await {
             Ok(host) if !host.machine.can_run => no_kubelet(name),
             Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
@@ -125,7 +125,7 @@ pub(super) fn open_node_archive(
     set: &BackupSet,
     node: &str,
 ) -> Result<Option<ArchivedHost>, StepFailure> {
-    if set.manifest.node(node).is_none() {
+    if set.manifest.member_archive(node).is_none() {
         return Ok(None);
     }
     let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;

@@ -123,7 +123,7 @@ async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
 /// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
 async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.remote.name;
-    if work.set.manifest.node(name).is_none() {
+    if work.set.manifest.member_archive(name).is_none() {
         return Err(StepFailure::new(format!(
             "{name} lacks certificates, and backup set {} has no archive of it",
             work.set.manifest.set

@@ -1,0 +1,75 @@
+//! What a node was when a set was taken. The inventory said so: a node can put any file on its own disk.
+
+use super::manifest::{NodeArchive, SetManifest};
+use serde::{Deserialize, Serialize};
+use std::ops::Deref;
+
+/// The inventory's groups of one host, as far as they give it rights over the cluster.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostRoles {
+    pub control_plane: bool,
+    pub etcd: bool,
+}
+
+impl HostRoles {
+    /// Its word counts only for itself.
+    pub fn is_worker(self) -> bool {
+        !self.control_plane && !self.etcd
+    }
+}
+
+/// From a host's name to its roles in the inventory.
+pub type RolesOfHosts<'a> = dyn Fn(&str) -> HostRoles + Sync + 'a;
+
+/// The archive of a control-plane node: the only source of CAs, flags and files for a whole cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct ControlPlaneArchive<'a>(&'a NodeArchive);
+
+impl<'a> ControlPlaneArchive<'a> {
+    /// Those that the manifest records as control-plane nodes.
+    pub(crate) fn select(nodes: &'a [NodeArchive]) -> Vec<Self> {
+        let is_plane = |node: &&NodeArchive| node.roles.is_some_and(|roles| roles.control_plane);
+        nodes.iter().filter(is_plane).map(Self).collect()
+    }
+}
+
+impl Deref for ControlPlaneArchive<'_> {
+    type Target = NodeArchive;
+
+    fn deref(&self) -> &NodeArchive {
+        self.0
+    }
+}
+
+impl NodeArchive {
+    /// False also in a set from before roles were recorded.
+    pub fn is_of_worker(&self) -> bool {
+        self.roles.is_some_and(HostRoles::is_worker)
+    }
+}
+
+impl SetManifest {
+    /// The archives of the control-plane nodes.
+    ///
+    /// An older set records no roles. There the names decide, which no node chooses: those in `inventory_planes` and those of the etcd
+    /// members, best both.
+    pub fn control_planes(&self, inventory_planes: &[String]) -> Vec<ControlPlaneArchive<'_>> {
+        if self.nodes.iter().any(|node| node.roles.is_some()) {
+            return ControlPlaneArchive::select(&self.nodes);
+        }
+        let members = Vec::from_iter(self.snapshot.iter().flat_map(|taken| &taken.members));
+        let rank = |node: &NodeArchive| {
+            let is_member = members.iter().any(|member| member.name == node.node);
+            (inventory_planes.contains(&node.node), is_member)
+        };
+        let best = self.nodes.iter().map(rank).max();
+        let best = best.filter(|best| *best != (false, false));
+        let chosen = self.nodes.iter().filter(|node| Some(rank(node)) == best);
+        chosen.map(ControlPlaneArchive).collect()
+    }
+
+    /// The archive from which an etcd member may get its settings and keys: none that a worker has filled.
+    pub fn member_archive(&self, name: &str) -> Option<&NodeArchive> {
+        self.node(name).filter(|node| !node.is_of_worker())
+    }
+}
