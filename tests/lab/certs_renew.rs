@@ -260,3 +260,31 @@ fn a_cluster_whose_certificates_have_ended_comes_back() {
     assert_eq!(kept.trim(), "kept");
     is_whole(&lab, "ended");
 }
+
+#[test]
+#[ignore = "make test-full"]
+fn a_full_disk_costs_no_certificate() {
+    let lab = TestLab::with_etcd("certsfull", "35");
+    let sums = format!("sha256sum {SSL}/*.pem");
+    let before = lab.sh("node3", &sums);
+    lab.sh("node3", &format!("d={SSL}; cp -a $d /root/s; mount -t tmpfs -o size=1m x $d; cp -a /root/s/. $d; dd if=/dev/zero of=$d/.fill bs=4k || true"));
+    // No room for the saved copy; room for it alone; room for the first file and its copy.
+    for free in [0, 4096, 4096] {
+        lab.sh("node3", &format!("truncate -s -{free} {SSL}/.fill"));
+        let ran = renew(&lab, &["-l", "node3", "--only", "etcd"]);
+        assert!(
+            ran.code != 0 && ran.text().to_lowercase().contains("no space left"),
+            "{ran}"
+        );
+        assert_eq!(lab.sh("node3", &sums), before, "{ran}");
+        assert_eq!(lab.sh("node3", &format!("find {SSL} -size 0")), "");
+        lab.sh("node3", &format!("rm -f {SSL}/*.before-*"));
+    }
+    lab.sh("node3", &format!("rm {SSL}/.fill"));
+    renew(&lab, &[]).says(0, &[]);
+    is_whole(&lab, "a renewal with space again");
+
+    lab.sh("node3", &format!(": >{SSL}/admin-node1.pem"));
+    lab.kopsrun(&["certs", "list"])
+        .says(2, &["admin-node1.pem is empty or damaged"]);
+}

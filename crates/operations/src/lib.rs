@@ -9,6 +9,7 @@ pub mod engine;
 pub mod etcd;
 pub mod node;
 pub mod recovery;
+mod saved_files;
 pub mod tunnel;
 pub mod wording;
 

@@ -92,11 +92,20 @@ pub async fn list(
     let mut listing = CertificateListing::default();
     for (node, result) in hosts.iter().zip(read) {
         match result {
-            Ok(found) => listing.certificates.extend(
-                found
+            Ok((found, damaged)) => {
+                let lines = found
                     .into_iter()
-                    .map(|found| line(node, found, now, limits)),
-            ),
+                    .map(|found| line(node, found, now, limits));
+                listing.certificates.extend(lines);
+                for path in damaged {
+                    listing
+                        .unread
+                        .push((node.clone(), format!("{path} is empty or damaged")));
+                    listing.advice.push(format!(
+                        "bring the file back from a backup set: kopsrun restore certs {node}"
+                    ));
+                }
+            }
             Err(why) => {
                 listing.unread.push((node.clone(), why.message));
                 listing.advice.extend(why.hints);
@@ -153,11 +162,12 @@ fn requested_files(tar: &[u8], paths: &[&str]) -> io::Result<BTreeMap<String, Ho
     Ok(files)
 }
 
+/// Also the paths of damaged files.
 async fn list_host_certificates(
     site: &ClusterSite,
     host: &str,
     more: &[String],
-) -> Result<Vec<FoundCertificate>, StepFailure> {
+) -> Result<(Vec<FoundCertificate>, Vec<String>), StepFailure> {
     let remote = site.host(host).await?;
     let paths: Vec<&str> = PATHS
         .iter()
@@ -184,7 +194,11 @@ async fn list_host_certificates(
     if has_groups && !planes.iter().any(|one| one == host) {
         found.retain(|one| one.place != "tls://127.0.0.1:6443");
     }
-    Ok(found)
+    let files = requested_files(tar.expose(), &paths).unwrap_or_default();
+    Ok((
+        found,
+        find_certificates::damaged_files(&files).cloned().collect(),
+    ))
 }
 
 /// Address and port of a member's URL, if it speaks TLS there.

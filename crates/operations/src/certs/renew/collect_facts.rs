@@ -11,8 +11,8 @@ use crate::engine::cluster_site::ClusterSite;
 use base64::Engine as _;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::{self, HostFile};
+use kopsrun_backup::{HostRoles, PATHS};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
@@ -35,6 +35,8 @@ pub(super) struct RenewAccess {
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) leaves: Vec<LeafCertificate>,
     pub(super) authorities: Vec<SigningAuthority>,
+    /// A note for each file that should hold a certificate or a key, and doesn't.
+    pub(super) damaged: Vec<String>,
 }
 
 pub(super) async fn gather(
@@ -58,12 +60,20 @@ pub(super) async fn gather(
         remotes: BTreeMap::new(),
         leaves: Vec::new(),
         authorities: Vec::new(),
+        damaged: Vec::new(),
     };
+    let roles = site.roles();
     let mut unread = Vec::new();
     for (host, result) in all.iter().map(ToString::to_string).zip(read) {
         match result {
             Ok((remote, files)) => {
-                ground.sort(&host, &files);
+                ground.sort(&host, roles(&host), &files);
+                if options.hosts.contains(&host) {
+                    let damaged = find_certificates::damaged_files(&files);
+                    ground.damaged.extend(damaged.map(|path| {
+                        format!("not renewed: {path} on {host} is empty or damaged; to bring it back: kopsrun restore certs {host}")
+                    }));
+                }
                 ground.remotes.insert(host, remote);
             }
             // The key of an authority may lie there, but who signs is found without it, or not at all.
@@ -85,7 +95,7 @@ pub(super) async fn gather(
 }
 
 impl RenewAccess {
-    fn sort(&mut self, host: &str, files: &BTreeMap<String, HostFile>) {
+    fn sort(&mut self, host: &str, roles: HostRoles, files: &BTreeMap<String, HostFile>) {
         for (path, content) in files {
             let Some(issued) = certificate(content.bytes.expose()) else {
                 continue;
@@ -96,17 +106,17 @@ impl RenewAccess {
                     path: path.clone(),
                     rights: content.rights(),
                 };
-                self.leaves.push(LeafCertificate { place, issued });
+                self.leaves.push(LeafCertificate {
+                    place,
+                    roles,
+                    issued,
+                });
                 continue;
             }
             let mut names = find_certificates::key_names(path).into_iter();
             if let Some(key) = names.find(|name| files.contains_key(name)) {
-                self.authorities.push(SigningAuthority {
-                    issued,
-                    host: host.to_owned(),
-                    path: path.clone(),
-                    key,
-                });
+                let authority = SigningAuthority::new((host, roles), issued, [path.clone(), key]);
+                self.authorities.extend(authority);
             }
         }
     }

@@ -1,11 +1,14 @@
 //! Which certificates there are, who signed them, and which of them are to be made anew. Pure.
 
+use super::subjects;
 use crate::engine::StepFailure;
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_backup::HostRoles;
 use kopsrun_backup::find_certificates::FileRights;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 /// How far the clocks of nodes may be apart.
 pub(super) const SKEW: SignedDuration = SignedDuration::from_mins(5);
@@ -62,9 +65,25 @@ pub(super) struct SigningAuthority {
     pub(super) host: String,
     pub(super) path: String,
     pub(super) key: String,
+    _is_of_trusted_host: (),
 }
 
 impl SigningAuthority {
+    /// None on a worker: it can make a CA of any name, and must not sign for other hosts.
+    pub(super) fn new(
+        (host, roles): (&str, HostRoles),
+        issued: IssuedCertificate,
+        [path, key]: [String; 2],
+    ) -> Option<Self> {
+        (!roles.is_worker()).then(|| Self {
+            issued,
+            host: host.to_owned(),
+            path,
+            key,
+            _is_of_trusted_host: (),
+        })
+    }
+
     pub(super) fn certificate_use(&self) -> CertificateUse {
         match self.path.contains("etcd") {
             true => CertificateUse::Etcd,
@@ -77,6 +96,8 @@ impl SigningAuthority {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LeafCertificate {
     pub(super) place: CertificateLocation,
+    /// Of the host that has it.
+    pub(super) roles: HostRoles,
     pub(super) issued: IssuedCertificate,
 }
 
@@ -97,54 +118,14 @@ pub(super) struct RenewTarget {
 pub(super) struct RenewPlan {
     pub(super) targets: Vec<RenewTarget>,
     pub(super) notes: Vec<String>,
+    /// A certificate that is still valid was due, and is left because of its subject. Somebody may depend on it.
+    pub(super) leaves_valid_ones: bool,
 }
-
-/// Why a certificate that has ended isn't given new life, unless it was named: somebody may still have its key who isn't to get in.
-fn left_to_end(
-    newest: &IssuedCertificate,
-    places: &[CertificateLocation],
-    options: &RenewOptions,
-    now: Timestamp,
-) -> Option<String> {
-    let is_named = |place: &CertificateLocation| {
-        let named = |path: &String| std::path::Path::new(&place.path).starts_with(path);
-        options.paths.iter().any(named)
-    };
-    if newest.not_after > now || places.iter().any(is_named) {
-        return None;
-    }
-    let ended = newest.not_after.strftime("%F");
-    if places.iter().all(|place| place.path.starts_with("/root/")) {
-        return Some(format!("a user certificate that expired on {ended}"));
-    }
-    let usual = |place: &CertificateLocation| {
-        let name = place.path.rsplit('/').next().unwrap_or_default();
-        USUAL.iter().any(|usual| name.starts_with(usual))
-    };
-    let long = now.duration_since(newest.not_after) > LONG_AGO;
-    (long && !places.iter().any(usual))
-        .then(|| format!("which expired on {ended}, more than a year ago"))
-}
-
-/// What files of certificates begin with that kubeadm and kubespray make: a cluster needs them, however long it was off.
-const USUAL: [&str; 11] = [
-    "admin",
-    "apiserver",
-    "client",
-    "controller-manager",
-    "front-proxy",
-    "healthcheck",
-    "member",
-    "node",
-    "peer",
-    "scheduler",
-    "server",
-];
-
-/// Anything else that ended before this is nobody's concern any more.
-const LONG_AGO: SignedDuration = SignedDuration::from_hours(24 * 366);
 
 /// Choose. `now` is when it is judged what ends soon.
+///
+/// Whether a file is renewed depends on that file alone, and only a certificate with the signature of a known CA counts: any host can
+/// show a look-alike of another host's.
 pub(super) fn plan(
     leaves: Vec<LeafCertificate>,
     authorities: &[SigningAuthority],
@@ -152,59 +133,69 @@ pub(super) fn plan(
     now: Timestamp,
 ) -> Result<RenewPlan, StepFailure> {
     let options = &intent.options;
-    let mut groups: BTreeMap<String, Vec<LeafCertificate>> = BTreeMap::new();
-    for leaf in leaves {
-        let group = groups.entry(leaf.issued.identity.clone()).or_default();
-        group.push(leaf);
-    }
     let (mut targets, mut notes) = (Vec::new(), Vec::new());
-    for group in groups.into_values() {
-        let newest = group.iter().max_by_key(|leaf| leaf.issued.not_before);
-        let Some(newest) = newest.map(|leaf| leaf.issued.clone()) else {
-            continue;
-        };
-        let places: Vec<CertificateLocation> = group
-            .into_iter()
-            .map(|leaf| leaf.place)
-            .filter(|place| options.hosts.contains(&place.host))
-            .collect();
-        let Some(first) = places.first() else {
-            continue;
-        };
-        let made = newest.not_before == intent.begin;
+    // Copies of a certificate get one successor. For each: the newest copy, and the files that are due.
+    let mut groups: BTreeMap<(usize, String), (IssuedCertificate, Vec<CertificateLocation>)> =
+        BTreeMap::new();
+    let mut signers: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
+    let (mut told, mut leaves_valid_ones) = (BTreeSet::new(), false);
+    for leaf in leaves {
+        let LeafCertificate { place, issued, .. } = &leaf;
+        let signer = *(signers.entry(issued.der.clone()))
+            .or_insert_with(|| authorities.iter().position(|a| issued.signed_by(&a.issued)));
+        let made = issued.not_before == intent.begin;
         let limit = options.within.map(|days| now + hours(days));
-        if !made && limit.is_some_and(|limit| newest.not_after > limit) {
-            continue;
-        }
-        if !made && let Some(why) = left_to_end(&newest, &places, options, now) {
-            notes.push(format!(
-                "not renewed: '{}' ({} on {}), {why}; to renew it: --path {}",
-                newest.subject, first.path, first.host, first.path
-            ));
-            continue;
-        }
-        let signer = authorities.iter().find(|a| newest.signed_by(&a.issued));
-        let Some(authority) = signer else {
+        let mut is_due = options.hosts.contains(&place.host)
+            && (made || limit.is_none_or(|limit| issued.not_after <= limit));
+        let mut tell = |why: String| {
+            if told.insert((issued.der.clone(), why.clone())) {
+                let (subject, path, host) = (&issued.subject, &place.path, &place.host);
+                notes.push(format!(
+                    "not renewed: '{subject}' ({path} on {host}), {why}"
+                ));
+            }
+        };
+        let Some(signer) = signer else {
             // Those of somebody else's authority, self-signed ones.
-            notes.push(format!(
-                "not renewed: '{}' ({} on {}), because no host has the private key of its CA '{}'",
-                newest.subject, first.path, first.host, newest.issuer
-            ));
+            if is_due {
+                tell(format!(
+                    "because no control-plane node or etcd member has the private key of its CA '{}'",
+                    issued.issuer
+                ));
+            }
             continue;
         };
-        if options
-            .only
-            .is_some_and(|only| only != authority.certificate_use())
+        is_due &= (options.only).is_none_or(|only| only == authorities[signer].certificate_use());
+        let is_named = (options.paths.iter()).any(|path| Path::new(&place.path).starts_with(path));
+        if is_due
+            && !is_named
+            && let Some(why) = subjects::reason_to_leave(&leaf, now)
         {
+            tell(format!(
+                "{why}; to renew it: --limit {} --path {}",
+                place.host, place.path
+            ));
+            is_due = false;
+            leaves_valid_ones |= issued.not_after > now;
+        }
+        let group = groups.entry((signer, issued.identity.clone()));
+        let (newest, places) = group.or_insert_with(|| (issued.clone(), Vec::new()));
+        if issued.not_before > newest.not_before {
+            newest.clone_from(issued);
+        }
+        places.extend(is_due.then(|| place.clone()));
+    }
+    for ((signer, _), (newest, places)) in groups {
+        if places.is_empty() {
             continue;
         }
-        let not_after = end(&newest, authority, intent, now)?;
+        let authority = &authorities[signer];
         targets.push(RenewTarget {
             authority: authority.clone(),
+            not_after: end(&newest, authority, intent, now)?,
+            made: newest.not_before == intent.begin,
             issued: newest,
             places,
-            not_after,
-            made,
         });
     }
     targets.sort_by(|a, b| {
@@ -212,7 +203,11 @@ pub(super) fn plan(
             .cmp(&(b.authority.certificate_use(), &b.issued.subject))
     });
     notes.splice(0..0, describe_targets(&targets));
-    Ok(RenewPlan { targets, notes })
+    Ok(RenewPlan {
+        targets,
+        notes,
+        leaves_valid_ones,
+    })
 }
 
 pub(super) fn hours(days: i64) -> SignedDuration {

@@ -1,6 +1,11 @@
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
+const MEMBER: HostRoles = HostRoles {
+    control_plane: false,
+    etcd: true,
+};
+
 struct TestPki {
     authority: SigningAuthority,
     issuer: Issuer<'static, KeyPair>,
@@ -14,19 +19,34 @@ fn pki(name: &str, path: &str, end: i32) -> TestPki {
     params.not_after = rcgen::date_time_ymd(end, 1, 1);
     let pem = params.self_signed(&key).expect("signed").pem();
     TestPki {
-        authority: SigningAuthority {
-            issued: IssuedCertificate::read(pem.as_bytes()).expect("read"),
-            host: "node1".to_owned(),
-            path: path.to_owned(),
-            key: "key".to_owned(),
-        },
+        authority: SigningAuthority::new(
+            ("node1", MEMBER),
+            IssuedCertificate::read(pem.as_bytes()).expect("read"),
+            [path.to_owned(), "key".to_owned()],
+        )
+        .expect("a member's"),
         issuer: Issuer::new(params, key),
     }
 }
 
-fn leaf(pki: &TestPki, key: &KeyPair, [begin, end]: [i32; 2], host: &str) -> LeafCertificate {
+fn leaf(pki: &TestPki, key: &KeyPair, years: [i32; 2], host: &str) -> LeafCertificate {
+    leaf_for(["leaf", ""], pki, key, years, host)
+}
+
+fn leaf_for(
+    [name, group]: [&str; 2],
+    pki: &TestPki,
+    key: &KeyPair,
+    [begin, end]: [i32; 2],
+    host: &str,
+) -> LeafCertificate {
     let mut params = CertificateParams::new(vec!["node".to_owned()]).expect("names");
-    params.distinguished_name.push(DnType::CommonName, "leaf");
+    params.distinguished_name.push(DnType::CommonName, name);
+    if !group.is_empty() {
+        params
+            .distinguished_name
+            .push(DnType::OrganizationName, group);
+    }
     params.not_before = rcgen::date_time_ymd(begin, 1, 1);
     params.not_after = rcgen::date_time_ymd(end, 1, 1);
     let pem = params.signed_by(key, &pki.issuer).expect("signed").pem();
@@ -36,6 +56,7 @@ fn leaf(pki: &TestPki, key: &KeyPair, [begin, end]: [i32; 2], host: &str) -> Lea
             path: "/etc/ssl/etcd/ssl/leaf.pem".to_owned(),
             rights: Default::default(),
         },
+        roles: MEMBER,
         issued: IssuedCertificate::read(pem.as_bytes()).expect("read"),
     }
 }
@@ -141,7 +162,7 @@ fn what_nobody_can_sign_stays() {
     );
     let found = found.expect("a plan");
     assert!(found.targets.is_empty());
-    assert!(found.notes[0].contains("no host has the private key of its CA"));
+    assert!(found.notes[0].contains("has the private key of its CA"));
     let ended = pki("old", "/etc/ssl/etcd/ssl/ca.pem", 2020);
     let leaves = vec![leaf(&ended, &key, [2019, 2027], "node1")];
     let refused = plan(
@@ -159,18 +180,18 @@ fn what_nobody_can_sign_stays() {
 }
 
 #[test]
-fn what_ended_long_ago_or_is_a_persons_gets_no_new_life_unnamed() {
+fn an_expired_certificate_of_a_person_gets_no_new_life_unnamed() {
     let ca = pki("kubernetes", "/etc/kubernetes/ssl/ca.crt", 2100);
-    let at = |path: &str, years: [i32; 2]| {
+    let at = |path: &str, name: &str| {
         let key = KeyPair::generate().expect("a key");
-        let mut leaf = leaf(&ca, &key, years, "node1");
+        let mut leaf = leaf_for([name, "system:masters"], &ca, &key, [2024, 2026], "node1");
         leaf.place.path = path.to_owned();
         leaf
     };
     let leaves = vec![
-        at("/etc/kubernetes/ssl/apiserver.crt", [2024, 2026]),
-        at("/etc/kubernetes/ssl/old.crt", [2020, 2021]),
-        at("/root/.kube/config", [2024, 2026]),
+        at("/etc/kubernetes/ssl/apiserver.crt", "kube-apiserver"),
+        at("/etc/kubernetes/ssl/admin-alice.crt", "alice"),
+        at("/root/.kube/config", "kubernetes-admin"),
     ];
     let authorities = [ca.authority];
     let planned = |paths: &[&str]| {
@@ -184,12 +205,84 @@ fn what_ended_long_ago_or_is_a_persons_gets_no_new_life_unnamed() {
     let (count, notes) = planned(&[]);
     assert_eq!(count, 1, "{notes}");
     assert!(
-        notes.contains("to renew it: --path /root/.kube/config"),
+        notes.contains("to renew it: --limit node1 --path /root/.kube/config"),
         "{notes}"
     );
-    assert!(notes.contains("more than a year ago"), "{notes}");
+    assert!(notes.contains("CN=alice"), "{notes}");
     assert_eq!(
-        planned(&["/root/.kube", "/etc/kubernetes/ssl/old.crt"]).0,
+        planned(&["/root/.kube", "/etc/kubernetes/ssl/admin-alice.crt"]).0,
         3
     );
+}
+
+fn on_worker(leaf: LeafCertificate) -> LeafCertificate {
+    LeafCertificate {
+        roles: HostRoles::default(),
+        ..leaf
+    }
+}
+
+#[test]
+fn a_worker_has_no_say_in_the_certificates_of_others() {
+    let [real, forged] = [(); 2].map(|()| pki("etcd-ca", "/etc/ssl/etcd/ssl/ca.pem", 2100));
+    let paths = [String::new(), String::new()];
+    let issued = forged.authority.issued.clone();
+    assert!(SigningAuthority::new(("node2", HostRoles::default()), issued, paths).is_none());
+    let key = KeyPair::generate().expect("a key");
+    let options = intent(RenewOptions {
+        within: Some(60),
+        ..RenewOptions::default()
+    });
+    let authorities = [real.authority.clone()];
+    // The member's own years, and those of the worker's look-alike: it would bring a renewal about, or hide one.
+    for (own, look_alike, due) in [
+        ([2024, 2030], [2026, 2027], 0),
+        ([2024, 2027], [2026, 2099], 1),
+    ] {
+        let own = leaf(&real, &key, own, "node1");
+        let look_alike = on_worker(leaf(&forged, &key, look_alike, "node2"));
+        let found = plan(vec![look_alike, own.clone()], &authorities, &options, now());
+        let targets = found.expect("a plan").targets;
+        assert_eq!(targets.len(), due);
+        assert!(
+            targets
+                .iter()
+                .all(|target| target.issued == own.issued && target.places.len() == 1)
+        );
+    }
+    // A real copy that lasts longer hides nothing either.
+    let leaves = vec![
+        leaf(&real, &key, [2024, 2027], "node1"),
+        on_worker(leaf(&real, &key, [2026, 2030], "node2")),
+    ];
+    let found = plan(leaves, &authorities, &options, now()).expect("a plan");
+    assert_eq!(found.targets[0].places[0].host, "node1");
+}
+
+#[test]
+fn a_worker_gets_only_its_own_certificates_renewed() {
+    let ca = pki("kubernetes", "/etc/kubernetes/ssl/ca.crt", 2100);
+    let key = KeyPair::generate().expect("a key");
+    for (subject, renewed) in [
+        (["system:node:node2", "system:nodes"], 1),
+        (["etcd-node-node2", ""], 1),
+        (["system:kube-proxy", "system:node-proxier"], 1),
+        (["kubernetes-admin", "system:masters"], 0),
+        (["node2", "system:masters"], 0),
+        (["node2.admin@example.com", ""], 0),
+        (["system:node:node1", "system:nodes"], 0),
+        (["system:kube-controller-manager", ""], 0),
+    ] {
+        for years in [[2024, 2026], [2024, 2027]] {
+            let leaves = vec![on_worker(leaf_for(subject, &ca, &key, years, "node2"))];
+            let authorities = [ca.authority.clone()];
+            let found = plan(
+                leaves,
+                &authorities,
+                &intent(RenewOptions::default()),
+                now(),
+            );
+            assert_eq!(found.expect("a plan").targets.len(), renewed, "{subject:?}");
+        }
+    }
 }

@@ -10,6 +10,7 @@ mod node;
 mod processes;
 mod renew_context;
 mod steps;
+mod subjects;
 
 pub use facts::{CertificateUse, RenewOptions};
 
@@ -38,6 +39,17 @@ pub async fn run(
     stop: &CancellationToken,
 ) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
+    let roles = site.roles();
+    if site
+        .inventory
+        .hosts()
+        .iter()
+        .all(|host| roles(host).is_worker())
+    {
+        let why = "the inventory has no control-plane node and no etcd member, and only their CAs may sign";
+        let hint = "put those hosts into the groups kube_control_plane and etcd";
+        return Err(StepFailure::new(why).hint(hint).into());
+    }
     let intent = collect_facts::intent(site, run, options)?;
     let ground = collect_facts::gather(site, options).await?;
     let now = Timestamp::now();
@@ -45,6 +57,8 @@ pub async fn run(
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let members: Vec<String> = group.iter().map(ToString::to_string).collect();
     let health = health::HealthBefore::check_health(site, &members, &plan.targets, now).await?;
+    let is_incomplete = plan.leaves_valid_ones || !ground.damaged.is_empty();
+    plan.notes.extend(ground.damaged);
     plan.notes.extend(health.notes());
     let title = "Renew certificates".to_owned();
     if plan.targets.is_empty() {
@@ -53,8 +67,18 @@ pub async fn run(
             notes: plan.notes,
             steps: Vec::new(),
         })?;
-        let text = "no certificate needs renewal; nothing was changed";
-        return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
+        return Err(match is_incomplete {
+            true => OperationStop::Nothing(
+                "the certificates in the notes were not renewed; nothing was changed",
+                RunEnd::Failed,
+                2,
+            ),
+            false => OperationStop::Nothing(
+                "no certificate needs renewal; nothing was changed",
+                RunEnd::Done,
+                0,
+            ),
+        });
     }
     let manner = RunManner {
         plan_only: options.plan_only,
@@ -88,7 +112,7 @@ pub async fn run(
     let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await;
     locks::release(lease).await;
     let done = work.done.get().cloned();
-    let next = vec![
+    let mut next = vec![
         format!(
             "the old certificates are kept in the same directories as *{}{}",
             kopsrun_backup::find_certificates::BEFORE,
@@ -96,6 +120,9 @@ pub async fn run(
         ),
         "back up the new certificates: kopsrun backup certs".to_owned(),
     ];
+    if is_incomplete {
+        next.push("some certificates were not renewed: the plan's notes name them".to_owned());
+    }
     Ok(driver::report(
         run,
         ended?,

@@ -17,8 +17,8 @@ pub(super) struct RenewContext {
     pub(super) targets: Vec<RenewTarget>,
     /// Those that have something to change, in their order.
     pub(super) hosts: Vec<String>,
-    /// New certificates by identity.
-    pub(super) signed: tokio::sync::Mutex<BTreeMap<String, IssuedCertificate>>,
+    /// New certificates, by the bytes of those that they replace.
+    pub(super) signed: tokio::sync::Mutex<BTreeMap<Vec<u8>, IssuedCertificate>>,
     pub(super) intent: RenewIntent,
     pub(super) health: HealthBefore,
     /// Hosts whose control plane wasn't at work before, for other reasons than its certificates: those are no part of this.
@@ -49,11 +49,11 @@ impl RenewContext {
             return Ok(target.issued.clone());
         }
         let mut signed = self.signed.lock().await;
-        if let Some(new) = signed.get(&target.issued.identity) {
+        if let Some(new) = signed.get(&target.issued.der) {
             return Ok(new.clone());
         }
         let new = self.sign(target).await?;
-        signed.insert(target.issued.identity.clone(), new.clone());
+        signed.insert(target.issued.der.clone(), new.clone());
         Ok(new)
     }
 

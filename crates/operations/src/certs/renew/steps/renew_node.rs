@@ -7,14 +7,13 @@ use crate::certs::renew::renew_context::RenewContext;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
+use crate::saved_files::COPY_WHOLE;
 use crate::wording::count_of;
-use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::secret::Secret;
-use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -106,11 +105,9 @@ async fn install(
         ))
         .hint("find out what else renews certificates on this host, then run this command again"));
     };
-    let before = backup_path(work, place);
-    let args = json!({ "argv": ["cp", "-p", "--", place.path, before], "creates": before });
-    remote
-        .run(remote.task("command", args), IndexMap::new())
-        .await?;
+    let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
+    let save = format!("{COPY_WHOLE}\n[ -s {before} ] || copy_whole {path} {before}");
+    remote.script(&save).await?;
     let [mode, owner, group] = &place.rights;
     remote
         .write(&place.path, text.expose(), [mode, owner, group], false)
@@ -131,14 +128,16 @@ async fn undo(renewal: &NodeRenewal) -> Result<String, StepFailure> {
     let remote = work.remote(host)?;
     let mut count = 0;
     for (_, place) in work.places(host) {
+        // Only what this renewal has written.
+        let content = work.content(place).await?;
+        if !certificate(content.expose()).is_some_and(|issued| work.is_new(&issued)) {
+            continue;
+        }
+        // A rename needs no free space.
         let (path, before) = (quote(&place.path), quote(&backup_path(work, place)));
-        let args = json!({ "_raw_params":
-            format!("cmp -s {before} {path} || {{ cp -p -- {before} {path}.back && mv -fT -- {path}.back {path}; }}"),
-            "removes": backup_path(work, place) });
-        let outcome = remote
-            .run(remote.task("shell", args), IndexMap::new())
-            .await?;
-        count += usize::from(outcome.changed);
+        let restore =
+            format!("[ ! -s {before} ] || {{ mv -fT -- {before} {path} && echo restored; }}");
+        count += usize::from(remote.script(&restore).await?.trim() == "restored");
     }
     if count == 0 {
         return Ok("nothing to undo".to_owned());

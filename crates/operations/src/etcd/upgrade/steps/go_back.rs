@@ -4,6 +4,7 @@ use super::{KEPT, ReleaseStep};
 use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
+use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
     let (host, before) = (&of.member().host, format!("before-{}", of.version));
     // A kubelet passes over files whose names begin with a dot.
     let script = format!(
-        r#"set -e; f={}; new=${{f%/*}}/.etcd.new; cp -p {KEPT}/{before}/settings "$new"; sync "$new"; mv -fT "$new" "$f""#,
+        "{COPY_WHOLE}\ncopy_whole {KEPT}/{before}/settings {}",
         quote(&host.settings.file)
     );
     host.remote.script(&script).await?;

@@ -13,6 +13,7 @@ use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::etcd::members;
+use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
@@ -87,7 +88,8 @@ impl ReleaseStep {
     async fn install(&self, from: &str) -> Result<(), StepFailure> {
         let host = &self.member().host;
         let script = format!(
-            r#"set -e; cd {KEPT}/{from}; place() {{ cp "$1" "$2.new"; chmod 755 "$2.new"; sync "$2.new"; mv -fT "$2.new" "$2"; }}
+            r#"{COPY_WHOLE}
+set -e; cd {KEPT}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
 for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
 systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.service"#,
             quote(&host.beside),

@@ -8,6 +8,7 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::etcd::upgrade::{collect_facts, settings};
 use crate::node::api;
+use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 
@@ -44,8 +45,9 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     let (host, version) = (&of.member().host, of.version);
     // What a killed run has kept is older than what is there now.
     let keep = format!(
-        r#"set -e; umask 077; d={KEPT}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; cp -p {} $d.new/settings
-p={}; [ -z "$p" ] || {{ cp "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || cp "$t" $d.new/; done; }}; sync $d.new/*; mv -T $d.new $d"#,
+        r#"{COPY_WHOLE}
+set -e; umask 077; d={KEPT}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; copy_whole {} $d.new/settings
+p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || copy_whole "$t" "$d.new/${{t##*/}}"; done; }}; mv -T $d.new $d"#,
         quote(&host.settings.file),
         quote(&host.program)
     );

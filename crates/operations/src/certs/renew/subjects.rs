@@ -1,0 +1,74 @@
+//! Which certificates a host gets renewed without being named. To renew one is to extend somebody's access to the cluster.
+
+use super::facts::LeafCertificate;
+use jiff::Timestamp;
+
+/// What common names begin with that kubeadm, kubespray and etcd's own guide give to the parts of a control plane.
+const CONTROL_PLANE_NAMES: [&str; 8] = [
+    "etcd",
+    "front-proxy-client",
+    "kube-admin",
+    "kube-apiserver",
+    "kube-etcd-",
+    "kubernetes",
+    "system:kube-",
+    "system:node:",
+];
+const CONTROL_PLANE_WHOLE_NAMES: [&str; 4] = ["admin", "client", "peer", "server"];
+/// kubeadm makes these out to the machine's host name, which may differ from its name in the inventory.
+const NAMED_AFTER_MACHINE: [&str; 2] = ["/etcd/peer.crt", "/etcd/server.crt"];
+/// What stands before a worker's name in the common names of its own certificates.
+const WORKER_PREFIXES: [&str; 4] = ["", "etcd-node-", "system:kube-proxy:", "system:node:"];
+const WORKER_GROUPS: [&str; 3] = ["system:kube-proxy", "system:node-proxier", "system:nodes"];
+
+/// Why this file is renewed only when the operator names it. None: it is renewed.
+pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<String> {
+    let (issued, place) = (&leaf.issued, &leaf.place);
+    let values = |key: &'static str| {
+        let parts = issued.subject.split([',', '+']);
+        parts.filter_map(move |part| part.trim().strip_prefix(key))
+    };
+    // A node may have the short form of its host's name. The first part of an address is no name.
+    let short = place
+        .host
+        .split('.')
+        .next()
+        .filter(|part| part.parse::<u8>().is_err());
+    let is_host = |name: &str| {
+        [Some(&*place.host), short]
+            .into_iter()
+            .flatten()
+            .any(|own| own.eq_ignore_ascii_case(name))
+    };
+    let is_own = |name: &str| {
+        let mut hosts = WORKER_PREFIXES
+            .iter()
+            .filter_map(|prefix| name.strip_prefix(prefix));
+        name == "system:kube-proxy" || hosts.any(is_host)
+    };
+    if leaf.roles.is_worker() {
+        let is_for_it = values("CN=").next().is_some()
+            && values("CN=").all(is_own)
+            && values("O=").all(|group| WORKER_GROUPS.contains(&group));
+        return (!is_for_it).then(|| "which is not a worker's own certificate".to_owned());
+    }
+    if issued.not_after > now {
+        return None;
+    }
+    // Somebody may still have its key who isn't to get in.
+    let is_usual = |name: &str| {
+        is_own(name)
+            || CONTROL_PLANE_WHOLE_NAMES.contains(&name)
+            || CONTROL_PLANE_NAMES
+                .iter()
+                .any(|usual| name.starts_with(usual))
+    };
+    let is_needed = values("CN=").any(is_usual)
+        || NAMED_AFTER_MACHINE
+            .iter()
+            .any(|end| place.path.ends_with(end));
+    (!is_needed || place.path.starts_with("/root/")).then(|| {
+        let ended = issued.not_after.strftime("%F");
+        format!("a user certificate that expired on {ended}")
+    })
+}
