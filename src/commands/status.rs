@@ -82,6 +82,13 @@ pub(super) fn draw(
         (backup, ..) => describe_backup(backup.as_ref(), now),
     };
     report.field("backup", tone, &text);
+    for job in &overview.jobs {
+        let tone = job
+            .last_error
+            .as_ref()
+            .map_or(LineTone::Plain, |_| LineTone::Bad);
+        report.field("schedule", tone, &job.describe());
+    }
     for route in routes {
         report.field("route", LineTone::Plain, route);
     }

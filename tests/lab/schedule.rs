@@ -16,6 +16,9 @@ fn kubekey_never_runs_its_scheduled_backup() {
     let program = env!("CARGO_BIN_EXE_kopsrun");
     let copy = format!("src={program} dest=/usr/local/bin/kopsrun mode=0755");
     lab.succeed(&["exec", "node1", "-m", "copy", "-a", &copy]);
+    // A job that logs in over SSH needs it.
+    let agent = format!("src={program}-agent-x86_64 dest=/usr/local/bin/ mode=0755");
+    lab.succeed(&["exec", "node1", "-m", "copy", "-a", &agent]);
     let host =
         |script: &str| lab.attempt(&["sh", "node1", "env", "HOME=/root", "bash", "-c", script]);
     let well = |script: &str| host(script).says(0, &[]).stdout.clone();
@@ -50,7 +53,9 @@ fn kubekey_never_runs_its_scheduled_backup() {
             "kind: CronJob",
             "schedule: \"0 */6 * * *\"",
             "concurrencyPolicy: Forbid",
+            "nodeSelector: {node-role.kubernetes.io/control-plane: \"\"}",
             "='/root/inventory.yml'",
+            "='/root/.local/state/kopsrun/signing/key'",
             "='/root/.local/state/kopsrun/backup-key/identity.txt'",
         ],
     );
@@ -62,6 +67,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host(&format!("{add} --every 6h --store /srv/sets"))
         .says(0, &["kopsrun-etcd-backup.timer is installed"]);
     assert!(well("systemctl list-timers --no-pager").contains("kopsrun-etcd-backup.timer"));
+    host(&format!("{add} --every 1h --print cron")).says(4, &["would change what the timer"]);
     host("systemd-analyze verify /etc/systemd/system/kopsrun-etcd-backup.*").says(0, &[]);
 
     // Three times as the timer does it: two sets are left, all is told.
@@ -112,6 +118,49 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host("kopsrun schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
     a_key_that_nobody_saw_fails_the_job(&host, add);
+    a_job_runs_as_the_user_who_asked(&host);
+}
+
+/// `ops` logs in to its own machine over SSH, with a key that root doesn't have.
+fn a_job_runs_as_the_user_who_asked(host: &dyn Fn(&str) -> FinishedCommand) {
+    let ops = |script: &str| host(&format!("runuser -l ops -c '{script}'"));
+    ops("printf \"[etcd]\\nnode1 ansible_host=127.0.0.1 ansible_become=true\\n\" >hosts.ini")
+        .says(0, &[]);
+    let add = "kopsrun backup schedule add own --every 6h -i hosts.ini";
+    let refused = ops(add);
+    refused.says(
+        2,
+        &[
+            "own is not installed, because its first run failed",
+            "NEW BACKUP KEY",
+        ],
+    );
+    host("ls /etc/systemd/system/kopsrun-own.*").says(2, &[]);
+    ops("kopsrun schedule list").says(0, &["no jobs yet"]);
+
+    ops("ssh-keygen -qN \"\" -t ed25519 -f .ssh/id_ed25519 && cat .ssh/id_ed25519.pub >>.ssh/authorized_keys && ssh-keyscan 127.0.0.1 >.ssh/known_hosts").says(0, &[]);
+    let installed = ops(&format!("sudo {add}"));
+    installed.says(
+        0,
+        &["kopsrun-own.timer is installed; its first run took cluster-"],
+    );
+    assert!(!installed.text().contains("NEW BACKUP KEY"), "{installed}");
+    host("systemctl show kopsrun-own.service -p User").says(0, &["User=ops"]);
+    host("find /home/ops ! -user ops | grep .").says(1, &[]);
+    ops("kopsrun status -i hosts.ini; true").says(0, &["own: next run ", "cluster-"]);
+
+    host("systemctl stop etcd; ! systemctl start kopsrun-own.service; systemctl start etcd")
+        .says(0, &[]);
+    for command in [
+        "schedule list",
+        "status -i hosts.ini",
+        "doctor -i hosts.ini",
+    ] {
+        ops(&format!("kopsrun {command}; true"))
+            .says(0, &["own: the last run failed: backup create"]);
+    }
+    ops("kopsrun schedule remove own").says(0, &[]);
+    host("ls /etc/systemd/system/kopsrun-own.*").says(2, &[]);
 }
 
 /// As after an upgrade from a version that didn't encrypt, or in a pod without the key.

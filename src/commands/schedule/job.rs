@@ -150,7 +150,9 @@ fn end_message_since(then: Timestamp, context: &CommandContext) -> Option<String
 fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSet> {
     let (root, id) = own_run_since(then, context)?;
     let place = std::fs::read_to_string(root.join(id).join(TAKEN)).ok()?;
-    backup::load(Path::new(&place)).ok()
+    let place = Path::new(&place);
+    let directory = backup::SetDirectory::in_state(&context.state()).at(place.parent()?.to_owned());
+    backup::load(&directory, place.file_name()?.to_str()?).ok()
 }
 
 /// By curl, and by its standard input: such URLs are secrets.

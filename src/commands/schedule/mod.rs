@@ -1,5 +1,6 @@
 //! `kopsrun schedule`: backups at their times.
 
+mod install;
 mod job;
 mod job_key;
 
@@ -10,16 +11,13 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::backup::schedule::{
-    self, CalendarTiming, JobDirectory, PodOptions, ScheduledJob, cronjob, crontab,
+    self, CalendarTiming, JobAccount, JobDirectory, PodOptions, ScheduledJob, SystemdUnit, UNITS,
+    cronjob, crontab,
 };
 use crate::output::table::TextTable;
 use clap::{Args, Subcommand, ValueEnum};
-use host::files::put;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::Arc;
-
-const UNITS: &str = "/etc/systemd/system";
 
 /// Schedule backups with systemd timers on the controller
 #[derive(Debug, Args)]
@@ -45,9 +43,12 @@ Examples:
   kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print cron
   kopsrun backup schedule add etcd-backup --every 6h -i inventory.yml --print kubernetes --image registry.example.org/kopsrun:1
 
-Installs a hardened systemd service and a timer with a random delay. A job
-never runs twice at the same time. A run that was missed while the controller
-was powered off is started later.
+Installs a hardened systemd service and a timer with a random delay. The job
+runs as you, with your keys; sudo is used only to install it. It is run once
+first, and installed only if that works.
+
+A job never runs twice at the same time. A run that was missed while the
+controller was powered off is started later.
 
 After each successful run, curl requests the --ping URL. Your monitoring can
 alert when the ping is missing.";
@@ -131,6 +132,10 @@ struct RemoveScheduleArgs {
 }
 
 pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let has_own_jobs = jobs(context).list().is_ok_and(|jobs| !jobs.is_empty());
+    if matches!(args.verb, ScheduleCommand::Add(_)) || !has_own_jobs {
+        install::leave_sudo(context)?;
+    }
     match &args.verb {
         ScheduleCommand::Add(args) => add(args, context),
         ScheduleCommand::List(_) => list(context),
@@ -140,7 +145,7 @@ pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, C
 }
 
 fn jobs(context: &CommandContext) -> JobDirectory {
-    JobDirectory(context.state().join("schedules"))
+    context.schedules()
 }
 
 fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -162,15 +167,46 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     check_self_contained(&stores, context)?;
     let mut job = describe(args, context)?;
     job.check_conflicts(&jobs(context).list().map_err(CliFailure::internal)?)?;
+    let has_timer = install::unit_path(&format!("kopsrun-{}.timer", job.name)).exists();
+    if args.print.is_some() && has_timer && jobs(context).read(&job.name).is_ok() {
+        let why = format!(
+            "--print saves the job, and that would change what the timer of {} runs",
+            job.name
+        );
+        return Err(CliFailure::new(ExitKind::Input, why).hint(format!(
+            "choose another name, or remove that job first: kopsrun schedule remove {}",
+            job.name
+        )));
+    }
+    if args.print.is_none() {
+        install::require_systemd(context)?;
+        let service = install::unit_path(&format!("kopsrun-{}.service", job.name));
+        if service.exists() && jobs(context).read(&job.name).is_err() {
+            let why = format!("another user has a job {}: {}", job.name, service.display());
+            return Err(CliFailure::new(ExitKind::Input, why).hint("choose another name"));
+        }
+    }
+    if let Some(file) = &job.metrics {
+        crate::cli::output_file::keep_other_content(file, b"kopsrun_backup_", context)?;
+    }
     job.key = job_key::settle_key(args, context)?;
     let program = std::env::current_exe().map_err(CliFailure::internal)?;
     let writable = writable(args, &stores, context);
-    let units = schedule::units(&job, &program, &state_directory(context)?, &writable);
+    let id = rustix::process::geteuid().as_raw();
+    let account = JobAccount {
+        user: &host::users::user_by_id(id).map_or_else(|| id.to_string(), |user| user.name),
+        home: &state_directory(context)?,
+        state_home: context.variable("XDG_STATE_HOME"),
+    };
+    let units = schedule::units(&job, &program, &account, &writable);
     match args.print {
         Some(PrintFormat::Kubernetes) => {
             // The pod would make a key of its own, on a volume in the cluster.
             let mut files = implicit_files(context);
             files.extend(job.key.as_ref().and(context.backup_key().active_file()));
+            // And a signing key that nobody trusts.
+            let signing = args.operation.backups(context).signer.key_file();
+            files.push(signing.map_err(crate::operations::engine::StepFailure::from)?);
             let pod = PodOptions {
                 image: args.image.as_deref().unwrap_or_default(),
                 home: &state_directory(context)?,
@@ -200,22 +236,71 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             for path in writable.iter().filter(own) {
                 std::fs::create_dir_all(path).map_err(|e| file_failure(path, &e))?;
             }
-            for unit in &units {
-                let path = Path::new(UNITS).join(&unit.name);
-                put(&path, unit.text.as_bytes(), 0o644).map_err(|e| file_failure(&path, &e))?;
-            }
+            return try_and_install(&job, &units, account.user, context);
         }
     }
     jobs(context).write(&job).map_err(CliFailure::internal)?;
-    if args.print.is_none() {
-        systemctl(&["daemon-reload"])?;
-        systemctl(&["enable", "--now", &units[1].name])?;
-        context.print(&format!(
-            "{} is installed; run it now: systemctl start {}\n",
-            units[1].name, units[0].name
-        ))?;
-    }
     Ok(0)
+}
+
+/// A job that fails its first run is taken away again, and an earlier one of its name comes back.
+fn try_and_install(
+    job: &ScheduledJob,
+    [service, timer]: &[SystemdUnit; 2],
+    user: &str,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    let (jobs, name) = (jobs(context), &job.name);
+    let (earlier_job, earlier_history) = (jobs.read(name).ok(), jobs.history(name));
+    let earlier_service = std::fs::read_to_string(install::unit_path(&service.name)).ok();
+    jobs.write(job).map_err(CliFailure::internal)?;
+    eprintln!("running {name} once as {user}, as its timer will");
+    let has_worked = install::try_service(service, context);
+    let history = jobs.history(name);
+    // A node that is down today is no reason to have no backups.
+    let is_partial =
+        history.set != earlier_history.set && history.succeeded == earlier_history.succeeded;
+    if !matches!(has_worked, Ok(true)) && !is_partial {
+        let put_back = match &earlier_job {
+            Some(earlier) => jobs
+                .write(earlier)
+                .and_then(|()| jobs.remember(name, &earlier_history)),
+            None => jobs.remove(name),
+        };
+        put_back.map_err(CliFailure::internal)?;
+        has_worked?;
+        install::systemctl(&["reset-failed", &service.name], context)?;
+        install::set_unit(&service.name, earlier_service.as_deref(), context)?;
+        install::systemctl(&["daemon-reload"], context)?;
+        let why = match history.started == earlier_history.started {
+            true => "it did not start",
+            false if history.failures == 0 => "it took a set, but --ping or --metrics failed",
+            false => &history.message,
+        };
+        let message = format!("{name} is not installed, because its first run failed: {why}");
+        return Err(CliFailure::new(ExitKind::Failed, message)
+            .hint("a job can't answer questions, and has no SSH agent and none of your environment")
+            .hint(format!(
+                "see its output: sudo journalctl -u {}",
+                service.name
+            )));
+    }
+    install::set_unit(&timer.name, Some(&timer.text), context)?;
+    install::systemctl(&["daemon-reload"], context)?;
+    install::systemctl(&["enable", "--now", &timer.name], context)?;
+    let set = history.set.unwrap_or_default();
+    context.print(&format!(
+        "{} is installed; its first run took {set}\n",
+        timer.name
+    ))?;
+    if is_partial {
+        context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;
+    }
+    Ok(if is_partial {
+        ExitKind::Failed.code()
+    } else {
+        0
+    })
 }
 
 fn file_failure(path: &Path, error: &std::io::Error) -> CliFailure {
@@ -282,7 +367,7 @@ fn writable(
 ) -> Vec<PathBuf> {
     let disks = stores.iter().filter_map(|store| store.directory());
     let mut paths: Vec<PathBuf> = disks.map(Path::to_owned).collect();
-    paths.extend([context.state(), args.operation.backups(context)]);
+    paths.extend([context.state(), args.operation.backups(context).path]);
     let metrics = args.metrics.as_deref().map(|file| context.path(file));
     paths.extend(metrics.and_then(|file| file.parent().map(Path::to_owned)));
     paths
@@ -327,25 +412,6 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
     })
 }
 
-fn systemctl(words: &[&str]) -> Result<(), CliFailure> {
-    let output = Command::new("systemctl")
-        .args(words)
-        .stdin(Stdio::null())
-        .output()
-        .map_err(|error| {
-            CliFailure::new(ExitKind::Broken, format!("systemctl: {error}"))
-                .hint("without systemd, use --print cron to get a crontab line")
-        })?;
-    if output.status.success() {
-        return Ok(());
-    }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(CliFailure::new(
-        ExitKind::Failed,
-        format!("systemctl {}: {said}", words.join(" ")),
-    ))
-}
-
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = jobs(context);
     let all = jobs.list().map_err(CliFailure::internal)?;
@@ -381,6 +447,9 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
         true => "no jobs yet\n".to_owned(),
         false => table.text(),
     })?;
+    for job in &all {
+        context.print(&format!("{}\n", jobs.read_overview(job).describe()))?;
+    }
     Ok(0)
 }
 
@@ -388,13 +457,14 @@ fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
     let jobs = jobs(context);
     find_job(&jobs, name)?;
     let timer = format!("kopsrun-{name}.timer");
-    if Path::new(UNITS).join(&timer).exists() {
-        systemctl(&["disable", "--now", &timer])?;
-        for kind in ["service", "timer"] {
-            let path = Path::new(UNITS).join(format!("kopsrun-{name}.{kind}"));
-            std::fs::remove_file(&path).map_err(|e| file_failure(&path, &e))?;
-        }
-        systemctl(&["daemon-reload"])?;
+    let service = format!("kopsrun-{name}.service");
+    if install::unit_path(&timer).exists() {
+        install::systemctl(&["disable", "--now", &timer], context)?;
+    }
+    if install::unit_path(&service).exists() {
+        install::set_unit(&timer, None, context)?;
+        install::set_unit(&service, None, context)?;
+        install::systemctl(&["daemon-reload"], context)?;
     }
     jobs.remove(name).map_err(CliFailure::internal)?;
     context.print(&format!("{name} was removed, its backup sets are kept\n"))?;

@@ -1,6 +1,7 @@
 //! The whole cluster at a glance: nodes, etcd, certificates, backups, and who works on it. What can't be seen is said, and
 //! hides nothing else.
 
+use crate::backup::schedule::JobOverview;
 use crate::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
@@ -35,6 +36,9 @@ pub struct ClusterOverview {
     /// How many end within 30 days, or have ended.
     pub certificates_soon: usize,
     pub backup: Option<BackupOverview>,
+    /// This user's scheduled backups of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<JobOverview>,
     /// Runs of this controller that work now, or were killed or got stuck and wait for somebody.
     pub runs: Vec<RunningOperation>,
     /// What is wrong, or can't be seen.
@@ -148,6 +152,14 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
             None
         }
     };
+    let jobs = site.schedules.list_for_cluster(&site.cluster);
+    let jobs = jobs.unwrap_or_else(|why| {
+        problems.push(format!("backups: the scheduled jobs can't be read: {why}"));
+        Vec::new()
+    });
+    for job in jobs.iter().filter(|job| job.last_error.is_some()) {
+        problems.push(format!("schedule: the last run of {} failed", job.name));
+    }
     let meant = meant.ok().flatten();
     let identity = meant
         .iter()
@@ -168,6 +180,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         kubernetes,
         etcd,
         backup,
+        jobs,
         runs: latest(&runs).filter_map(open).collect(),
         problems,
         advice: merge_hints(&advice),
@@ -319,7 +332,7 @@ fn open(run: &RunSummary) -> Option<RunningOperation> {
     }
     Some(RunningOperation {
         id: run.meta.id.clone(),
-        command: run.meta.line(),
+        command: run.meta.short_line(),
         by: format!("{}@{}", run.meta.user, run.meta.host),
         waits,
     })

@@ -83,6 +83,9 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
          \x20 # A missed run may start up to one hour late.\n  startingDeadlineSeconds: 3600\n\
          \x20 jobTemplate:\n    spec:\n      backoffLimit: 0\n      activeDeadlineSeconds: 21600\n      template:\n        spec:\n\
          \x20         restartPolicy: Never\n          automountServiceAccountToken: false\n\
+         \x20         # Root on the pod's node can read the SSH key of all hosts, so it must not be a worker.\n\
+         \x20         nodeSelector: {{node-role.kubernetes.io/control-plane: \"\"}}\n\
+         \x20         tolerations: [{{key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}}, {{key: node-role.kubernetes.io/master, operator: Exists, effect: NoSchedule}}]\n\
          \x20         securityContext: {{fsGroup: 65532}}   # the image runs as non-root and must read the files\n          containers:\n\
          \x20         - name: kopsrun\n            image: {image}\n            workingDir: {home}\n\
          \x20           command: [kopsrun, schedule, run, {job}, --spread]\n\

@@ -5,12 +5,14 @@
 
 mod cron;
 mod kubernetes;
+mod overview;
 mod timing;
 mod units;
 
 pub use kubernetes::{PodOptions, cronjob};
+pub use overview::JobOverview;
 pub use timing::CalendarTiming;
-pub use units::{SystemdUnit, crontab, units};
+pub use units::{JobAccount, SystemdUnit, UNITS, crontab, units};
 
 use crate::engine::StepFailure;
 use jiff::Timestamp;

@@ -3,6 +3,17 @@
 use super::ScheduledJob;
 use std::path::{Path, PathBuf};
 
+/// Where the units are installed.
+pub const UNITS: &str = "/etc/systemd/system";
+
+/// Whose job it is. It runs with that user's keys and backup sets.
+pub struct JobAccount<'a> {
+    pub user: &'a str,
+    pub home: &'a Path,
+    /// The user's `XDG_STATE_HOME`.
+    pub state_home: Option<&'a str>,
+}
+
 /// A file of systemd.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SystemdUnit {
@@ -25,7 +36,7 @@ fn word(text: &str) -> String {
 pub fn units(
     job: &ScheduledJob,
     program: &Path,
-    home: &Path,
+    account: &JobAccount<'_>,
     writable: &[PathBuf],
 ) -> [SystemdUnit; 2] {
     let name = format!("kopsrun-{}", job.name);
@@ -36,13 +47,18 @@ pub fn units(
     let service = format!(
         "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: scheduled backup {job}\nWants=network-online.target\nAfter=network-online.target\n\n\
-         [Service]\nType=oneshot\nExecStart={program} schedule run {job}\nEnvironment={home}\nWorkingDirectory={directory}\n\
+         [Service]\nType=oneshot\nUser={user}\nExecStart={program} schedule run {job}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
          UMask=0077\nTimeoutStartSec=6h\nNice=10\nNoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\n\
          ProtectKernelTunables=true\nProtectKernelModules=true\nProtectControlGroups=true\nLockPersonality=true\n\
          RestrictRealtime=true\nRestrictSUIDSGID=true\nRestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n{writable}",
         job = job.name,
         program = word(&program.display().to_string()),
-        home = word(&format!("HOME={}", home.display())),
+        user = account.user.replace('%', "%%"),
+        home = word(&format!("HOME={}", account.home.display())),
+        state = (account.state_home).map_or_else(String::new, |dir| format!(
+            " {}",
+            word(&format!("XDG_STATE_HOME={dir}"))
+        )),
         directory = job.directory.display(),
     );
     // One service never runs twice at once; a run that was missed while the machine was off is caught up.
@@ -95,7 +111,17 @@ mod tests {
             key: None,
         };
         let program = Path::new("/opt/100%/kops run");
-        let [service, timer] = units(&job, program, Path::new("/root"), &["/var/$x".into()]);
+        let account = JobAccount {
+            user: "ops",
+            home: Path::new("/home/ops"),
+            state_home: Some("/srv/state"),
+        };
+        let [service, timer] = units(&job, program, &account, &["/var/$x".into()]);
+        assert!(service.text.contains("\nUser=ops\n"));
+        assert!(
+            (service.text)
+                .contains("Environment=\"HOME=/home/ops\" \"XDG_STATE_HOME=/srv/state\"\n")
+        );
         assert!(
             service
                 .text

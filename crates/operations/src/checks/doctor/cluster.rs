@@ -1,6 +1,7 @@
 //! What is wrong with the cluster as a whole: etcd, Kubernetes, certificates, backups, and what was left undone.
 
 use super::{CLUSTER, DoctorFinding, FindingState, without_host};
+use crate::backup::schedule::JobOverview;
 use crate::certs::list_certs::{CertificateLine, CertificateListing, CertificateState as Ending};
 use crate::checks::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, SOON, api_hosts, etcd_hosts,
@@ -108,8 +109,12 @@ pub(super) fn check_cluster(
             "check the owner and permissions of the backup directory, then: kopsrun backup list",
         )),
         None if is_unidentified => None,
-        None => Some(backup(overview.backup.as_ref(), Timestamp::now())),
+        None => Some(backup(overview.backup.as_ref(), overview.jobs.first(), Timestamp::now())),
     });
+    findings.extend(overview.jobs.iter().map(|job| match job.last_error {
+        None => of_all("schedule", FindingState::Fine, job.describe()),
+        Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
+    }));
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
         let told = format!("kopsrun {} was started and has not finished", run.command);
         of_all("runs", FindingState::Warning, told)
@@ -329,10 +334,22 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     findings
 }
 
-fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
+fn run_job(job: &JobOverview) -> String {
+    format!(
+        "run the job and see its output: kopsrun schedule run {}",
+        job.name
+    )
+}
+
+fn backup(
+    backup: Option<&BackupOverview>,
+    job: Option<&JobOverview>,
+    now: Timestamp,
+) -> DoctorFinding {
+    let advice = |without_job: &str| job.map_or_else(|| without_job.to_owned(), run_job);
     let Some(backup) = backup else {
         return of_all("backup", FindingState::Bad, "no backup on this controller")
-            .advise("take one: kopsrun backup create; every night: kopsrun schedule add etcd-backup --every 1d --drill");
+            .advise(advice("take one: kopsrun backup create; every night: kopsrun schedule add etcd-backup --every 1d --drill"));
     };
     let days = now.duration_since(backup.taken).as_hours() / 24;
     if backup.is_old(now) {
@@ -341,7 +358,9 @@ fn backup(backup: Option<&BackupOverview>, now: Timestamp) -> DoctorFinding {
             FindingState::Warning,
             format!("the newest backup is {} old", count_of(days, "day")),
         )
-        .advise("take one every night: kopsrun schedule add etcd-backup --every 1d --drill");
+        .advise(advice(
+            "take one every night: kopsrun schedule add etcd-backup --every 1d --drill",
+        ));
     }
     match &backup.verified {
         Some(_) => of_all(

@@ -1,0 +1,97 @@
+//! A job's units in systemd. The job runs as the user who asked; only these changes are made as root.
+
+use crate::cli::context::CommandContext;
+use crate::cli::failure::{CliFailure, ExitKind};
+use crate::operations::backup::schedule::{SystemdUnit, UNITS};
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// After `sudo kopsrun …` root's keys and backup sets would be used, which nobody means. So the command starts again as the user who
+/// typed it. Returns only where that wasn't so; in a shell of root, root is meant.
+pub(super) fn leave_sudo(context: &CommandContext) -> Result<(), CliFailure> {
+    let program = std::env::current_exe().map_err(CliFailure::internal)?;
+    let typed = context.variable("SUDO_COMMAND").unwrap_or_default();
+    let typed = Path::new(typed.split(' ').next().unwrap_or_default()).canonicalize();
+    let user = context.variable("SUDO_USER").filter(|user| *user != "root");
+    let Some(user) = user.filter(|_| is_root() && typed.is_ok_and(|typed| typed == program)) else {
+        return Ok(());
+    };
+    let mut again = Command::new("sudo");
+    again.args(["-H", "-u", user, "--"]).arg(program);
+    let error = again.args(std::env::args_os().skip(1)).exec();
+    Err(CliFailure::new(ExitKind::Broken, format!("sudo: {error}"))
+        .hint("run this command without sudo"))
+}
+
+fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+pub(super) fn unit_path(name: &str) -> PathBuf {
+    Path::new(UNITS).join(name)
+}
+
+/// Asks for the sudo password, if there is one, while nothing has been created yet.
+pub(super) fn require_systemd(context: &CommandContext) -> Result<(), CliFailure> {
+    as_root(&["systemctl", "show", "--property=Version"], "", context).map_err(|failure| {
+        failure.hint("a timer needs systemd, and root or sudo; for a line of your own crontab, add: --print cron")
+    })
+}
+
+/// Writes the unit, or removes it where `text` is none.
+pub(super) fn set_unit(
+    name: &str,
+    text: Option<&str>,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    const WRITE: &str = r#"umask 022; cat >"$1.new" && sync "$1.new" && mv -fT "$1.new" "$1""#;
+    let path = unit_path(name).to_string_lossy().into_owned();
+    match text {
+        Some(text) => as_root(&["sh", "-c", WRITE, "sh", &path], text, context),
+        None => as_root(&["rm", "-f", &path], "", context),
+    }
+}
+
+/// Runs the service once as its timer will: without a terminal, an SSH agent or the user's environment. False: it has failed.
+pub(super) fn try_service(
+    service: &SystemdUnit,
+    context: &CommandContext,
+) -> Result<bool, CliFailure> {
+    set_unit(&service.name, Some(&service.text), context)?;
+    systemctl(&["daemon-reload"], context)?;
+    Ok(systemctl(&["start", &service.name], context).is_ok())
+}
+
+pub(super) fn systemctl(words: &[&str], context: &CommandContext) -> Result<(), CliFailure> {
+    as_root(&[&["systemctl"], words].concat(), "", context)
+}
+
+fn as_root(words: &[&str], input: &str, context: &CommandContext) -> Result<(), CliFailure> {
+    let sudo: &[&str] = match (is_root(), context.interactive) {
+        (true, _) => &[],
+        (false, true) => &["sudo", "--"],
+        (false, false) => &["sudo", "--non-interactive", "--"],
+    };
+    let line = [sudo, words].concat();
+    let broken = |error| CliFailure::new(ExitKind::Broken, format!("{}: {error}", line[0]));
+    let mut child = Command::new(line[0])
+        .args(&line[1..])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(broken)?;
+    if let Some(mut pipe) = child.stdin.take() {
+        // A program that has ended early says why.
+        let _closed = pipe.write_all(input.as_bytes());
+    }
+    let output = child.wait_with_output().map_err(broken)?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let message = format!("{} failed: {}", words[..2].join(" "), said.trim());
+    Err(CliFailure::new(ExitKind::Failed, message))
+}
