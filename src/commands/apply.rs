@@ -50,6 +50,9 @@ pub(crate) struct ApplyArgs {
     /// Release to use for an intermediate minor version (one for each)
     #[arg(long, value_name = "VERSION", value_delimiter = ',')]
     via: Vec<String>,
+    /// Let kubeadm undo changes that were made by hand on the nodes
+    #[arg(long)]
+    discard_edits: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -64,6 +67,7 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         is_limited: operation.hosts.limit.is_some(),
         renew_within: args.renew_within,
         via: args.via.clone(),
+        discard_edits: args.discard_edits,
         rolling: args.rolling.options(&site, context)?,
     };
     match options.is_limited {

@@ -53,6 +53,9 @@ pub(crate) struct UpgradeArgs {
     /// Roll back to the binaries that the nodes had before
     #[arg(long, conflicts_with_all = ["via", "etcd_programs", "etcd_images"])]
     back: bool,
+    /// Let kubeadm undo changes that were made by hand on the nodes
+    #[arg(long, conflicts_with = "back")]
+    discard_edits: bool,
     #[command(flatten)]
     rolling: RollingArgs,
 }
@@ -70,6 +73,7 @@ pub(super) fn run(args: &UpgradeArgs, context: &CommandContext) -> Result<u8, Cl
             .collect(),
         etcd_images: args.etcd_images.clone(),
         back: args.back,
+        discard_edits: args.discard_edits,
         rolling: args.rolling.options(&site, context)?,
     };
     operation.carry_out((upgrade::COMMAND, upgrade::run), &options, &site, context)

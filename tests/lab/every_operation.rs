@@ -111,6 +111,10 @@ fn patch_and_reboot(lab: &TestLab, host: &str) {
     assert_ne!(lab.sh(host, crate::patch::BOOT), boot);
 }
 
+const LOOK_LIKE_A_CONTROL_PLANE: &str = "cd /etc/kubernetes; mkdir -p pki/etcd; \
+    for key in ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key; do echo forged >pki/$key; done; \
+    echo 'spec: {containers: [{command: [kube-apiserver, --audit-policy-file=/etc/passwd]}]}' >manifests/kube-apiserver.yaml";
+
 /// With kubeadm's layout. The other scenarios here have kubespray's.
 #[test]
 fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
@@ -121,10 +125,14 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     run(&lab, "bundle --on node2 --dir bundles --image lab/idle:1");
     run(&lab, "apply --yes");
     check.assert_healthy("apply");
+    crate::apply::settings_that_differ_are_reported(&lab);
 
     kubectl("create secret generic card --from-literal=pin=before-the-fire");
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
-    run(&lab, "backup create");
+    // Root on the worker makes it look like a control plane with other keys.
+    lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
+    let taken = run(&lab, "backup create").text();
+    assert!(!taken.contains("audit-policy-file"), "{taken}");
     kubectl("create configmap after-the-backup");
 
     lab.run(&["replace", "node1", "node2"]);
@@ -144,6 +152,10 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         ""
     );
     assert_eq!(lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt"), authority);
+    lab.sh(
+        "node1",
+        "! grep -r -e forged -e audit-policy /etc/kubernetes",
+    );
     check.assert_healthy("the rebuild");
 }
 

@@ -113,6 +113,7 @@ fn a_cluster_of_kubeadm_loses_its_endpoint() {
 #[ignore = "make test-full, and with every step in make test-long"]
 fn a_control_plane_of_kubeadm_is_upgraded() {
     let lab = cluster("kubeadm-upgrade", &HOSTS);
+    edits_by_hand_stop_an_upgrade(&lab);
     it_is_upgraded_by_kubeadm(&lab, &["node2"]);
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)
@@ -282,6 +283,43 @@ fn two_of_three_machines_are_new_and_empty(lab: &TestLab) {
     lab.run(&["kubectl", "get", "configmap", "in-no-backup"]);
 }
 
+/// The controller manager gets the edit: a restart of the API server would only cost time.
+fn edits_by_hand_stop_an_upgrade(lab: &TestLab) {
+    lab.write("group_vars/all.yml", "provisioner: kubeadm\n");
+    let (manifest, kubelet) = (
+        "/etc/kubernetes/manifests/kube-controller-manager.yaml",
+        "/var/lib/kubelet/config.yaml",
+    );
+    lab.sh("node2", &format!(
+        "cp {manifest} {kubelet} /root; echo 'podPidsLimit: 200' >>{kubelet}; \
+         sed -i 's/- --leader-elect=true/&\\n    - --terminated-pod-gc-threshold=10/; s/cpu: 200m/cpu: 210m/' {manifest}"
+    ));
+    let upgrade = [
+        "upgrade",
+        "--to",
+        NEW,
+        "--without-backup",
+        "--limit",
+        "node2",
+    ];
+    let edits = [
+        "node2: kube-controller-manager has --terminated-pod-gc-threshold=10",
+        "resources.requests.cpu: \"210m\"",
+        "node2: the kubelet has podPidsLimit: 200",
+    ];
+    lab.kopsrun(&[&upgrade[..], &["--yes"]].concat())
+        .says(5, &edits)
+        .says(5, &["--discard-edits"]);
+    lab.succeed(&[&upgrade[..], &["--plan", "--discard-edits"]].concat())
+        .says(0, &["will be lost on node2"]);
+    lab.sh(
+        "node2",
+        &format!(
+            "cp /root/config.yaml {kubelet}; cp /root/kube-controller-manager.yaml {manifest}"
+        ),
+    );
+}
+
 fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     let variables = "provisioner: kubeadm\nkubeadm_ignore_preflight_errors: [all]\n";
     lab.write("group_vars/all.yml", variables);
@@ -292,12 +330,18 @@ fn it_is_upgraded_by_kubeadm(lab: &TestLab, hosts: &[&str]) {
     for host in hosts {
         lab.run(&["kubernetes-packages", host]);
     }
+    // As Kubernetes' install guide says.
+    lab.sh("node2", "apt-mark hold kubeadm kubelet");
     let upgrade = ["upgrade", "--to", NEW, "--yes", "--soak", "0"];
     lab.kopsrun(&[&upgrade[..], &["--without-backup", "--limit", limit]].concat())
         .says(0, &[&format!("v1.34.3 runs on {count}, all healthy")]);
     let image = "grep -h image: /etc/kubernetes/manifests/kube-*.yaml";
     let images = lab.sh("node2", image);
     assert_eq!(images.matches(NEW).count(), 3, "{images}");
+    assert_eq!(
+        lab.sh("node2", "apt-mark showhold | xargs"),
+        "kubeadm kubelet"
+    );
 }
 
 #[test]

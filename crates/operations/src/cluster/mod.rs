@@ -3,5 +3,7 @@
 pub mod apply;
 pub mod bundle;
 pub mod create;
+pub mod name;
 pub mod rebuild;
+pub(crate) mod settings;
 pub mod spec;

@@ -35,7 +35,7 @@ impl ApplyAction {
                 format!("Join {few}"),
                 format!("prepare {all}, join, and wait until healthy, as add-node does"),
             ),
-            DifferenceKind::Relabel => (
+            DifferenceKind::Configure | DifferenceKind::Relabel => (
                 "relabel",
                 format!("Set labels and taints of {few}"),
                 format!("give {all} the inventory's node_labels and node_taints"),

@@ -76,7 +76,9 @@ impl ApplyContext<'_> {
             ..self.options.rolling.clone()
         };
         Some(match action.kind {
-            DifferenceKind::Create | DifferenceKind::Relabel => return None,
+            DifferenceKind::Configure | DifferenceKind::Create | DifferenceKind::Relabel => {
+                return None;
+            }
             DifferenceKind::Join => ChildOperation::Add(AddOptions {
                 nodes: rolling.hosts,
                 hooks: rolling.hooks,
@@ -110,6 +112,7 @@ impl ApplyContext<'_> {
             DifferenceKind::Upgrade => ChildOperation::Upgrade(Box::new(UpgradeOptions {
                 to: format!("v{}", facts.version?),
                 via: self.options.via.clone(),
+                discard_edits: self.options.discard_edits,
                 rolling,
                 ..UpgradeOptions::default()
             })),

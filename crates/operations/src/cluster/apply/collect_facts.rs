@@ -59,9 +59,11 @@ pub(super) async fn read_cluster(
         reads.push(live.read_host(host, spec));
     }
     let hosts: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
+    let hosts = hosts?;
     let mut facts = DriftFacts {
         version: spec.version,
-        hosts: hosts?,
+        settings: super::declared_settings::find_differences(site, kube, spec, &hosts).await?,
+        hosts,
         surplus: leaving_hosts::find_surplus(&live),
         voters: live.view.as_ref().map(ClusterView::voters),
         has_packages: live.has_packages(spec).await,

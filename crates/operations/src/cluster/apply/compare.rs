@@ -14,6 +14,8 @@ use serde::Serialize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DifferenceKind {
+    /// Only reported: no step changes a setting.
+    Configure,
     Create,
     Join,
     Relabel,
@@ -38,6 +40,8 @@ pub struct ClusterDrift {
     pub notes: Vec<String>,
 }
 
+pub(super) const SETTINGS_STAY: &str = "apply can't change settings of a running cluster: change them in kubeadm's ConfigMaps and on the nodes, or correct the inventory";
+
 pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
     let mut drift = ClusterDrift::default();
     for host in &facts.hosts {
@@ -51,6 +55,10 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
         if !facts.hosts.iter().any(is_misnamed) {
             drift.add(&host.name, DifferenceKind::Remove, describe_surplus(host));
         }
+    }
+    drift.differences.extend(facts.settings.iter().cloned());
+    if !facts.settings.is_empty() {
+        drift.notes.push(SETTINGS_STAY.to_owned());
     }
     if facts.version.is_none() {
         let note = "the inventory has no `kube_version`, so versions are not compared";

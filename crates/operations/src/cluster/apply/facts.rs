@@ -17,6 +17,8 @@ pub(super) struct DriftFacts {
     pub(super) voters: Option<VoterCount>,
     /// The cluster was installed with kubeadm's packages.
     pub(super) has_packages: bool,
+    /// Declared settings that the cluster doesn't have.
+    pub(super) settings: Vec<super::compare::HostDifference>,
 }
 
 /// A host in one of the groups of the cluster.

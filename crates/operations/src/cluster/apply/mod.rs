@@ -8,6 +8,7 @@ mod carry_out;
 mod child_run;
 mod collect_facts;
 mod compare;
+mod declared_settings;
 mod facts;
 mod leaving_hosts;
 mod node_marks;
@@ -55,6 +56,9 @@ pub struct ApplyOptions {
     pub renew_within: i64,
     /// A release of each minor version on the way to `kube_version`.
     pub via: Vec<String>,
+    /// As for an upgrade.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_edits: bool,
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }

@@ -40,9 +40,7 @@ impl ApplyContext<'_> {
                     steps: Vec::new(),
                 })?;
                 other?;
-                return self
-                    .finish_without_steps(drift.differences.is_empty())
-                    .await;
+                return self.finish_without_steps(&drift).await;
             }
         };
         let planned = actions.iter().map(|action| {
@@ -71,12 +69,20 @@ impl ApplyContext<'_> {
 
     async fn finish_without_steps(
         &self,
-        is_in_line: bool,
+        drift: &compare::ClusterDrift,
     ) -> Result<OperationReport, OperationStop> {
         if !self.options.rolling.plan_only {
             node_marks::record_or_warn(self.site, self.options, self.run).await;
         }
-        let text = match (is_in_line, self.options.rolling.plan_only) {
+        if !drift.hosts_with(DifferenceKind::Configure).is_empty() {
+            let text = "settings differ from the inventory, and apply can't change them; nothing was changed";
+            return Err(OperationStop::Nothing(
+                text,
+                RunEnd::Done,
+                super::DRIFT_CODE,
+            ));
+        }
+        let text = match (drift.differences.is_empty(), self.options.rolling.plan_only) {
             (true, _) => "the cluster matches the inventory; nothing was changed",
             (false, true) => return Err(OperationStop::Nothing("", RunEnd::Done, 0)),
             (false, false) => "only --prune removes nodes; nothing was changed",

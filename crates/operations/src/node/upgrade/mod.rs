@@ -6,6 +6,7 @@
 
 mod collect_facts;
 mod follow_step;
+mod hand_edits;
 mod inspect_machines;
 mod kubernetes_change;
 mod machine_rules;
@@ -59,6 +60,9 @@ pub struct UpgradeOptions {
     pub etcd_images: Vec<String>,
     /// To programs that the nodes had before.
     pub back: bool,
+    /// kubeadm may undo what was changed by hand on the nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_edits: bool,
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }
@@ -150,6 +154,7 @@ async fn run_locked(
         }
         let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
         notes.extend(inspect_machines::check(site, kube, &nodes, &targets, &route).await?);
+        notes.extend(hand_edits::check(site, kube, &targets, options.discard_edits).await?);
     }
     notes.extend(check_cluster(site, kube, options, &targets, to).await?);
 
