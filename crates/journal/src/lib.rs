@@ -19,7 +19,7 @@ pub use load::{
     open, remove, summary,
 };
 pub use lock::{FileLock, LockError, LockHolder};
-pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt};
+pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, shorten_line};
 
 /// Arguments as they may be written down: values of names that sound secret become `***`.
 pub fn scrub(arguments: &[String]) -> Vec<String> {

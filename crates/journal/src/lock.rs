@@ -27,7 +27,7 @@ impl LockHolder {
             user: meta.user.clone(),
             host: meta.host.clone(),
             pid: std::process::id(),
-            command: meta.line(),
+            command: meta.short_line(),
             since: Timestamp::now(),
         }
     }

@@ -76,6 +76,22 @@ impl RunMeta {
             .collect();
         words.join(" ")
     }
+
+    /// See [`shorten_line`].
+    pub fn short_line(&self) -> String {
+        shorten_line(&self.line())
+    }
+}
+
+/// For those who may not see a command's options, any of which can hold a password: the verb and the names right behind it.
+pub fn shorten_line(line: &str) -> String {
+    let is_name = |word: &&str| {
+        !word.starts_with('-')
+            && word
+                .chars()
+                .all(|c| c.is_alphanumeric() || "-_.,/*!".contains(c))
+    };
+    Vec::from_iter(line.split(' ').take_while(is_name)).join(" ")
 }
 
 /// `20261120-224000-x7k2`: sorts by time, short enough to type.

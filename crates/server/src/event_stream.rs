@@ -1,8 +1,8 @@
 //! A run's events as they are written down, for whoever looks on.
 
+use crate::viewer;
 use axum::response::sse::Event;
 use futures::stream::{self, Stream};
-use serde_json::Value;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io::SeekFrom;
@@ -99,33 +99,16 @@ impl EventStreamReader {
             if self.seen.is_none_or(|seen| number > seen) {
                 let text = match self.results {
                     true => text.into_owned(),
-                    false => without_results(&text),
+                    // Pages refresh on every event, so a hidden one still has its number.
+                    false => {
+                        viewer::event_line(&text).unwrap_or_else(|| format!("{{\"seq\":{number}}}"))
+                    }
                 };
                 let event = Event::default().id(number.to_string()).data(text);
                 self.ready.push_back(event);
             }
         }
         new
-    }
-}
-
-/// The same event without what tasks have returned and changed, and what they said of it.
-fn without_results(line: &str) -> String {
-    let mut event: Value = serde_json::from_str(line).unwrap_or_default();
-    strip(&mut event);
-    event.to_string()
-}
-
-fn strip(value: &mut Value) {
-    if let Value::Object(entries) = value {
-        entries.remove("result");
-        entries.remove("diff");
-        entries.remove("item");
-        // What a task says; the run's own words stay.
-        if entries.contains_key("task") {
-            entries.remove("message");
-        }
-        entries.values_mut().for_each(strip);
     }
 }
 
@@ -136,21 +119,4 @@ fn number(line: &str) -> Option<u64> {
         .next()?
         .parse()
         .ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn who_only_looks_on_sees_no_results() {
-        let line = r#"{"seq":7,"event":{"task":"read admin.conf","host":"node1","message":"KEY","item":"KEY","result":{"content":"KEY"},"diff":["KEY"]}}"#;
-        let told = without_results(line);
-        assert!(
-            !told.contains("KEY") && told.contains("read admin.conf"),
-            "{told}"
-        );
-        let end = r#"{"seq":8,"event":{"message":"done"}}"#;
-        assert!(without_results(end).contains("done"));
-    }
 }

@@ -7,7 +7,6 @@ pub mod api;
 mod auto_apply;
 mod backup_cache;
 mod cluster_cache;
-mod cluster_name;
 mod drift_cache;
 mod event_stream;
 pub mod http;
@@ -24,6 +23,7 @@ mod service;
 mod settings;
 mod startup;
 mod store;
+mod viewer;
 
 pub use http::users::new_token;
 pub use pages::{WrittenReport, report};

@@ -145,15 +145,6 @@ pub fn from_events(run: &RunSummary, records: &[EventRecord]) -> RunDetails {
 }
 
 impl RunDetails {
-    /// For viewers: what tasks print and what loops go through may be secret.
-    pub fn remove_task_output(&mut self) {
-        let tasks = self.plays.iter_mut().flat_map(|play| &mut play.tasks);
-        for result in tasks.flat_map(|task| &mut task.results) {
-            (result.item, result.message) = (None, None);
-            result.hints.clear();
-        }
-    }
-
     fn apply_event(&mut self, event: &RunEvent) {
         match event {
             RunEvent::Plan {
@@ -377,20 +368,5 @@ mod tests {
         assert_eq!(states, ["done", "failed"]);
         assert_eq!(plan.steps[1].hints, ["stop it"]);
         assert_eq!((details.exit_code, details.next.len()), (Some(3), 1));
-    }
-
-    #[test]
-    fn viewers_get_no_output_of_tasks() {
-        let lines = r#"
-            {"event":"play_started","name":"all","hosts":["node1"],"check":false}
-            {"event":"task_started","name":"read","handler":false,"hosts":1,"check":false}
-            {"event":"host_result","host":"node1","task":"read","status":"failed","item":"KEY","message":"KEY","hints":["KEY"],"result":{},"duration":0.1}"#;
-        let (run, records) =
-            read_finished_run(RunMeta::new("play", &[], Vec::new()), lines, RunEnd::Failed);
-        let mut details = from_events(&run, &records);
-        let text = |details: &RunDetails| serde_json::to_string(details).expect("JSON");
-        assert!(text(&details).contains("KEY"));
-        details.remove_task_output();
-        assert!(!text(&details).contains("KEY") && text(&details).contains("node1"));
     }
 }

@@ -11,6 +11,7 @@ use super::run_registry;
 use super::schedule::{JobSchedule, ScheduleState};
 use super::scheduler::{JobResult, history, memory};
 use super::store::{self, ScheduleStore};
+use super::viewer;
 use axum::http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_healing::leader_election::LeaderStatus;
@@ -140,7 +141,11 @@ impl ClusterService {
     }
 
     /// Runs of this controller, and operations of the others, the latest first.
-    pub async fn list_runs(&self, most: usize) -> Result<Vec<RunRow>, ApiError> {
+    pub async fn list_runs(
+        &self,
+        most: usize,
+        user: &AuthenticatedUser,
+    ) -> Result<Vec<RunRow>, ApiError> {
         let latest = move |root: &std::path::Path| {
             let recent = kopsrun_journal::list_since(root, Timestamp::now() - RECENT)?;
             match recent.len() < most {
@@ -158,7 +163,10 @@ impl ClusterService {
         lines.extend(others.iter().map(|told| RunRow::from_shared_run(told, now)));
         lines.sort_by(|a, b| (b.started, &b.id).cmp(&(a.started, &a.id)));
         lines.truncate(most);
-        Ok(lines)
+        Ok(match user.role {
+            UserRole::Operator => lines,
+            UserRole::Viewer => lines.into_iter().map(viewer::run_row).collect(),
+        })
     }
 
     async fn summary(&self, id: &str) -> Result<RunSummary, ApiError> {
@@ -169,14 +177,6 @@ impl ClusterService {
     }
 
     pub async fn run(&self, id: &str, user: &AuthenticatedUser) -> Result<RunDetails, ApiError> {
-        let mut details = self.load_run(id).await?;
-        if user.role < UserRole::Operator {
-            details.remove_task_output();
-        }
-        Ok(details)
-    }
-
-    async fn load_run(&self, id: &str) -> Result<RunDetails, ApiError> {
         let run = self.summary(id).await?;
         let wanted = run.meta.id.clone();
         let reading = self.reading.acquire().await;
@@ -184,7 +184,12 @@ impl ClusterService {
             .records(move |root| kopsrun_journal::open(root, &wanted))
             .await?;
         drop(reading);
-        Ok(run_details::from_events(&run, &records))
+        if user.role == UserRole::Operator {
+            return Ok(run_details::from_events(&run, &records));
+        }
+        let mut details = run_details::from_events(&run, &viewer::records(&records));
+        details.run = viewer::run_row(details.run);
+        Ok(details)
     }
 
     /// The file to which events of a run are written.

@@ -2,7 +2,6 @@
 
 use super::auto_apply::InventoryCheckout;
 use super::cluster_cache::ClusterCache;
-use super::cluster_name::guess_name;
 use super::drift_cache::DriftCache;
 use super::http::auth::{self, Authenticator};
 use super::http::listener::{self, ConnectionLimits};
@@ -30,6 +29,7 @@ use kopsrun_healing::leader_election::{
 use kopsrun_healing::notify::{AuditLog, KIND};
 use kopsrun_journal::LockHolder;
 use kopsrun_operations::cluster::apply;
+use kopsrun_operations::cluster::name::guess_name;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::etcd::status;
 use std::fs;

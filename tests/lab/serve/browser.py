@@ -110,7 +110,7 @@ def every_page_is_light_and_for_everybody(browser):
 
 
 def words_of_others_are_only_words(browser):
-    page = person(browser, "bob")
+    page = person(browser, "alice")
     page.goto(f"{BASE}/healing")
     expect(page.get_by_text("Healing is paused for node6")).to_contain_text("<img src=x onerror=alert(1)>")
     page.goto(f"{BASE}/schedules")

@@ -180,7 +180,7 @@ paths:
                       required: [host, kind, text]
                       properties:
                         host: {type: string}
-                        kind: {type: string, enum: [create, join, relabel, remove, renew, upgrade]}
+                        kind: {type: string, enum: [configure, create, join, relabel, remove, renew, upgrade]}
                         text: {type: string}
                   problems: {type: array, items: {type: string}, description: Nothing is applied while there is one}
                   notes: {type: array, items: {type: string}}

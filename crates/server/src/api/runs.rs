@@ -31,10 +31,13 @@ pub async fn operations(State(cluster_service): State<Arc<ClusterService>>) -> R
 
 pub async fn list(
     State(cluster_service): State<Arc<ClusterService>>,
+    Extension(guest): Extension<AuthenticatedUser>,
     most: Result<Query<PageLimit>, QueryRejection>,
 ) -> ApiResult {
     match most {
-        Ok(Query(most)) => Ok(answer(&cluster_service.list_runs(most.limit.into()).await?)),
+        Ok(Query(most)) => Ok(answer(
+            &cluster_service.list_runs(most.limit.into(), &guest).await?,
+        )),
         Err(why) => Ok(error_response(StatusCode::BAD_REQUEST, &why.body_text())),
     }
 }

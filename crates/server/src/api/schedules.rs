@@ -11,8 +11,12 @@ use axum::response::Response;
 use serde::Deserialize;
 use std::sync::Arc;
 
-pub async fn list(State(cluster_service): State<Arc<ClusterService>>) -> ApiResult {
-    Ok(answer(&cluster_service.schedules().await?))
+pub async fn list(
+    State(cluster_service): State<Arc<ClusterService>>,
+    Extension(guest): Extension<AuthenticatedUser>,
+) -> ApiResult {
+    let all = cluster_service.schedules().await?;
+    Ok(answer(&crate::viewer::schedules(&guest, all)))
 }
 
 fn schedule_response(name: &str) -> Response {

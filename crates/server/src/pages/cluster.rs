@@ -18,7 +18,11 @@ const FEW: usize = 5;
 pub(super) async fn show(page: PageRequest) -> Response {
     let seen = page.service.cluster_cache.latest();
     // The runs are no reason not to see the cluster.
-    let runs = page.service.list_runs(5).await.unwrap_or_default();
+    let runs = page
+        .service
+        .list_runs(5, &page.user)
+        .await
+        .unwrap_or_default();
     let more = seen.map_or_else(
         || context! {},
         |seen| overview(&page.service.site, &seen, page.wants_all()),

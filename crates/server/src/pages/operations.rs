@@ -20,7 +20,7 @@ pub(super) async fn schedules(page: PageRequest) -> Response {
         Err(ApiError(_, why)) => (service.plans(), Some(why)),
     };
     let values = context! {
-        schedules => Serde(&schedules),
+        schedules => Serde(&crate::viewer::schedules(&page.user, schedules)),
         unknown => unknown,
         leader => service.leader_status.leadership_deadline().is_some(),
         other => service.leader_status.other_leader(),

@@ -18,7 +18,7 @@ pub(super) async fn list(page: PageRequest) -> Response {
     let (search, state) = (page.parameter("q"), page.parameter("state"));
     let is_filtered = !search.is_empty() || !state.is_empty();
     let most = if is_filtered { usize::MAX } else { LATEST + 1 };
-    let mut runs = match page.service.list_runs(most).await {
+    let mut runs = match page.service.list_runs(most, &page.user).await {
         Ok(runs) => runs,
         Err(why) => return page.render_error(why),
     };

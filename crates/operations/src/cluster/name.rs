@@ -1,7 +1,7 @@
-//! What the page calls a cluster whose settings have no `name`. Kubernetes itself has no name for it.
+//! What a cluster is called on the web page and in a kubeconfig. Kubernetes itself has no name for it.
 
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::node;
+use crate::engine::cluster_site::ClusterSite;
+use crate::node;
 use std::path::Path;
 
 /// Defaults of kubespray and kubeadm, and usual file names: they tell no cluster from another.
