@@ -10,13 +10,14 @@ use super::shared_args::{
     BecomeArgs, ColorWhen, ConnectionArgs, HostArgs, OutputArgs, OutputFormat, OutputStyle,
 };
 use super::warnings;
-use crate::backup::{KeyDirectory, SetSigner};
+use crate::backup::KeyDirectory;
 use crate::cli::vault_secrets::{self, VaultSecretArgs, WhenNoSecret};
 use crate::language::inventory::{self, BrokenSourcePolicy, GroupVarsSource, Inventory};
 use crate::language::python_modules::InstalledAnsible;
 use crate::language::value::Value;
 use crate::language::vault::VaultKeyring;
 use crate::language::yaml::{DuplicateKeyPolicy, to_nice_yaml};
+use crate::operations::backup::schedule::JobDirectory;
 use crate::output::color::AnsiPainter;
 use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;
@@ -27,7 +28,6 @@ use crate::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio_util::sync::CancellationToken;
 
@@ -65,7 +65,7 @@ pub(crate) struct CommandContext {
     /// Asked for once, whoever needs it first.
     login_password: OnceLock<Option<Secret<String>>>,
     /// Only files are read: what settings name isn't run. For those who look at what others have written.
-    pub only_reads: AtomicBool,
+    pub only_reads: bool,
     /// Warnings that were shown: each is shown once.
     pub warned: Mutex<BTreeSet<String>>,
     /// `log_path`, once a command has opened it.
@@ -73,9 +73,14 @@ pub(crate) struct CommandContext {
 }
 
 impl CommandContext {
-    pub(crate) fn new(output: &OutputArgs, typed: Vec<String>) -> Result<Self, CliFailure> {
+    pub(crate) fn new(
+        output: &OutputArgs,
+        typed: Vec<String>,
+        only_reads: bool,
+    ) -> Result<Self, CliFailure> {
         let environment: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .filter(|(name, _)| !only_reads || super::confine::keeps_variable(name))
             .collect();
         let terminal = io::stdout().is_terminal();
         crate::output::result_text::set_terminal(terminal || io::stderr().is_terminal());
@@ -137,7 +142,7 @@ impl CommandContext {
             ansible: OnceLock::new(),
             python_callbacks: OnceLock::new(),
             login_password: OnceLock::new(),
-            only_reads: AtomicBool::new(false),
+            only_reads,
             warned: Mutex::default(),
             log: OnceLock::new(),
         })
@@ -184,12 +189,12 @@ impl CommandContext {
 
     /// What encrypts and opens backup sets when no option says otherwise.
     pub(crate) fn backup_key(&self) -> KeyDirectory {
-        KeyDirectory::new(self.state().join("backup-key"))
+        KeyDirectory::in_state(&self.state())
     }
 
-    /// This controller's signature under backups.
-    pub(crate) fn signer(&self) -> SetSigner {
-        SetSigner::new(self.state().join("signing"))
+    /// The scheduled backups of this user.
+    pub(crate) fn schedules(&self) -> JobDirectory {
+        JobDirectory(self.state().join("schedules"))
     }
 
     /// The inventory that was named; without a name, that of the settings, else the first of the usual ones.
@@ -252,8 +257,7 @@ impl CommandContext {
             ),
             precedence: self.group_precedence(),
             broken,
-            program: (!hosts.inventory.is_empty() || !self.only_reads.load(Ordering::Relaxed))
-                .then(|| run_programs::runner(self)),
+            program: (!self.only_reads).then(|| run_programs::runner(self)),
         };
         let inventory = Arc::new(Inventory::load_with(sources, settings)?);
         for warning in &inventory.warnings {

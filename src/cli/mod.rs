@@ -11,6 +11,7 @@ mod ansible_release;
 pub(crate) mod backup_stores;
 pub(crate) mod command_line;
 pub(crate) mod config;
+pub(crate) mod confine;
 pub(crate) mod connection_pool;
 pub(crate) mod context;
 pub(crate) mod encryption_args;
@@ -25,6 +26,7 @@ pub(crate) mod live_output;
 pub(crate) mod log_file;
 pub(crate) mod node_args;
 pub(crate) mod operation_args;
+pub(crate) mod output_file;
 pub(crate) mod output_settings;
 pub(crate) mod profile;
 pub(crate) mod prompt;
@@ -118,7 +120,7 @@ pub fn main() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return report_usage(&error, &words),
     };
-    let context = match CommandContext::new(&cli.output, arguments) {
+    let context = match CommandContext::new(&cli.output, arguments, cli.verb.only_reads()) {
         Ok(mut context) => {
             context.as_ansible = ansible_argv::is_ansible(&words);
             context
@@ -165,7 +167,7 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
             format!("can't change to the original working directory {dir}: {error}"),
         )
     })?;
-    let context = CommandContext::new(&cli.output, arguments)?;
+    let context = CommandContext::new(&cli.output, arguments, cli.verb.only_reads())?;
     dispatch(&cli.verb, &context)
 }
 

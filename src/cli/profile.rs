@@ -50,7 +50,10 @@ pub(crate) fn write_profile(
 ) -> Result<(), CliFailure> {
     let trace = serde_json::to_vec(&profile.trace()).unwrap_or_default();
     let (path, written) = match wanted {
-        ProfileFormat::TraceIn(path) => (path.clone(), std::fs::write(path, &trace)),
+        ProfileFormat::TraceIn(path) => {
+            super::output_file::keep_other_content(path, b"\"traceEvents\"", context)?;
+            (path.clone(), std::fs::write(path, &trace))
+        }
         _ => (record.dir().join(TRACE), record.write_file(TRACE, &trace)),
     };
     written.map_err(|error| {

@@ -127,7 +127,9 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
         };
         match &args.form.output_file {
             // As ansible-inventory writes it: without the last line's end.
-            Some(file) => files::write(file, text.trim_end_matches('\n').as_bytes(), context)?,
+            Some(file) => {
+                files::write_output(file, None, text.trim_end_matches('\n').as_bytes(), context)?;
+            }
             None => context.print(&text)?,
         }
     }

@@ -240,7 +240,13 @@ fn other_programs_get_in(cluster: &KubeCluster) {
     let lab = &cluster.0;
     let file = lab.home().join("access/admin.conf");
     let path = file.to_str().expect("a path");
-    lab.succeed(&["kubeconfig", "--to", path]);
+    let other = "kind: Config\nclusters: [{name: other, cluster: {server: 'https://other'}}]\n";
+    lab.write("access/admin.conf", other);
+    for _ in 0..2 {
+        lab.succeed(&["kubeconfig", "--to", path]);
+    }
+    let merged = std::fs::read_to_string(&file).expect("a kubeconfig");
+    assert!(merged.contains("https://other") && merged.matches("server: ").count() == 2);
     assert_eq!(mode(&file), 0o600);
     lab.kopsrun(&["status", "--kubeconfig", path])
         .says(0, &["4 of 4 nodes ready"]);

@@ -53,6 +53,13 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
     let dir = context.path(dir);
     for (name, objects) in chart(&settings, &wanted, env!("CARGO_PKG_VERSION")) {
         let (path, text) = (dir.join(name), yaml(&objects)?);
+        // People edit the values. A copy of our own template would be rendered beside the new one.
+        let mark = if path.ends_with("values.yaml") {
+            &text
+        } else {
+            "kopsrun-heal"
+        };
+        crate::cli::output_file::keep_other_content(&path, mark.as_bytes(), context)?;
         let written = path
             .parent()
             .map_or(Ok(()), fs::create_dir_all)

@@ -47,6 +47,7 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
         return Ok(0);
     };
     let file = context.path(file);
+    crate::cli::output_file::keep_other_content(&file, text.as_bytes(), context)?;
     // What tasks have said isn't for everybody on this machine.
     let private = FileAttributes {
         mode: Some(0o600),

@@ -55,6 +55,23 @@ pub(crate) fn write(file: &Path, bytes: &[u8], context: &CommandContext) -> Resu
         .map_err(|failed| error(format!("{} can't be written: {failed}", file.display())))
 }
 
+/// The same for `--output-file`, where the operator may have named a file that holds something else. `source` is meant to be replaced.
+pub(crate) fn write_output(
+    file: &Path,
+    source: Option<&Path>,
+    bytes: &[u8],
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let real = |file: &Path| context.path(file).canonicalize().ok();
+    if let Some(path) = real(file)
+        && file != Path::new("-")
+        && source.and_then(real).as_ref() != Some(&path)
+    {
+        crate::cli::output_file::keep_other_content(&path, bytes, context)?;
+    }
+    write(file, bytes, context)
+}
+
 /// A new file is for its owner only; an old one keeps its mode.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     match path.exists() {
@@ -70,7 +87,9 @@ pub(super) fn show(plain: &[u8], context: &CommandContext) -> Result<(), CliFail
         text.push('\n');
     }
     if !context.terminal {
-        return context.print(&text);
+        // As it is: this is the operator's own file. A reader that went away has had enough.
+        let _closed = std::io::stdout().lock().write_all(text.as_bytes());
+        return Ok(());
     }
     let pager = context.config.text("PAGER");
     let child = Command::new("sh")

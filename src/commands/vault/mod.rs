@@ -188,7 +188,7 @@ fn encrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFail
             .map_err(vault_failure)?
             .to_text();
         let target = args.writing.output_file.as_deref().unwrap_or(file);
-        files::write(target, text.as_bytes(), context)?;
+        files::write_output(target, Some(file), text.as_bytes(), context)?;
     }
     print_text("Encryption successful", context)
 }
@@ -203,7 +203,7 @@ fn decrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFail
     for file in &files {
         let (plain, _) = open(&ring, file, context)?;
         let target = args.writing.output_file.as_deref().unwrap_or(file);
-        files::write(target, &plain, context)?;
+        files::write_output(target, Some(file), &plain, context)?;
     }
     print_text("Decryption successful", context)
 }

@@ -73,7 +73,7 @@ pub(super) fn run(args: &EncryptString, context: &CommandContext) -> Result<(), 
         text.push_str(&yaml(one, key, id.as_deref())?);
     }
     match &args.writing.output_file {
-        Some(path) => files::write(path, text.as_bytes(), context),
+        Some(path) => files::write_output(path, None, text.as_bytes(), context),
         None => context.print(&text),
     }
 }

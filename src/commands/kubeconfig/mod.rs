@@ -1,11 +1,16 @@
 //! `kopsrun kubeconfig`: an administrator's access for other programs.
 
+mod merge;
+
 use super::vault::files;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::cli::slow_hosts;
+use crate::language::value::Value;
+use crate::language::yaml;
+use crate::operations::cluster::name::guess_name;
 use crate::operations::tunnel;
 use crate::secret::Secret;
 use clap::Args;
@@ -15,11 +20,12 @@ use std::path::{Path, PathBuf};
 
 const KUBECONFIG: &str = "\
 Examples:
-  kopsrun kubeconfig -i inventory.yml --to ~/.kube/prod.yml
+  kopsrun kubeconfig -i inventory.yml --to ~/.kube/config
   kopsrun kubeconfig -i inventory.yml --server https://api.example.com:6443 --to admin.conf
 
 The kubeconfig grants administrator access. Protect it like a password.
-It is written to a file or a pipe, but never to a terminal.";
+It is written to a file or a pipe, but never to a terminal. In an existing
+kubeconfig, the other clusters and the current context stay.";
 
 /// Export the admin kubeconfig for use on the controller
 ///
@@ -30,7 +36,7 @@ pub(crate) struct KubeconfigArgs {
     /// API server URL [default: the first control-plane node that answers]
     #[arg(long, value_name = "URL")]
     server: Option<String>,
-    /// Write to this file, readable only by you [default: standard output]
+    /// Add it to this file, readable only by you [default: standard output]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     #[command(flatten)]
@@ -53,16 +59,51 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
         };
         let text =
             slow_hosts::with_notice(&site, context, tunnel::kubeconfig(&site, &server)).await?;
+        let file = file.map(|file| context.path(file));
+        let (text, name) = add_to_file(&text, &guess_name(&site), file.as_deref())?;
         match file {
             Some(file) => {
-                let file = context.path(file);
                 write(&file, &text, context)?;
-                context.print(&format!("wrote {} for {server}\n", file.display()))?;
+                let file = file.display();
+                context.print(&format!(
+                    "wrote {file} for {server}, as the context {name}\n"
+                ))?;
             }
             None => context.print(text.expose())?,
         }
         Ok(0)
     })
+}
+
+/// What `file` holds, if anything, with the exported cluster. Also the name of its context.
+fn add_to_file(
+    exported: &Secret<String>,
+    name: &str,
+    file: Option<&Path>,
+) -> Result<(Secret<String>, String), CliFailure> {
+    let path = file.unwrap_or(Path::new("-"));
+    let refuse = |why: &str| {
+        file_failure(path, &format!("{why}; nothing was written"))
+            .hint("name another file with --to")
+    };
+    let parse = |text: &Secret<String>| {
+        let parsed = yaml::parse_one(text.expose(), &path.into(), &mut Vec::new());
+        // A diagnostic would quote the line, which may hold a key.
+        let value = parsed.and_then(|node| node.value());
+        value
+            .map(|value| value.to_json())
+            .map_err(|_| refuse("it is not valid YAML"))
+    };
+    let existing = match file.filter(|file| file.is_file()) {
+        Some(file) => std::fs::read_to_string(file).map_err(|error| refuse(&error.to_string()))?,
+        None => String::new(),
+    };
+    let mut config = parse(&Secret::new(existing))?;
+    let name = merge::merge(&mut config, &parse(exported)?, name).map_err(|why| refuse(&why))?;
+    Ok((
+        Secret::new(yaml::to_nice_yaml(&Value::from_json(&config))?),
+        name,
+    ))
 }
 
 /// For its owner alone, also where others could read what was there before.
