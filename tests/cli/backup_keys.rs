@@ -279,3 +279,25 @@ fn a_proof_is_written_through_no_link_and_needs_whole_files() {
     fs::write(set.dir.join("snapshot.db.zst.age"), "").expect("cut off");
     assert_eq!(is_verified(), [false, false]);
 }
+
+#[test]
+fn nothing_is_decrypted_behind_a_link_in_place_of_the_default_directory() {
+    let (home, share, set) = with_share();
+    fs::remove_dir_all(home.state("backups")).expect("removed");
+    std::os::unix::fs::symlink(&share, home.state("backups")).expect("a link");
+    // Its memory of clusters would come from there too.
+    fs::write(share.join(".seen.json"), "forged").expect("written");
+    home.says(IMPORT, 0, "imported");
+    let directory = backup::SetDirectory::in_state(&home.state(""));
+    assert!(backup::KnownClusters::read(&directory).is_ok());
+    let changed = || {
+        share
+            .metadata()
+            .and_then(|meta| meta.modified())
+            .expect("a time")
+    };
+    let before = changed();
+    home.says(&format!("backup verify {set}"), 0, "intact");
+    assert_eq!(changed(), before, "something was unpacked in the share");
+    assert_eq!(home.sets().len(), 2);
+}

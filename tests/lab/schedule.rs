@@ -119,6 +119,9 @@ fn kubekey_never_runs_its_scheduled_backup() {
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
     a_key_that_nobody_saw_fails_the_job(&host, add);
     a_job_runs_as_the_user_who_asked(&host);
+    // A store that is mounted in the place of the default directory stays foreign.
+    host("rm /srv/sets/*/*.sig; mount --bind /srv/sets /root/.local/state/kopsrun/backups && kopsrun backup list")
+        .says(2, &["it is not signed"]);
 }
 
 /// `ops` logs in to its own machine over SSH, with a key that root doesn't have.

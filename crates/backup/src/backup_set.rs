@@ -103,7 +103,7 @@ impl IncompleteSet {
     pub(super) fn publish(&self, manifest: SetManifest) -> Result<BackupSet, BackupError> {
         let root = &self.directory.path;
         let dir = root.entry(&self.set);
-        if *root != self.directory.private {
+        if !self.directory.is_private() {
             remove_incomplete_sets(root, |_| {})?;
         }
         File::open(&self.part)
@@ -144,9 +144,10 @@ impl IncompleteSet {
 
 /// The private directory, without what killed processes have left in it.
 pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupError> {
-    private_dir(&directory.private)?;
-    remove_incomplete_sets(&directory.private, end_orphan)?;
-    Ok(&directory.private)
+    let private = directory.private();
+    private_dir(private)?;
+    remove_incomplete_sets(private, end_orphan)?;
+    Ok(private)
 }
 
 /// Removes what processes left behind that were killed while they took a set: private keys lie in it.

@@ -1,6 +1,6 @@
 //! What was last seen of a cluster, kept in the state directory: the one thing that is left to compare with when it is lost.
 
-use super::backup_set::{private_dir, write_private};
+use super::backup_set::private_dir;
 use super::error::BackupError;
 use super::fingerprint::ClusterFingerprint;
 use super::set_directory::SetDirectory;
@@ -42,7 +42,7 @@ pub struct KnownClusters(pub BTreeMap<String, KnownCluster>);
 
 impl KnownClusters {
     pub fn read(directory: &SetDirectory) -> Result<Self, BackupError> {
-        let path = directory.private.join(FILE);
+        let path = directory.private().join(FILE);
         match fs::read(&path) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             Err(e) => Err(BackupError::io(&path)(e)),
@@ -80,13 +80,10 @@ impl KnownClusters {
     }
 
     pub fn write(&self, directory: &SetDirectory) -> Result<(), BackupError> {
-        let root = &directory.private;
+        let root = directory.private();
         private_dir(root)?;
         let text = serde_json::to_vec_pretty(self).unwrap_or_default();
-        write_private(
-            &root.canonicalize().map_err(BackupError::io(root))?,
-            FILE,
-            &text,
-        )
+        let path = root.join(FILE);
+        host::files::put(&path, &text, 0o600).map_err(BackupError::io(&path))
     }
 }

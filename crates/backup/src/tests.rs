@@ -32,7 +32,7 @@ fn header(kind: EntryType, mode: u32, size: usize) -> Header {
 /// As the default directory, where sets of older versions have no signature.
 fn directory(root: &Path) -> SetDirectory {
     let mut directory = SetDirectory::in_state(&root.join(".state")).at(root.to_owned());
-    directory.private = root.to_owned();
+    directory.default = root.to_owned();
     directory
 }
 
