@@ -133,6 +133,9 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
     let taken = run(&lab, "backup create").text();
     assert!(!taken.contains("audit-policy-file"), "{taken}");
+    assert!(!taken.contains("INCOMPLETE"), "{taken}");
+    let set = newest_set(&lab);
+    run(&lab, "backup create --limit node2").says(0, &["INCOMPLETE", "kube_control_plane"]);
     kubectl("create configmap after-the-backup");
 
     lab.run(&["replace", "node1", "node2"]);
@@ -143,8 +146,7 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
         crate::bundle::cut_off(&lab, host);
     }
     let keys = "--accept-new-host-key=node1 --accept-new-host-key=node2";
-    run(&lab, &format!("rebuild {} --yes {keys}", newest_set(&lab)))
-        .says(0, &["the cluster is back"]);
+    run(&lab, &format!("rebuild {set} --yes {keys}")).says(0, &["the cluster is back"]);
     let pin = kubectl("get secret card -o go-template={{.data.pin|base64decode}}");
     assert_eq!(pin, "before-the-fire");
     assert_eq!(

@@ -45,6 +45,8 @@ pub struct SetManifest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SetGap {
+    /// The snapshot has Kubernetes, and no archive is of a control-plane node with an API server.
+    ControlPlane,
     /// A file that a node's API server names.
     File { node: String, problem: String },
     /// A key with which objects in the snapshot are encrypted, as `PROVIDER:NAME`.
@@ -56,6 +58,9 @@ pub enum SetGap {
 impl fmt::Display for SetGap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::ControlPlane => f.write_str(
+                "the backup set has no API server from the inventory group kube_control_plane, so it can't rebuild the cluster",
+            ),
             Self::File { node, problem } => write!(f, "{node}: {problem}"),
             Self::Key { key, objects } => write!(
                 f,
@@ -234,6 +239,12 @@ impl SetManifest {
                 .is_none_or(|stored| stored.encryption.is_none())
         };
         files.find(open).map(FileName::as_str)
+    }
+
+    /// The snapshot has objects of Kubernetes, under its usual prefix.
+    pub fn has_kubernetes(&self) -> bool {
+        let snapshot = self.snapshot.as_ref();
+        snapshot.is_some_and(|snapshot| snapshot.summary.resources.contains_key("namespaces"))
     }
 
     /// The snapshot has objects that nothing in the set decrypts.

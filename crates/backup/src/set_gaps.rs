@@ -71,6 +71,11 @@ pub(crate) async fn find_gaps(
         .map_err(io::Error::other)
         .flatten()
         .map_err(BackupError::io(part))?;
+    let has_api_server = manifest
+        .nodes
+        .iter()
+        .any(|archive| api_servers.contains_key(&archive.node));
+    gaps.extend((manifest.has_kubernetes() && !has_api_server).then_some(SetGap::ControlPlane));
     for archive in &manifest.nodes {
         let Some(named) = api_servers.get(&archive.node) else {
             continue;

@@ -70,15 +70,9 @@ impl BackupSet {
         (is_whole && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
     }
 
-    /// The snapshot has objects of Kubernetes, under its usual prefix.
-    pub fn has_kubernetes(&self) -> bool {
-        let snapshot = self.manifest.snapshot.as_ref();
-        snapshot.is_some_and(|snapshot| snapshot.summary.resources.contains_key("namespaces"))
-    }
-
     /// It has Kubernetes, and the drill that verified it ran without an API server.
     pub fn lacks_api_check(&self, mark: &DrillVerification) -> bool {
-        self.has_kubernetes() && mark.api_server.is_none()
+        self.manifest.has_kubernetes() && mark.api_server.is_none()
     }
 
     /// SHA-256 of the manifest as it lies there, in hexadecimal.

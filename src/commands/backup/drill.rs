@@ -159,7 +159,7 @@ fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
 /// What was checked beyond etcd's data, to follow the sentence about those.
 pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> String {
     let mut text = match &mark.api_server {
-        None if set.has_kubernetes() => "; etcd only, no API server read it".to_owned(),
+        None if set.manifest.has_kubernetes() => "; etcd only, no API server read it".to_owned(),
         None => String::new(),
         Some(reads) => format!(
             "; API server {} read {}, {} and {}{}",

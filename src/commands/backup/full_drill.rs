@@ -48,7 +48,7 @@ impl<'a> FullDrill<'a> {
                 .hint("run it in a virtual machine that reaches a backup store"));
         }
         let (name, version) = (&set.manifest.set, &set.manifest.kubernetes_version);
-        let Some(version) = version.as_ref().filter(|_| set.has_kubernetes()) else {
+        let Some(version) = version.as_ref().filter(|_| set.manifest.has_kubernetes()) else {
             return Err(refusal(format!(
                 "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
             ))

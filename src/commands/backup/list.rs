@@ -154,6 +154,13 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
     }
     report.table(&table);
     for manifest in entries.iter().map(|entry| &entry.set.manifest) {
+        if manifest
+            .gaps
+            .contains(&crate::backup::manifest::SetGap::ControlPlane)
+        {
+            let text = format!("INCOMPLETE: {} has no control-plane node", manifest.set);
+            report.line(LineTone::ATTENTION, &text);
+        }
         let nodes: Vec<&str> = manifest.missing.iter().map(|m| m.node.as_str()).collect();
         if !nodes.is_empty() {
             let text = format!("MISSING in {}: {}", manifest.set, nodes.join(", "));

@@ -63,7 +63,7 @@ impl ApiServerDrill<'_> {
         &self,
         etcd: &TrialResult,
     ) -> Result<Option<ApiServerReads>, StepFailure> {
-        if !self.set.has_kubernetes() {
+        if !self.set.manifest.has_kubernetes() {
             let text = "the backup set has no Kubernetes objects, so no API server is started";
             note(self.sink, MessageLevel::Info, text.to_owned());
             return Ok(None);
