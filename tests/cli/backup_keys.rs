@@ -262,12 +262,7 @@ fn a_proof_is_written_through_no_link_and_needs_whole_files() {
     for file in ["verified.json", "verified.json.sig"] {
         std::os::unix::fs::symlink(&key, set.dir.join(file)).expect("a link");
     }
-    let mark = serde_json::json!({
-        "at": "2026-12-28T00:00:00Z", "manifest_sha256": set.manifest_sha256().expect("a hash"),
-        "etcd_version": "3.5.16", "revision": 1, "keys": 1, "hash_compared": false, "seconds": 1,
-    });
-    set.set_mark(&serde_json::from_value(mark).expect("a proof"))
-        .expect("written");
+    mark_as_verified(&set);
     assert_eq!(fs::read(&key).expect("a key"), before);
     let is_verified = || {
         ["--store", "--backups-dir"].map(|place| {
@@ -300,4 +295,52 @@ fn nothing_is_decrypted_behind_a_link_in_place_of_the_default_directory() {
     home.says(&format!("backup verify {set}"), 0, "intact");
     assert_eq!(changed(), before, "something was unpacked in the share");
     assert_eq!(home.sets().len(), 2);
+}
+
+fn mark_as_verified(set: &BackupSet) {
+    let mark = serde_json::json!({
+        "at": "2026-12-28T00:00:00Z", "manifest_sha256": set.manifest_sha256().expect("a hash"),
+        "etcd_version": "3.5.16", "revision": 1, "keys": 1, "hash_compared": false, "seconds": 1,
+    });
+    set.set_mark(&serde_json::from_value(mark).expect("a proof"))
+        .expect("written");
+}
+
+#[test]
+fn a_set_that_changed_after_its_drill_replaces_no_older_one() {
+    let home = ControllerHome::new();
+    let snapshot = fs::File::open(home.0.path().join("snapshot.db")).expect("a file");
+    for hours in [3, 2, 1] {
+        // An imported set has the time of its file.
+        let taken = std::time::SystemTime::now() - std::time::Duration::from_hours(hours);
+        snapshot.set_modified(taken).expect("a time");
+        home.says(IMPORT, 0, "imported");
+    }
+    let sets = home.sets();
+    sets.iter().for_each(mark_as_verified);
+    let inventory = home
+        .0
+        .path()
+        .join("inventory.ini")
+        .canonicalize()
+        .expect("a file");
+    let mut known = backup::KnownClusters::default();
+    let cluster = backup::KnownCluster {
+        fingerprint: sets[0].manifest.cluster.clone().expect("a fingerprint"),
+        ..Default::default()
+    };
+    known.note(&inventory.to_string_lossy(), cluster);
+    known.write(&sets[0].directory).expect("written");
+    let file = sets[2].dir.join("snapshot.db.zst.age");
+    let size = fs::read(&file).expect("a snapshot").len();
+    fs::write(file, vec![0; size]).expect("damaged");
+    home.says(
+        "backup prune --keep-last 1 -i inventory.ini",
+        0,
+        "can't be read and is kept",
+    );
+    assert_eq!(
+        Vec::from_iter(sets.iter().map(|set| set.dir.exists())),
+        [false, true, true]
+    );
 }

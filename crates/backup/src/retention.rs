@@ -37,6 +37,15 @@ pub enum RetentionDecision {
     Foreign,
 }
 
+const VERIFIED: &str = "verified";
+
+impl RetentionDecision {
+    /// It is one of the newest verified sets, without which nothing may go.
+    pub fn is_kept_as_verified(&self) -> bool {
+        matches!(self, Self::Keep(reasons) if reasons.contains(&VERIFIED))
+    }
+}
+
 /// What becomes of each set, in the order in which they are given.
 pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionDecision> {
     let mut fates: Vec<RetentionDecision> = sets
@@ -79,7 +88,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
         .filter(|&i| sets[i].verified)
         .collect();
     for &index in verified.iter().take(policy.verified) {
-        keep(index, "verified");
+        keep(index, VERIFIED);
     }
     if verified.len() < policy.verified {
         for &index in &newest {

@@ -7,8 +7,10 @@ use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
-use kopsrun_backup::{BackupSet, KnownCluster, store};
+use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
 use kopsrun_journal::LockHolder;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// What becomes of each set of a place that has a snapshot, the oldest first.
 pub struct PrunePlan {
@@ -51,11 +53,51 @@ pub async fn plan_prune(
         StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
             .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
     })?;
-    let (listings, closed) = backup_locations::list_locations(&site.places()).await?;
-    let decided = listings
-        .into_iter()
-        .map(|location_listing| decide(location_listing, policy, &meant));
-    Ok((decided.collect(), closed))
+    let (listings, mut closed) = backup_locations::list_locations(&site.places()).await?;
+    let mut plans = Vec::new();
+    for listing in listings {
+        match decide_on_intact_sets(site, listing, policy, &meant).await {
+            Ok(plan) => plans.push(plan),
+            Err(why) => closed.push(why),
+        }
+    }
+    Ok((plans, closed))
+}
+
+/// Older sets go because verified ones stay. So those are read first: their files may have changed since the drill.
+async fn decide_on_intact_sets(
+    site: &ClusterSite,
+    mut listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> Result<PrunePlan, StepFailure> {
+    let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
+    let place = listing.store.clone().unwrap_or_else(here);
+    let mut intact = BTreeSet::new();
+    loop {
+        let plan = decide(listing, policy, meant);
+        let unread = plan
+            .sets()
+            .find(|(set, fate)| fate.is_kept_as_verified() && !intact.contains(&set.manifest.set));
+        let Some((set, _)) = unread.filter(|_| plan.sets_to_remove().next().is_some()) else {
+            return Ok(plan);
+        };
+        let (name, path) = (set.manifest.set.clone(), set.dir.clone());
+        let wrong = store::check(place.as_ref(), set).await;
+        let wrong =
+            wrong.map_err(|why| StepFailure::new(format!("{}: {name}: {why}", place.name())))?;
+        listing = plan.location_listing;
+        if wrong.is_empty() {
+            intact.insert(name);
+        } else {
+            let reason = wrong.join("; ");
+            listing.found.sets.retain(|set| set.manifest.set != name);
+            listing
+                .found
+                .damaged
+                .push((name, BackupError::Damaged { path, reason }));
+        }
+    }
 }
 
 fn decide(
