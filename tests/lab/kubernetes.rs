@@ -67,6 +67,14 @@ fn a_stranger_begins_with_one_address(cluster: &KubeCluster) {
     lab.bare(&["status", "-i", "found.yml"])
         .says(0, &["4 of 4 nodes ready", "3 of 3 voters healthy"]);
     lab.sh("node4", "systemctl stop kubelet");
+    // A worker that really is a member, as in kubespray's sample inventory.
+    let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
+    cluster.kubectl(&["taint", "node", "node3", &format!("{taint}-")]);
+    lab.bare(&[&init[..8], &["mixed.yml"]].concat())
+        .says(0, &["mixed.yml: 4 hosts"]);
+    cluster.kubectl(&["taint", "node", "node3", taint]);
+    lab.bare(&["exec", "etcd:&kube_node", "-m", "ping", "-i", "mixed.yml"])
+        .says(0, &["node3"]);
     cluster.kubectl(&["cordon", "node2"]);
     cluster.until("the node is silent", || {
         let line = cluster.kubectl(&["get", "node", "node4", "--no-headers"]);

@@ -103,7 +103,10 @@ async fn read_hosts(
     kube: &KubeClient,
     context: &CommandContext,
 ) -> Result<ImportedInventory, CliFailure> {
-    let mut draft = discover::discover(site, kube).await.map_err(failure)?;
+    let site_of = |machines: &[ImportedMachine]| temporary_site(args, machines, context).ok();
+    let mut draft = discover::discover(site, kube, site_of)
+        .await
+        .map_err(failure)?;
     // Later commands connect in the same way.
     let way = &args.operation.connection;
     let key = way.private_key.as_deref();

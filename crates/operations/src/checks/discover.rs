@@ -4,9 +4,10 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status;
 use crate::node;
+use futures::future::join_all;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::{KubeClient, Node, machine_id};
 use kopsrun_language::inventory::import::{ImportedInventory, ImportedMachine};
 use std::collections::BTreeSet;
 
@@ -14,9 +15,11 @@ use std::collections::BTreeSet;
 const KUBEADM_CONFIG: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 
 /// Reads the nodes from `kube`, and the etcd members through the hosts that `site` has in the group `etcd`.
+/// `site_of` gives access to further machines. It is called only if a worker seems to be an etcd member.
 pub async fn discover(
     site: &ClusterSite,
     kube: &KubeClient,
+    site_of: impl FnOnce(&[ImportedMachine]) -> Option<ClusterSite>,
 ) -> Result<ImportedInventory, StepFailure> {
     let all = kube.nodes().await?;
     let mut draft = ImportedInventory::default();
@@ -35,7 +38,17 @@ pub async fn discover(
             Vec::new()
         }
     };
-    draft.machines = machines(&all, &members);
+    let claims = list_claims(&all, &members);
+    let confirmed = confirm_claims(&claims, &all, site_of).await;
+    draft.machines = assign_members(&all, &members, &confirmed);
+    for (node, at) in claims.iter().filter(|claim| !confirmed.contains(claim)) {
+        draft.notes.push(format!(
+            "The worker {node} has the name or address of the etcd member at {at}. A login there did not confirm that, so they are two hosts here. If they are one machine, merge them."
+        ));
+    }
+    if !all.iter().any(node::has_plane_label) && all.iter().any(node::is_plane) {
+        draft.notes.push("The control-plane nodes were recognised by their taints, which a node can give itself: check that group.".to_owned());
+    }
     for address in contested_addresses(&all) {
         draft.notes.push(format!(
             "Several nodes report the address {address}, so none of them has it here: check their ansible_host."
@@ -51,26 +64,88 @@ pub async fn discover(
     Ok(draft)
 }
 
-/// Every node, and the etcd members that are no nodes.
+/// A worker's name, and the address of the etcd member that it seems to be.
+type MemberClaim<'a> = (&'a str, &'a str);
+
+/// A kubelet can register with any taint, but not with this label (NodeRestriction). So taints count only where no node has the label.
+fn plane_test(all: &[Node]) -> fn(&Node) -> bool {
+    if all.iter().any(node::has_plane_label) {
+        node::has_plane_label
+    } else {
+        node::is_plane
+    }
+}
+
+fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClaim<'a>> {
+    let is_plane = plane_test(all);
+    let mut claims = Vec::new();
+    for worker in all
+        .iter()
+        .filter(|node| !is_plane(node) && is_plain(node::name(node)))
+    {
+        let name = node::name(worker);
+        claims.extend(members.iter().find_map(|member| {
+            let at = address(member).filter(|at| is_plain(at))?;
+            (member.name == name || node::addresses(worker).any(|own| own == at))
+                .then_some((name, at))
+        }));
+    }
+    claims
+}
+
+/// Asks the machine at each member's address, which is etcd's word and not the worker's, which node it is.
+async fn confirm_claims<'a>(
+    claims: &[MemberClaim<'a>],
+    all: &[Node],
+    site_of: impl FnOnce(&[ImportedMachine]) -> Option<ClusterSite>,
+) -> Vec<MemberClaim<'a>> {
+    if claims.is_empty() {
+        return Vec::new();
+    }
+    let machines = claims
+        .iter()
+        .map(|(name, at)| ImportedMachine::new(name, at, None));
+    let Some(site) = &site_of(&Vec::from_iter(machines)) else {
+        return Vec::new();
+    };
+    let asked = claims.iter().map(|&(name, at)| async move {
+        let id = node::read_kubelet_machine_id(&site.host(name).await.ok()?)
+            .await
+            .ok()??;
+        // A worker can also report another node's machine ID.
+        let nodes_there = all.iter().filter(|node| machine_id(node) == Some(&id));
+        nodes_there.map(node::name).eq([name]).then_some((name, at))
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// Every node, and the etcd members that are no control-plane nodes.
 pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
+    assign_members(all, members, &[])
+}
+
+fn assign_members(
+    all: &[Node],
+    members: &[EtcdMember],
+    confirmed: &[MemberClaim<'_>],
+) -> Vec<ImportedMachine> {
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
-    let contested = contested_addresses(all);
+    let (contested, is_plane) = (contested_addresses(all), plane_test(all));
     for node in all {
-        let is_own = |at: &&str| is_plain(at) && !contested.contains(at);
+        let (name, plane) = (node::name(node), is_plane(node));
+        let is_of_other_member = |at: &str| {
+            !plane
+                && !confirmed.contains(&(name, at))
+                && members.iter().any(|member| address(member) == Some(at))
+        };
+        let is_own = |at: &&str| is_plain(at) && !contested.contains(at) && !is_of_other_member(at);
         let addresses: Vec<&str> = node::addresses(node).filter(is_own).collect();
-        let plane = node::is_plane(node);
-        let name = node::name(node);
-        // A worker can report any address. It counts as a member only at the address by which it will be reached.
-        let believed = &addresses[..if plane {
-            addresses.len()
-        } else {
-            addresses.len().min(1)
-        }];
         let before = left.len();
         left.retain(|member| {
-            let is_here = address(member).is_some_and(|at| believed.contains(&at));
-            !is_here && member.name != name
+            let at = address(member).unwrap_or_default();
+            let is_here = plane && (addresses.contains(&at) || member.name == name);
+            !is_here && !confirmed.contains(&(name, at))
         });
         machines.push(ImportedMachine {
             plane,
@@ -81,7 +156,9 @@ pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
     }
     machines.extend(left.into_iter().filter_map(|member| {
         let at = address(member).filter(|at| is_plain(at))?;
-        let name = Some(member.name.as_str()).filter(|name| is_plain(name));
+        let is_free =
+            |name: &&str| is_plain(name) && all.iter().all(|node| node::name(node) != *name);
+        let name = Some(member.name.as_str()).filter(is_free);
         Some(ImportedMachine {
             etcd: true,
             ..ImportedMachine::new(name.unwrap_or(at), at, None)
@@ -168,6 +245,7 @@ mod tests {
         for claimed in [
             &["10.0.0.3", "10.0.0.1"][..],
             &["10.0.0.1"],
+            &["10.0.0.9"],
             &["10.0.0.3", "10.0.0.9"],
         ] {
             let found = machines(&[claiming(claimed), nodes[0].clone()], &members);
@@ -177,6 +255,19 @@ mod tests {
                 "{claimed:?}: {in_group:?}"
             );
         }
+        // A member's name and the control plane's taint give a worker nothing, until the member's machine confirms it.
+        let mut namesake = node("b", "10.0.0.3", json!({}));
+        let taint =
+            json!({ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" });
+        namesake.spec = serde_json::from_value(json!({ "taints": [taint] })).expect("a spec");
+        let nodes = [namesake, nodes[0].clone()];
+        let found = machines(&nodes, &members);
+        assert!(
+            !found[0].etcd && !found[0].plane && found[2].name == "10.0.0.9",
+            "{found:?}"
+        );
+        let found = assign_members(&nodes, &members, &list_claims(&nodes, &members));
+        assert!(found[0].etcd && found.len() == 2, "{found:?}");
         for hostile in ["{{ lookup('pipe', 'id') }}", "-oProxyCommand=id"] {
             let found = machines(&[node("w", hostile, json!({}))], &[]);
             assert_eq!(

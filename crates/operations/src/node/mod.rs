@@ -128,12 +128,17 @@ pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, Ste
 
 /// By its labels and taints it is of the control plane.
 pub fn is_plane(node: &Node) -> bool {
-    let role = |key: &str| {
-        let role = key.strip_prefix("node-role.kubernetes.io/");
-        matches!(role, Some("control-plane" | "master"))
-    };
+    has_plane_label(node) || kube::taints(node).iter().any(|t| is_plane_role(&t.key))
+}
+
+pub(crate) fn has_plane_label(node: &Node) -> bool {
     let mut labels = node.metadata.labels.iter().flatten();
-    labels.any(|(key, _)| role(key)) || kube::taints(node).iter().any(|t| role(&t.key))
+    labels.any(|(key, _)| is_plane_role(key))
+}
+
+fn is_plane_role(key: &str) -> bool {
+    let role = key.strip_prefix("node-role.kubernetes.io/");
+    matches!(role, Some("control-plane" | "master"))
 }
 
 /// Groups say what a host is. One that is of the control plane and isn't in its group would be handled as a worker.
@@ -191,9 +196,18 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
 
 /// The node lives on this machine, not on an earlier one at its address.
 pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
+    let id = read_kubelet_machine_id(machine).await?;
+    Ok(id.is_some_and(|id| is_on(node, &id)))
+}
+
+/// None: the machine has no kubelet.
+pub(crate) async fn read_kubelet_machine_id(
+    machine: &RemoteHost,
+) -> Result<Option<String>, StepFailure> {
     let told = machine.script(KUBELET).await?;
     let mut lines = told.lines();
-    Ok(is_on(node, lines.next().unwrap_or_default().trim()) && lines.next().is_some())
+    let id = lines.next().unwrap_or_default().trim();
+    Ok(lines.next().map(|_| id.to_owned()))
 }
 
 /// The same, or who there is instead.
