@@ -312,6 +312,12 @@ fn edits_by_hand_stop_an_upgrade(lab: &TestLab) {
         .says(5, &["--discard-edits"]);
     lab.succeed(&[&upgrade[..], &["--plan", "--discard-edits"]].concat())
         .says(0, &["will be lost on node2"]);
+    // As a kubeadm that can't read the ConfigMap which the first node of an upgrade has written.
+    let kubeadm = "$(readlink -f $(command -v kubeadm))";
+    lab.sh("node2", &format!("mount --bind /bin/false {kubeadm}"));
+    lab.kopsrun(&[&upgrade[..], &["--plan"]].concat())
+        .says(5, &edits);
+    lab.sh("node2", &format!("umount {kubeadm}"));
     lab.sh(
         "node2",
         &format!(

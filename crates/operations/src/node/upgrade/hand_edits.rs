@@ -55,7 +55,7 @@ pub(super) async fn check(
         let remote = site.host(&target.node.host).await?;
         let mut edits = Vec::new();
         if let Some(cluster) = cluster.as_ref().filter(|_| target.node.plane) {
-            edits.extend(read_manifest_edits(&remote, cluster).await?);
+            edits.extend(read_manifest_edits(site, &remote, cluster).await?);
         }
         if let (Some(shared), Some(own)) =
             (kubelet, settings::read_file(&remote, KUBELET_FILE).await?)
@@ -95,36 +95,68 @@ pub(super) async fn check(
         .hint("to lose them, add: --discard-edits"))
 }
 
+/// The output of [`RENDER`], or kubeadm's last line.
+async fn render(remote: &RemoteHost, documents: &str) -> Result<String, String> {
+    let args = json!({ "_raw_params": RENDER, "stdin": documents });
+    match remote
+        .run(remote.task("shell", args), indexmap::IndexMap::new())
+        .await
+    {
+        Ok(outcome) => {
+            let output = outcome.data.get("stdout").and_then(Json::as_str);
+            Ok(output.unwrap_or_default().to_owned())
+        }
+        Err(error) => {
+            let why = error
+                .message
+                .lines()
+                .rfind(|line| !line.starts_with("To see the stack"));
+            Err(why.unwrap_or_default().to_owned())
+        }
+    }
+}
+
+/// After the first node of an upgrade, the ConfigMap may have a format that only the new kubeadm of that node reads.
+async fn render_on_any_plane(
+    site: &ClusterSite,
+    own: &RemoteHost,
+    documents: &str,
+) -> Result<String, String> {
+    let why = match render(own, documents).await {
+        Ok(output) => return Ok(output),
+        Err(why) => why,
+    };
+    for host in crate::node::planes(site)
+        .iter()
+        .filter(|host| **host != own.name)
+    {
+        if let Ok(other) = site.host(host).await
+            && let Ok(output) = render(&other, documents).await
+        {
+            return Ok(output);
+        }
+    }
+    Err(why)
+}
+
 async fn read_manifest_edits(
+    site: &ClusterSite,
     remote: &RemoteHost,
     cluster: &Json,
 ) -> Result<Vec<String>, StepFailure> {
     let paths = COMPONENTS.map(|(name, _)| settings::manifest_path(name));
     let live = try_join_all(paths.iter().map(|path| settings::read_file(remote, path))).await?;
     let live = Vec::from_iter(live.into_iter().map(Option::unwrap_or_default));
-    let args = json!({ "_raw_params": RENDER, "stdin": kubeadm_documents(cluster, &live[0]) });
-    let outcome = match remote
-        .run(remote.task("shell", args), indexmap::IndexMap::new())
-        .await
-    {
-        Ok(outcome) => outcome,
-        Err(error) => {
-            let mut lines = error
-                .message
-                .lines()
-                .filter(|line| !line.starts_with("To see the stack"));
-            let why = lines.next_back().unwrap_or_default();
-            return Ok(vec![format!(
-                "unknown edits, because its kubeadm can't render the manifests: {why}"
-            )]);
-        }
-    };
-    let mut parts = outcome
-        .data
-        .get("stdout")
-        .and_then(Json::as_str)
-        .unwrap_or_default()
-        .split("#kopsrun");
+    let output =
+        match render_on_any_plane(site, remote, &kubeadm_documents(cluster, &live[0])).await {
+            Ok(output) => output,
+            Err(why) => {
+                return Ok(vec![format!(
+                    "unknown edits, because its kubeadm can't render the manifests: {why}"
+                )]);
+            }
+        };
+    let mut parts = output.split("#kopsrun");
     let kubeadm = parts
         .next()
         .and_then(|version| EtcdVersion::parse(version.trim()));
