@@ -70,6 +70,18 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host(&format!("{add} --every 1h --print cron")).says(4, &["would change what the timer"]);
     host("systemd-analyze verify /etc/systemd/system/kopsrun-etcd-backup.*").says(0, &[]);
 
+    // A command that is killed during the first run of its job leaves the installed job alone. Nothing writes to this pipe.
+    let installed = "ls /srv/sets | head -n 1; cat /var/lib/metrics/kopsrun.prom /root/.local/state/kopsrun/schedules/etcd-backup.json /etc/systemd/system/kopsrun-etcd-backup.{service,timer}";
+    let before = well(installed);
+    let hanging = add
+        .replace("/etc/hostname", "/srv/pipe")
+        .replace("--keep-last 2", "--keep-last 1 --store /srv/sets");
+    well(&format!(
+        "mkfifo /srv/pipe; {hanging} --every 1h >/dev/null 2>&1 & \
+         until pgrep -x curl; do kill -0 $! || exit 1; sleep 0.1; done; kill -9 $!; systemctl stop 'kopsrun-*.service'"
+    ));
+    assert_eq!(well(installed), before);
+
     // Three times as the timer does it: two sets are left, all is told.
     for _ in 0..3 {
         host("systemctl start kopsrun-etcd-backup.service || { journalctl -u kopsrun-etcd-backup --no-pager | tail -n 40; false; }").says(0, &[]);
@@ -114,7 +126,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
         .says(6, &["etcd-backup is still running"]);
 
     host("kopsrun schedule remove etcd-backup").says(0, &["its backup sets are kept"]);
-    host("ls /etc/systemd/system/kopsrun-etcd-backup.timer").says(2, &[]);
+    host("ls /etc/systemd/system/kopsrun-etcd-backup.*").says(2, &[]);
     host("kopsrun schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
     a_key_that_nobody_saw_fails_the_job(&host, add);

@@ -54,14 +54,22 @@ pub(super) fn set_unit(
     }
 }
 
-/// Runs the service once as its timer will: without a terminal, an SSH agent or the user's environment. False: it has failed.
+/// Runs the service once as a timer would, without a terminal, an SSH agent or the user's environment, and removes it.
+/// False: it has failed.
 pub(super) fn try_service(
     service: &SystemdUnit,
     context: &CommandContext,
 ) -> Result<bool, CliFailure> {
     set_unit(&service.name, Some(&service.text), context)?;
     systemctl(&["daemon-reload"], context)?;
-    Ok(systemctl(&["start", &service.name], context).is_ok())
+    // `start` would only wait for the trial of a command that was killed.
+    let has_worked = systemctl(&["restart", &service.name], context).is_ok();
+    if !has_worked {
+        let _never_loaded = systemctl(&["reset-failed", &service.name], context);
+    }
+    set_unit(&service.name, None, context)?;
+    systemctl(&["daemon-reload"], context)?;
+    Ok(has_worked)
 }
 
 pub(super) fn systemctl(words: &[&str], context: &CommandContext) -> Result<(), CliFailure> {

@@ -1,6 +1,6 @@
 //! One run of a job: take a set, prove it, let old ones go, tell how it went.
 
-use super::{find_job, job_key, jobs};
+use super::{RunScheduleArgs, find_job, job_key};
 use crate::backup::{self, BackupSet};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -16,14 +16,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<u8, CliFailure> {
-    let jobs = jobs(context);
+pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    let (name, installed) = (&args.name, context.schedules());
+    let jobs = if args.trial {
+        installed.trials()
+    } else {
+        installed.clone()
+    };
     let job = find_job(&jobs, name)?;
-    if spread {
+    if args.spread {
         let delay = rand::random_range(0..=job.timing.jitter);
         std::thread::sleep(Duration::from_secs(delay));
     }
-    let Some(_lock) = jobs.lock(name).map_err(CliFailure::internal)? else {
+    let Some(_lock) = installed.lock(name).map_err(CliFailure::internal)? else {
         return Err(CliFailure::new(
             ExitKind::Locked,
             format!("{name} is still running"),
@@ -46,11 +51,7 @@ pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<
     }
     jobs.remember(name, &history)
         .map_err(CliFailure::internal)?;
-    if let Some(file) = &job.metrics {
-        // Whoever collects them is another user.
-        put(file, metrics(name, &history).as_bytes(), 0o644)
-            .map_err(|e| CliFailure::new(ExitKind::Broken, format!("{}: {e}", file.display())))?;
-    }
+    write_metrics(&job, &history)?;
     match result {
         Ok(()) => {
             if let Some(url) = &job.ping {
@@ -63,6 +64,15 @@ pub(super) fn run(name: &str, spread: bool, context: &CommandContext) -> Result<
             Ok(code)
         }
     }
+}
+
+pub(super) fn write_metrics(job: &ScheduledJob, history: &JobHistory) -> Result<(), CliFailure> {
+    let Some(file) = &job.metrics else {
+        return Ok(());
+    };
+    // Whoever collects them is another user.
+    put(file, metrics(&job.name, history).as_bytes(), 0o644)
+        .map_err(|error| super::file_failure(file, &error))
 }
 
 /// The commands of the job in their order; the exit code and the name of the first that fails.

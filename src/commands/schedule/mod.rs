@@ -12,7 +12,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::backup::schedule::{
     self, CalendarTiming, JobAccount, JobDirectory, PodOptions, ScheduledJob, SystemdUnit, UNITS,
-    cronjob, crontab,
+    cronjob, crontab, unit_names,
 };
 use crate::output::table::TextTable;
 use clap::{Args, Subcommand, ValueEnum};
@@ -122,6 +122,9 @@ struct RunScheduleArgs {
     /// Wait for a random time first, as the systemd timer does
     #[arg(long)]
     spread: bool,
+    /// Run the job that `schedule add` is trying
+    #[arg(long, hide = true)]
+    trial: bool,
 }
 
 /// Remove a job and its units, but keep its backup sets
@@ -132,20 +135,19 @@ struct RemoveScheduleArgs {
 }
 
 pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let has_own_jobs = jobs(context).list().is_ok_and(|jobs| !jobs.is_empty());
+    let has_own_jobs = context
+        .schedules()
+        .list()
+        .is_ok_and(|jobs| !jobs.is_empty());
     if matches!(args.verb, ScheduleCommand::Add(_)) || !has_own_jobs {
         install::leave_sudo(context)?;
     }
     match &args.verb {
         ScheduleCommand::Add(args) => add(args, context),
         ScheduleCommand::List(_) => list(context),
-        ScheduleCommand::Run(args) => job::run(&args.name, args.spread, context),
+        ScheduleCommand::Run(args) => job::run(args, context),
         ScheduleCommand::Remove(args) => remove(&args.name, context),
     }
-}
-
-fn jobs(context: &CommandContext) -> JobDirectory {
-    context.schedules()
 }
 
 fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -166,9 +168,10 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     let stores = args.operation.site(context)?.stores;
     check_self_contained(&stores, context)?;
     let mut job = describe(args, context)?;
-    job.check_conflicts(&jobs(context).list().map_err(CliFailure::internal)?)?;
-    let has_timer = install::unit_path(&format!("kopsrun-{}.timer", job.name)).exists();
-    if args.print.is_some() && has_timer && jobs(context).read(&job.name).is_ok() {
+    job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
+    let [service, timer, _] = unit_names(&job.name);
+    let has_timer = install::unit_path(&timer).exists();
+    if args.print.is_some() && has_timer && context.schedules().read(&job.name).is_ok() {
         let why = format!(
             "--print saves the job, and that would change what the timer of {} runs",
             job.name
@@ -180,8 +183,8 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     }
     if args.print.is_none() {
         install::require_systemd(context)?;
-        let service = install::unit_path(&format!("kopsrun-{}.service", job.name));
-        if service.exists() && jobs(context).read(&job.name).is_err() {
+        let service = install::unit_path(&service);
+        if service.exists() && context.schedules().read(&job.name).is_err() {
             let why = format!("another user has a job {}: {}", job.name, service.display());
             return Err(CliFailure::new(ExitKind::Input, why).hint("choose another name"));
         }
@@ -226,7 +229,8 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             context.print(&line)?;
         }
         Some(PrintFormat::Systemd) => {
-            for unit in &units {
+            let [service, timer, _] = &units;
+            for unit in [service, timer] {
                 context.print(&format!("# {UNITS}/{}\n{}\n", unit.name, unit.text))?;
             }
         }
@@ -239,53 +243,67 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             return try_and_install(&job, &units, account.user, context);
         }
     }
-    jobs(context).write(&job).map_err(CliFailure::internal)?;
+    context
+        .schedules()
+        .write(&job)
+        .map_err(CliFailure::internal)?;
     Ok(0)
 }
 
-/// A job that fails its first run is taken away again, and an earlier one of its name comes back.
+/// The first run has a unit and files of its own. If it fails or this command is killed, an earlier job of that name goes on as it was.
 fn try_and_install(
     job: &ScheduledJob,
-    [service, timer]: &[SystemdUnit; 2],
+    [service, timer, trial]: &[SystemdUnit; 3],
     user: &str,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let (jobs, name) = (jobs(context), &job.name);
-    let (earlier_job, earlier_history) = (jobs.read(name).ok(), jobs.history(name));
-    let earlier_service = std::fs::read_to_string(install::unit_path(&service.name)).ok();
-    jobs.write(job).map_err(CliFailure::internal)?;
+    let (jobs, name) = (context.schedules(), &job.name);
+    let (trials, earlier_history) = (jobs.trials(), jobs.history(name));
+    let save = |into: &JobDirectory, job, history| {
+        let saved = into.write(job).and_then(|()| into.remember(name, history));
+        saved.map_err(CliFailure::internal)
+    };
+    // It outlives a command that is killed, so it removes no set, and leaves the installed job's metrics alone.
+    let mut harmless = job.clone();
+    if let Some(words) = &mut harmless.prune {
+        words.push("--dry-run".to_owned());
+    }
+    harmless.metrics = job
+        .metrics
+        .as_ref()
+        .map(|file| file.with_added_extension("trial"));
+    save(&trials, &harmless, &earlier_history)?;
     eprintln!("running {name} once as {user}, as its timer will");
-    let has_worked = install::try_service(service, context);
-    let history = jobs.history(name);
+    let has_worked = install::try_service(trial, context);
+    let history = trials.history(name);
+    trials.remove(name).map_err(CliFailure::internal)?;
+    if let Some(file) = &harmless.metrics {
+        let _never_written = std::fs::remove_file(file);
+    }
     // A node that is down today is no reason to have no backups.
     let is_partial =
         history.set != earlier_history.set && history.succeeded == earlier_history.succeeded;
-    if !matches!(has_worked, Ok(true)) && !is_partial {
-        let put_back = match &earlier_job {
-            Some(earlier) => jobs
-                .write(earlier)
-                .and_then(|()| jobs.remember(name, &earlier_history)),
-            None => jobs.remove(name),
-        };
-        put_back.map_err(CliFailure::internal)?;
-        has_worked?;
-        install::systemctl(&["reset-failed", &service.name], context)?;
-        install::set_unit(&service.name, earlier_service.as_deref(), context)?;
-        install::systemctl(&["daemon-reload"], context)?;
+    if !has_worked? && !is_partial {
         let why = match history.started == earlier_history.started {
-            true => "it did not start",
+            true => "it did not start, or the installed job was running",
             false if history.failures == 0 => "it took a set, but --ping or --metrics failed",
             false => &history.message,
         };
-        let message = format!("{name} is not installed, because its first run failed: {why}");
+        let state = if jobs.read(name).is_ok() {
+            "changed"
+        } else {
+            "installed"
+        };
+        let message = format!("{name} is not {state}, because its first run failed: {why}");
         return Err(CliFailure::new(ExitKind::Failed, message)
             .hint("a job can't answer questions, and has no SSH agent and none of your environment")
-            .hint(format!(
-                "see its output: sudo journalctl -u {}",
-                service.name
-            )));
+            .hint(format!("see its output: sudo journalctl -u {}", trial.name)));
     }
-    install::set_unit(&timer.name, Some(&timer.text), context)?;
+    save(&jobs, job, &history)?;
+    job::write_metrics(job, &history)?;
+    for unit in [service, timer] {
+        install::set_unit(&unit.name, Some(&unit.text), context)?;
+    }
     install::systemctl(&["daemon-reload"], context)?;
     install::systemctl(&["enable", "--now", &timer.name], context)?;
     let set = history.set.unwrap_or_default();
@@ -413,7 +431,7 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
 }
 
 fn list(context: &CommandContext) -> Result<u8, CliFailure> {
-    let jobs = jobs(context);
+    let jobs = context.schedules();
     let all = jobs.list().map_err(CliFailure::internal)?;
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = all
@@ -454,19 +472,22 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
 }
 
 fn remove(name: &str, context: &CommandContext) -> Result<u8, CliFailure> {
-    let jobs = jobs(context);
-    find_job(&jobs, name)?;
-    let timer = format!("kopsrun-{name}.timer");
-    let service = format!("kopsrun-{name}.service");
-    if install::unit_path(&timer).exists() {
-        install::systemctl(&["disable", "--now", &timer], context)?;
+    let jobs = context.schedules();
+    find_job(&jobs, name).or_else(|_| find_job(&jobs.trials(), name))?;
+    let units = unit_names(name);
+    let [_, timer, _] = &units;
+    if install::unit_path(timer).exists() {
+        install::systemctl(&["disable", "--now", timer], context)?;
     }
-    if install::unit_path(&service).exists() {
-        install::set_unit(&timer, None, context)?;
-        install::set_unit(&service, None, context)?;
+    if units.iter().any(|unit| install::unit_path(unit).exists()) {
+        for unit in &units {
+            install::set_unit(unit, None, context)?;
+        }
         install::systemctl(&["daemon-reload"], context)?;
     }
-    jobs.remove(name).map_err(CliFailure::internal)?;
+    for directory in [jobs.trials(), jobs] {
+        directory.remove(name).map_err(CliFailure::internal)?;
+    }
     context.print(&format!("{name} was removed, its backup sets are kept\n"))?;
     Ok(0)
 }

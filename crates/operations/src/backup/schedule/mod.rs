@@ -12,7 +12,7 @@ mod units;
 pub use kubernetes::{PodOptions, cronjob};
 pub use overview::JobOverview;
 pub use timing::CalendarTiming;
-pub use units::{JobAccount, SystemdUnit, UNITS, crontab, units};
+pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 
 use crate::engine::StepFailure;
 use jiff::Timestamp;
@@ -113,6 +113,12 @@ pub struct JobDirectory(pub PathBuf);
 impl JobDirectory {
     fn path(&self, name: &str, kind: &str) -> PathBuf {
         self.0.entry(format!("{name}.{kind}"))
+    }
+
+    /// Jobs that are being tried. No timer reads them.
+    #[must_use]
+    pub fn trials(&self) -> Self {
+        Self(self.0.join("trials"))
     }
 
     /// Letters, digits and dashes: it becomes a part of the names of units and files.

@@ -1,6 +1,6 @@
 //! What `status`, `doctor` and `schedule list` say of a job.
 
-use super::{JobDirectory, ScheduledJob, UNITS};
+use super::{JobDirectory, ScheduledJob, UNITS, unit_names};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
@@ -35,9 +35,10 @@ impl JobOverview {
 impl JobDirectory {
     pub fn read_overview(&self, job: &ScheduledJob) -> JobOverview {
         let history = self.history(&job.name);
+        let [_, timer, _] = unit_names(&job.name);
         JobOverview {
             name: job.name.clone(),
-            next_run: read_next_run(&format!("kopsrun-{}.timer", job.name)),
+            next_run: read_next_run(&timer),
             last_run: history.started,
             last_error: (history.failures > 0).then_some(history.message),
         }

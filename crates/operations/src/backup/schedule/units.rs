@@ -31,36 +31,42 @@ fn word(text: &str) -> String {
     format!("\"{escaped}\"")
 }
 
-/// Service and timer. `writable` are the directories that the job writes to; everything else is read-only for it. One that isn't
+/// Of a job's service, its timer, and the service of its trial. No job's name has a dot.
+pub fn unit_names(job: &str) -> [String; 3] {
+    ["service", "timer", "trial.service"].map(|kind| format!("kopsrun-{job}.{kind}"))
+}
+
+/// In the order of [`unit_names`]. `writable` are the directories that the job writes to; everything else is read-only for it. One that isn't
 /// there, as a disk that isn't mounted, doesn't keep the job from running.
 pub fn units(
     job: &ScheduledJob,
     program: &Path,
     account: &JobAccount<'_>,
     writable: &[PathBuf],
-) -> [SystemdUnit; 2] {
-    let name = format!("kopsrun-{}", job.name);
+) -> [SystemdUnit; 3] {
     let writable: String = writable
         .iter()
         .map(|path| format!("ReadWritePaths={}\n", word(&format!("-{}", path.display()))))
         .collect();
-    let service = format!(
-        "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
+    let service = |options: &str| {
+        format!(
+            "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: scheduled backup {job}\nWants=network-online.target\nAfter=network-online.target\n\n\
-         [Service]\nType=oneshot\nUser={user}\nExecStart={program} schedule run {job}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
+         [Service]\nType=oneshot\nUser={user}\nExecStart={program} schedule run {job}{options}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
          UMask=0077\nTimeoutStartSec=6h\nNice=10\nNoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\n\
          ProtectKernelTunables=true\nProtectKernelModules=true\nProtectControlGroups=true\nLockPersonality=true\n\
          RestrictRealtime=true\nRestrictSUIDSGID=true\nRestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n{writable}",
-        job = job.name,
-        program = word(&program.display().to_string()),
-        user = account.user.replace('%', "%%"),
-        home = word(&format!("HOME={}", account.home.display())),
-        state = (account.state_home).map_or_else(String::new, |dir| format!(
-            " {}",
-            word(&format!("XDG_STATE_HOME={dir}"))
-        )),
-        directory = job.directory.display(),
-    );
+            job = job.name,
+            program = word(&program.display().to_string()),
+            user = account.user.replace('%', "%%"),
+            home = word(&format!("HOME={}", account.home.display())),
+            state = (account.state_home).map_or_else(String::new, |dir| format!(
+                " {}",
+                word(&format!("XDG_STATE_HOME={dir}"))
+            )),
+            directory = job.directory.display(),
+        )
+    };
     // One service never runs twice at once; a run that was missed while the machine was off is caught up.
     let timer = format!(
         "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
@@ -71,16 +77,13 @@ pub fn units(
         calendar = job.timing.calendar,
         jitter = job.timing.jitter,
     );
+    let [service_name, timer_name, trial_name] = unit_names(&job.name);
     [
-        SystemdUnit {
-            name: format!("{name}.service"),
-            text: service,
-        },
-        SystemdUnit {
-            name: format!("{name}.timer"),
-            text: timer,
-        },
+        (service_name, service("")),
+        (timer_name, timer),
+        (trial_name, service(" --trial")),
     ]
+    .map(|(name, text)| SystemdUnit { name, text })
 }
 
 /// A line for crontab, where the job itself waits for its random delay; None where the calendar of systemd was used, which cron doesn't know.
@@ -116,7 +119,7 @@ mod tests {
             home: Path::new("/home/ops"),
             state_home: Some("/srv/state"),
         };
-        let [service, timer] = units(&job, program, &account, &["/var/$x".into()]);
+        let [service, timer, _] = units(&job, program, &account, &["/var/$x".into()]);
         assert!(service.text.contains("\nUser=ops\n"));
         assert!(
             (service.text)
