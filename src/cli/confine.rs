@@ -126,22 +126,24 @@ pub(crate) fn output_path(
     }
 }
 
-/// What may be read of a directory: all but `.git`, which holds tokens in CI, down to this depth. A rule for a link would be one for its
-/// target.
+/// What may be read of a directory: all but each `.git`, which holds tokens in CI, down to this depth. None: it has no `.git`, so all
+/// of it. A rule for a link would be one for its target.
 #[cfg(target_os = "linux")]
-fn list_without_git(directory: &Path, depth: u8) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut found = Vec::new();
-    for entry in entries.filter(|entry| entry.file_name() != ".git") {
+fn list_without_git(directory: &Path, depth: u8) -> Option<Vec<PathBuf>> {
+    let (mut found, mut has_git) = (Vec::new(), false);
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         match entry.file_type() {
+            _ if entry.file_name() == ".git" => has_git = true,
             Ok(kind) if kind.is_dir() && depth > 0 => {
-                found.extend(list_without_git(&entry.path(), depth - 1));
+                let parts = list_without_git(&entry.path(), depth - 1);
+                has_git |= parts.is_some();
+                found.extend(parts.unwrap_or_else(|| vec![entry.path()]));
             }
             Ok(kind) if !kind.is_symlink() => found.push(entry.path()),
             _ => {}
         }
     }
-    found
+    has_git.then_some(found)
 }
 
 /// Programs, and the roles and plugins that the user has installed. The repository's own ansible.cfg adds nothing.
@@ -215,8 +217,15 @@ impl ReadingRights {
             ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetCreatedAttr,
             RulesetStatus, path_beneath_rules,
         };
-        let entries = self.repositories.iter();
-        let entries = Vec::from_iter(entries.flat_map(|top| list_without_git(top, 2)));
+        let entries = Vec::from_iter(self.repositories.iter().flat_map(|top| {
+            // A directory that is no checkout may be a whole disk.
+            let depth = if top.join(".git").exists() {
+                u8::MAX
+            } else {
+                2
+            };
+            list_without_git(top, depth).unwrap_or_else(|| vec![top.clone()])
+        }));
         // A link in a repository may lead anywhere.
         let is_safe = |path: &&PathBuf| {
             let is_link = path.canonicalize().is_ok_and(|real| real != **path);

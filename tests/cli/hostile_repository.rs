@@ -18,6 +18,7 @@ impl LintJob {
             ("../home/token.yml", &*token),
             (".git/config", &token),
             ("sub/.git/config", &token),
+            ("collections/ansible_collections/a/b/.git/config", &token),
         ];
         for (name, text) in own.iter().chain(files) {
             let path = job.checkout().join(name);
@@ -108,6 +109,7 @@ fn lint_touches_nothing_but_the_repository() {
         import("../home/token.yml"),
         import(".git/config"),
         import("sub/.git/config"),
+        import("collections/ansible_collections/a/b/.git/config"),
         import("link.yml"),
         play("tasks: [import_tasks: roles/token.yml]"),
     ] {
