@@ -26,10 +26,11 @@
 - name: Restore the control-plane manifests
   shell: |
     set -eu
+    {{ kopsrun_copy_whole }}
     cd {{ kubernetes_kept }}/{{ kube_version }}/manifests
     for manifest in kube-*.yaml; do
       [ ! -e "$manifest" ] || cmp -s "$manifest" "/etc/kubernetes/manifests/$manifest" || {
-        cp -a "$manifest" "/etc/kubernetes/$manifest.new"; mv -fT "/etc/kubernetes/$manifest.new" "/etc/kubernetes/manifests/$manifest"; echo "$manifest"; }
+        copy_whole "$manifest" "/etc/kubernetes/manifests/$manifest"; echo "$manifest"; }
     done
   register: kubernetes_back
   changed_when: kubernetes_back.stdout | length > 0

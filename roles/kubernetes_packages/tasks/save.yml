@@ -2,11 +2,14 @@
 - name: Save the current manifests
   shell: |
     set -eu
+    {{ kopsrun_copy_whole }}
     version=$(kubelet --version | sed 's/.* //')
     [ "$version" = "{{ kubernetes_save_only | default('$version') }}" ] || exit 0
     kept={{ kubernetes_kept }}/$version/manifests
     [ ! -e "$kept" ] || exit 0
     mkdir -p -m 700 "$kept.new"
-    [ ! -d /etc/kubernetes/manifests ] || cp -a /etc/kubernetes/manifests/. "$kept.new"
+    for manifest in /etc/kubernetes/manifests/*; do
+      [ ! -f "$manifest" ] || copy_whole "$manifest" "$kept.new/$(basename "$manifest")"
+    done
     mv -T "$kept.new" "$kept"
   changed_when: false

@@ -34,7 +34,8 @@
   shell:
     cmd: |
       set -eu
-      place() { cp -L -- "$1" "$2.new"; chmod 755 "$2.new"; sync "$2.new"; mv -fT -- "$2.new" "$2"; }
+      {{ kopsrun_copy_whole }}
+      place() { copy_whole "$1" "$2" 755; }
       keep() { ln -fL -- "$1" "$2" 2>/dev/null || place "$1" "$2"; }
       new={{ kubernetes_kept }}/{{ kube_version }}
       while read -r service program; do

@@ -81,6 +81,10 @@ impl StepFileRun<'_> {
         }
         // The step files refuse to run without it.
         (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
+        request.extra_vars.extend(self::vars([(
+            "kopsrun_copy_whole",
+            Json::from(crate::saved_files::COPY_WHOLE),
+        )]));
         request.roles_path.splice(0..0, file.roles);
         request.tags = vec![part.to_owned()];
         Ok(request)
