@@ -3,10 +3,10 @@
 //!
 //! The format: <https://kubernetes.io/docs/reference/config-api/apiserver-config.v1/#apiserver-config-k8s-io-v1-EncryptionConfiguration>.
 
+use crate::cluster::settings::parse_document;
 use kopsrun_safe_types::secret::Secret;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::path::Path;
 
 #[derive(Deserialize)]
 struct EncryptionConfiguration {
@@ -40,12 +40,8 @@ struct ProviderSecret {
 
 /// From YAML or JSON to JSON. The error says why the drill can't use it, and quotes nothing of it.
 pub(super) fn rewrite(original: &[u8]) -> Result<Secret<Vec<u8>>, String> {
-    let text = Secret::new(String::from_utf8_lossy(original).into_owned());
-    let file = Path::new("encryption configuration").into();
-    let parsed = kopsrun_language::yaml::parse_one(text.expose(), &file, &mut Vec::new());
-    let parsed = parsed.and_then(|node| node.value()).ok();
-    let EncryptionConfiguration { resources } = parsed
-        .and_then(|value| serde_json::from_value(value.to_json()).ok())
+    let EncryptionConfiguration { resources } = parse_document(original)
+        .and_then(|document| serde_json::from_value(document).ok())
         .ok_or("the encryption configuration can't be parsed, or names an unknown provider")?;
     let mut providers = resources.iter().flat_map(|one| &one.providers);
     if providers.any(|provider| matches!(provider, EncryptionProvider::Kms(_))) {
