@@ -288,3 +288,43 @@ fn a_full_disk_costs_no_certificate() {
     lab.kopsrun(&["certs", "list"])
         .says(2, &["admin-node1.pem is empty or damaged"]);
 }
+
+/// Root on a worker has a CA with the name of etcd's, a look-alike of a member's certificate, and an administrator's that has ended.
+#[test]
+#[ignore = "make test-full"]
+fn a_worker_gets_no_certificate_of_others_renewed() {
+    let mut lab = TestLab::with_etcd("certsworker", "35");
+    lab.more(&["node4"]);
+    crate::nodes::arrange(&lab, &NODES, &["node4"], &[]);
+    let planted = lab.sh("node1", &format!(
+        "set -e; mkdir /root/pki; cd /root/pki; openssl genrsa -out ca.key 2048; \
+         openssl x509 -in {SSL}/ca.pem -key ca.key -days 900 -out ca.crt; \
+         openssl x509 -x509toreq -in {SSL}/member-node2.pem -key {SSL}/member-node2-key.pem -copy_extensions copy | \
+         openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 10 -out alike.crt; \
+         openssl req -new -key ca.key -subj /O=system:masters/CN=admin | \
+         openssl x509 -req -CA {SSL}/ca.pem -CAkey {SSL}/ca-key.pem -set_serial 7 -days 0 -out admin.crt; \
+         tar -C /root -c pki | base64 -w0"
+    ));
+    lab.sh(
+        "node4",
+        &format!(
+            "mkdir -p /etc/kubernetes; echo {planted} | base64 -d | tar -C /etc/kubernetes -x"
+        ),
+    );
+    let sums = || {
+        lab.sh("node2", &format!("sha256sum {SSL}/*"))
+            + &lab.sh("node4", "sha256sum /etc/kubernetes/pki/*")
+    };
+    let before = sums();
+    let ran = renew(&lab, &["--within", "30"]);
+    assert_eq!(sums(), before, "{ran}");
+    ran.says(
+        0,
+        &[
+            "alike.crt on node4), because no control-plane node",
+            "not a worker's own certificate",
+        ],
+    );
+    lab.sh("node4", "rm -r /etc/kubernetes");
+    is_whole(&lab, "a worker's attack");
+}

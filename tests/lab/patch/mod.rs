@@ -144,6 +144,8 @@ fn security_updates_are_installed(cluster: &KubeCluster, hosts: &[&str]) {
 fn dnf_keeps_to_its_excludes(lab: &TestLab) {
     lab.sh("node6", include_str!("rpms.sh"));
     lab.write("host_vars/node6.yml", "ansible_pkg_mgr: dnf\n");
+    lab.kopsrun(&["exec", "node6", "-m", "dnf", "-a", "name=tool,--nogpgcheck"])
+        .says(2, &["is an option, not a package name"]);
     let patch = [&PATCH[..], &["--limit=node6", "--advisory=trivy.json"]].concat();
     let versions = || lab.sh("node6", "rpm -q --qf '%{VERSION}' held tool");
     lab.kopsrun(&patch)

@@ -110,9 +110,11 @@ def every_page_is_light_and_for_everybody(browser):
 
 
 def words_of_others_are_only_words(browser):
-    page = person(browser, "alice")
-    page.goto(f"{BASE}/healing")
-    expect(page.get_by_text("Healing is paused for node6")).to_contain_text("<img src=x onerror=alert(1)>")
+    for name in "bob", "alice":
+        page = person(browser, name)
+        page.goto(f"{BASE}/healing")
+        expect(page.get_by_text("Healing is paused for node6")).to_contain_text("<img src=x onerror=alert(1)>")
+    # Only an operator sees the options of a run.
     page.goto(f"{BASE}/schedules")
     page.get_by_text("in the history").first.click()
     page.get_by_role("link", name=re.compile("^run ")).first.click()

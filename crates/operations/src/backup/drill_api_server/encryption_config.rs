@@ -68,6 +68,18 @@ mod tests {
     }
 
     #[test]
+    fn a_kms_provider_is_recognised() {
+        for providers in ["\n  - kms:\n      name: vault", r#"[{"kms" : {}}]"#] {
+            let why = with_providers(providers).expect_err("refused");
+            assert!(why.contains("names a KMS plugin"), "{why}");
+        }
+        assert!(
+            with_providers("\n  # - kms:\n  - aescbc:\n      keys: [{name: k, secret: akms}]")
+                .is_ok()
+        );
+    }
+
+    #[test]
     fn no_spelling_brings_a_socket_to_the_api_server() {
         for providers in [
             "[{kms: {endpoint: 'unix:///x'}}]",

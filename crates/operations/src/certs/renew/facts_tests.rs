@@ -162,7 +162,10 @@ fn what_nobody_can_sign_stays() {
     );
     let found = found.expect("a plan");
     assert!(found.targets.is_empty());
-    assert!(found.notes[0].contains("has the private key of its CA"));
+    assert!(
+        found.notes[0]
+            .contains("no control-plane node or etcd member has the private key of its CA")
+    );
     let ended = pki("old", "/etc/ssl/etcd/ssl/ca.pem", 2020);
     let leaves = vec![leaf(&ended, &key, [2019, 2027], "node1")];
     let refused = plan(
