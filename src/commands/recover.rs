@@ -164,7 +164,7 @@ fn carry_out(
         RecoveryAction::Reclaim => {
             members::change("etcd reclaim", MemberChange::Reclaim, &change, context)
         }
-        RecoveryAction::RemoveCorrupt(ids) => members::change(
+        RecoveryAction::RemoveCorrupt { ids, .. } => members::change(
             "etcd remove",
             MemberChange::RemoveCorrupt(ids),
             &change,

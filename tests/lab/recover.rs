@@ -111,6 +111,95 @@ fn the_majority_decides_who_is_corrupt() {
     assert!(lab.etcdctl("node1", &["get", "a"]).contains("right"));
 }
 
+/// Changes the member's database behind etcd's back.
+const CHANGE_VALUE: &str = "systemctl stop etcd; sed -i s/the-right-value/the-wrong-value/g /var/lib/etcd/member/snap/db; systemctl start etcd";
+
+fn change_value(lab: &TestLab, host: &str) {
+    lab.sh(host, CHANGE_VALUE);
+    assert!(lab.etcdctl(host, &["get", "a"]).contains("wrong"));
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn wrong_data_without_an_alarm_reach_no_backup_and_no_new_member() {
+    let lab = TestLab::with_etcd("outlier", "35");
+    lab.etcdctl("node1", &["put", "a", "the-right-value"]);
+    change_value(&lab, "node2");
+    // Snapshots prefer a follower, so the odd member is one beside each of the others.
+    for leader in ["etcd1", "etcd3"] {
+        lab.succeed(&["etcd", "move-leader", leader, "--yes"]);
+        let taken = lab.kopsrun(&["backup", "create"]);
+        taken.says(0, &["DIFFERENT DATA on etcd2"]);
+        assert!(!taken.text().contains("from etcd2"), "{taken}");
+    }
+    lab.kopsrun(&["backup", "show", &crate::disasters::newest_set(&lab)])
+        .says(0, &["the same data on etcd1, etcd3"]);
+    for change in [
+        "replace-node node3 --in-place --yes",
+        "etcd add https://10.99.0.14:2380 --yes",
+    ] {
+        lab.kopsrun(&Vec::from_iter(change.split(' ')))
+            .says(5, &["data of etcd2 differs"]);
+    }
+    lab.follow_hint(&lab.kopsrun(&["doctor"]), "recover")
+        .says(0, &["then replace-node node2"]);
+    has_keys(&lab, &["a"]);
+
+    // One against one, and the wrong one leads.
+    change_value(&lab, "node2");
+    lab.succeed(&["etcd", "move-leader", "etcd2", "--yes"]);
+    lab.sh("node3", LOSE);
+    let members = lab.etcdctl("node1", &["member", "list"]);
+    for (line, code) in [
+        ("replace-node node3 --yes", 5),
+        ("recover --yes", 5),
+        ("backup create", 2),
+    ] {
+        let refused = lab.kopsrun(&Vec::from_iter(line.split(' ')));
+        refused.says(
+            code,
+            &["(etcd1 against etcd2), in the key a", "etcd recover --from"],
+        );
+        assert!(!refused.text().contains("-value"), "{refused}");
+    }
+    assert_eq!(lab.etcdctl("node1", &["member", "list"]), members);
+    for host in &NODES[..2] {
+        lab.sh(host, STOP);
+    }
+    lab.succeed(&["etcd", "recover", "--from", "node1", "--yes"]);
+    lab.succeed(&RECOVER);
+    has_keys(&lab, &["a"]);
+    assert!(lab.etcdctl("node2", &["get", "a"]).contains("right"));
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_learner_with_wrong_data_is_not_promoted() {
+    let lab = TestLab::with_etcd("oddlearner", "35");
+    // More than one page of keys comes before it.
+    for part in 0..4 {
+        let puts = String::from_iter((0..100).map(|key| format!("put {part}-{key} x\\n")));
+        let ssl = "/etc/ssl/etcd/ssl";
+        lab.sh("node1", &format!("printf '\\n{puts}\\n\\n' | etcdctl --endpoints https://10.99.0.11:2379 --cacert {ssl}/ca.pem --cert {ssl}/admin-node1.pem --key {ssl}/admin-node1-key.pem txn"));
+    }
+    lab.etcdctl("node1", &["put", "a", "the-right-value"]);
+    lab.sh("node3", LOSE);
+    let replace = ["replace-node", "node3", "--yes"];
+    lab.kill_after(&replace, "start");
+    lab.sh("node3", "timeout 120 sh -c 'until grep -q the-right-value /var/lib/etcd/member/snap/db; do sleep 0.2; done'");
+    lab.sh("node3", CHANGE_VALUE);
+    let refused = lab.kopsrun(&replace);
+    assert!(
+        refused.code != 0 && refused.text().contains("in the key a"),
+        "{refused}"
+    );
+    lab.succeed(&RECOVER);
+    assert!(lab.etcdctl("node3", &["get", "a"]).contains("right"));
+    ClusterCheck::of_etcd(&lab, &NODES[..3])
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("a second learner");
+}
+
 /// With its data and certificates, as after a new lease from DHCP.
 #[test]
 #[ignore = "one more kind of replacement: make test-long"]

@@ -138,6 +138,28 @@ pub struct SnapshotManifest {
     /// What the member said of its keys after the snapshot, to compare a restored one with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<HashKv>,
+    /// None: its member was not compared with another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<MemberComparison>,
+}
+
+/// The members' data just before a snapshot, by their names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberComparison {
+    pub revision: i64,
+    /// A quorum. The snapshot is from one of them.
+    pub equal: Vec<String>,
+    pub different: Vec<String>,
+}
+
+impl fmt::Display for MemberComparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the same data on {}", self.equal.join(", "))?;
+        if !self.different.is_empty() {
+            write!(f, ", but DIFFERENT DATA on {}", self.different.join(", "))?;
+        }
+        Ok(())
+    }
 }
 
 /// A member when the snapshot was taken.

@@ -257,6 +257,9 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
                 s.etcd_version
             ),
         )?;
+        if let Some(comparison) = &s.comparison {
+            line(&mut out, "members", comparison.to_string())?;
+        }
         line(&mut out, "raft index", s.raft_index.to_string())?;
         for (what, count) in &s.summary.resources {
             line(&mut out, "", format!("{count:>7} {what}"))?;

@@ -78,6 +78,7 @@ pub fn import(
         without_majority: false,
         summary: checked.summary,
         hash_kv: None,
+        comparison: None,
     };
     let mut manifest = SetManifest {
         version: 1,

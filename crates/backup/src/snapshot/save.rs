@@ -5,13 +5,13 @@ use crate::SetDirectory;
 use crate::backup_set::{BackupSet, IncompleteSet, private_file};
 use crate::encryption::SetEncryption;
 use crate::error::BackupError;
-use crate::manifest::{HashKv, MemberThen, SetManifest, SnapshotManifest};
+use crate::manifest::{HashKv, MemberComparison, MemberThen, SetManifest, SnapshotManifest};
 use crate::progress::ProgressMeter;
 use crate::seal::pack_set;
 use jiff::Timestamp;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
-use kopsrun_journal::EventSink;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
 use std::path::Path;
 
@@ -30,17 +30,72 @@ pub struct SnapshotMember {
     pub raft_index: u64,
     pub without_majority: bool,
     pub members: Vec<MemberThen>,
+    pub comparison: Option<MemberComparison>,
 }
 
 impl SnapshotMember {
+    /// Compares the members' data, and chooses among those that agree with a quorum. None when nobody answers.
+    ///
+    /// # Errors
+    /// A sentence: the members differ, and no quorum has the same data. A comparison that fails only gives a warning, because a backup
+    /// matters most when the cluster is in trouble.
+    pub async fn choose_member(
+        etcd: &EtcdCluster,
+        view: &ClusterView,
+        sink: &dyn EventSink,
+    ) -> Result<Option<Self>, String> {
+        let warn = |text| {
+            sink.emit(RunEvent::Note {
+                level: MessageLevel::Warning,
+                text,
+                host: None,
+            });
+        };
+        let found = match etcd.compare_voters(view).await {
+            Ok(found) => found,
+            Err(why) => {
+                warn(format!("the members' data were not compared: {why}"));
+                return Ok(Self::choose_best(view, &[], None));
+            }
+        };
+        let Some(outliers) = found.list_outliers(view.voters().quorum()) else {
+            return Err(etcd.describe_difference(&found).await);
+        };
+        let names = |group: &[EtcdMember]| {
+            group
+                .iter()
+                .map(|member| member.label().to_owned())
+                .collect()
+        };
+        let comparison = found
+            .groups
+            .first()
+            .filter(|equal| equal.len() > 1)
+            .map(|equal| MemberComparison {
+                revision: found.revision,
+                equal: names(equal),
+                different: names(&outliers),
+            });
+        if let Some(comparison) = comparison.as_ref().filter(|_| !found.is_equal()) {
+            warn(format!(
+                "etcd has {comparison}; to repair that: kopsrun recover"
+            ));
+        }
+        Ok(Self::choose_best(view, &outliers, comparison))
+    }
+
     /// The member to take it from: the healthy follower that has applied most, for the leader has enough to do; the
     /// leader where there is none; without a majority whoever runs and has applied most. Never a learner. None when
     /// nobody answers.
-    pub fn choose_member(view: &ClusterView) -> Option<Self> {
+    fn choose_best(
+        view: &ClusterView,
+        outliers: &[EtcdMember],
+        comparison: Option<MemberComparison>,
+    ) -> Option<Self> {
         let best = view
             .members
             .iter()
-            .filter(|s| !s.member.learner)
+            .filter(|s| !s.member.learner && !outliers.contains(&s.member))
             .filter_map(|s| Some((s, s.status.as_ref()?)))
             .max_by_key(|(s, status)| {
                 let follower = view.leader != Some(s.member.id);
@@ -66,6 +121,7 @@ impl SnapshotMember {
             raft_index: statuses().map(|s| s.raft_index).max().unwrap_or_default(),
             members: view.members.iter().map(member_entry).collect(),
             without_majority: view.stale,
+            comparison,
         })
     }
 }
@@ -173,6 +229,7 @@ pub(crate) async fn snapshot_into(
         summary: checked.summary,
         members: source.members.clone(),
         hash_kv,
+        comparison: source.comparison.clone(),
     })
 }
 

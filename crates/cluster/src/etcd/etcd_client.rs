@@ -28,6 +28,8 @@ const READ: Duration = Duration::from_secs(20);
 pub const HEALTH: Duration = Duration::from_secs(3);
 /// How long one call that changes something may take; etcd itself gives up after 7 s or with kubespray's timings 15 s.
 pub(crate) const CALL: Duration = Duration::from_secs(20);
+/// How long a member may take to read its whole database.
+const HASH: Duration = Duration::from_secs(120);
 
 /// A host through which the cluster can be reached.
 pub struct EtcdHost {
@@ -352,11 +354,9 @@ impl EtcdCluster {
         member: &EtcdMember,
         key: &str,
     ) -> Result<Option<Vec<u8>>, EtcdError> {
-        let mut client = self.client(&member.client_urls).await?;
-        let response = timeout(CALL, client.get(key, None))
-            .await
-            .map_err(|_| EtcdError::timeout("read a key", CALL))?
-            .map_err(|e| EtcdError::call("read a key", e))?;
+        let response = self
+            .read_range(member, key.as_bytes(), Default::default())
+            .await?;
         Ok(response.kvs().first().map(|kv| kv.value().to_vec()))
     }
 
@@ -379,9 +379,9 @@ impl EtcdCluster {
         revision: i64,
     ) -> Result<(u32, i64), EtcdError> {
         let mut client = self.client(&member.client_urls).await?;
-        let response = timeout(CALL, client.hash_kv(revision))
+        let response = timeout(HASH, client.hash_kv(revision))
             .await
-            .map_err(|_| EtcdError::timeout("hash the keys", CALL))?
+            .map_err(|_| EtcdError::timeout("hash the keys", HASH))?
             .map_err(|e| EtcdError::call("hash the keys", e))?;
         Ok((response.hash(), response.compact_version()))
     }

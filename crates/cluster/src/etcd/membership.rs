@@ -54,7 +54,11 @@ impl EtcdCluster {
     }
 
     /// Make a learner a voter; etcd itself refuses one that is far behind, which is retried for a while.
+    ///
+    /// # Errors
+    /// Also if its keys are not those of a voter: its vote would count for wrong data.
     pub async fn promote(&self, id: u64) -> Result<(), EtcdError> {
+        wait_for_answer(|| self.check_learner_data(id)).await?;
         let until = Instant::now() + PATIENCE;
         loop {
             let promoted = self
@@ -151,37 +155,24 @@ impl EtcdCluster {
         }
     }
 
-    /// The revision at which all of `members` were hashed, and whether the hashes are equal.
-    ///
-    /// Members compact on their own time and the hash covers what is left, so only equal beginnings are compared.
+    /// The revision at which all of `members` were compared, and whether they are equal. It waits for those that have just started.
     pub async fn compare_hashes(&self, members: &[EtcdMember]) -> Result<(i64, bool), EtcdError> {
-        let until = Instant::now() + PATIENCE;
-        loop {
-            let revision = self.revision().await?;
-            let hashes =
-                futures::future::join_all(members.iter().map(|m| self.hash_kv(m, revision)))
-                    .await
-                    .into_iter()
-                    .collect::<Result<Vec<_>, _>>();
-            let error = match hashes {
-                Ok(hashes) => {
-                    let (first, begin) = hashes.first().copied().unwrap_or_default();
-                    if hashes.iter().all(|(_, b)| *b == begin) {
-                        return Ok((revision, hashes.iter().all(|(h, _)| *h == first)));
-                    }
-                    EtcdError::Refused(
-                        "the members have compacted their history to different revisions; \
-                         their hashes can't be compared"
-                            .to_owned(),
-                    )
-                }
-                // A member that is a moment behind doesn't know the revision yet.
-                Err(error) => error,
-            };
-            if Instant::now() > until {
-                return Err(error);
+        let found = wait_for_answer(|| self.compare_data(members)).await?;
+        Ok((found.revision, found.is_equal()))
+    }
+}
+
+/// Asks until the answer is a result or a refusal.
+async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
+    ask: impl Fn() -> F,
+) -> Result<T, EtcdError> {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        match ask().await {
+            Err(error) if !matches!(error, EtcdError::Refused(_)) && Instant::now() < until => {
+                sleep(PAUSE).await;
             }
-            sleep(PAUSE).await;
+            answer => return answer,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_lock;
 pub(crate) mod compare_and_swap;
+pub(crate) mod compare_data;
 pub(crate) mod etcd_client;
 pub(crate) mod etcd_endpoint;
 pub mod etcd_settings;

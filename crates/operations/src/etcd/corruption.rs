@@ -1,32 +1,84 @@
-//! The way out of a CORRUPT alarm: the majority's data count. The member that the alarm names may be a sound one, because the
-//! leader compares the others with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
+//! Members whose data differ, with or without a CORRUPT alarm: the quorum's data count. The member that an alarm names may be a sound
+//! one, because the leader compares the others with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use super::members;
 use crate::engine::StepFailure;
-use kopsrun_cluster::ClusterView;
-use kopsrun_cluster::EtcdCluster;
-use std::collections::BTreeMap;
+use kopsrun_cluster::{ClusterView, DataComparison, EtcdCluster, EtcdMember};
 
-/// Ids of the members that have to go. None: the data are equal again.
+/// Before members change: a new one copies the leader's data, and one that leaves takes its vote along.
 ///
 /// # Errors
-/// No majority has the same data, or a member can't be compared.
+/// The healthy voters differ, or can't be compared.
+pub(crate) async fn require_equal_data(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+) -> Result<(), StepFailure> {
+    check_comparison(etcd, view, &etcd.compare_voters(view).await?).await
+}
+
+/// The error names the members that differ, and the way out.
+pub(crate) async fn check_comparison(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    found: &DataComparison,
+) -> Result<(), StepFailure> {
+    let outliers = select_outliers(etcd, view, found).await?;
+    if outliers.is_empty() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(outliers.iter().map(EtcdMember::label)).join(", ");
+    Err(StepFailure::new(format!(
+        "the etcd data of {names} differs from the quorum's"
+    ))
+    .hint("replace each member that differs: kopsrun recover"))
+}
+
+async fn select_outliers(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    found: &DataComparison,
+) -> Result<Vec<EtcdMember>, StepFailure> {
+    match found.list_outliers(view.voters().quorum()) {
+        Some(outliers) => Ok(outliers),
+        None => Err(refuse_without_majority(
+            &etcd.describe_difference(found).await,
+            view,
+        )),
+    }
+}
+
+/// Only a person can say whose data are right.
+pub(super) fn refuse_without_majority(difference: &str, view: &ClusterView) -> StepFailure {
+    let mut failure = StepFailure::new(format!("no quorum has the same data: {difference}"));
+    if view.voters().dead() > 0 {
+        failure = failure.hint(
+            "if a stopped member still has its data, start it: it may give one side the quorum",
+        );
+    }
+    failure
+        .hint("to see which member is right, read a key from each with etcdctl get")
+        .hint("stop etcd on all members, then keep the data of that one: kopsrun etcd recover --from NODE")
+        .hint("or stop all members, then restore a backup from before the damage: kopsrun restore etcd SET")
+}
+
+/// Ids of the members that have to go. Empty: the data are equal.
+///
+/// # Errors
+/// No quorum has the same data, or there is an alarm and a member can't be compared.
 pub(crate) async fn outliers(
     etcd: &EtcdCluster,
     view: &ClusterView,
 ) -> Result<Vec<u64>, StepFailure> {
-    let named = etcd.alarmed_members(true).await?;
-    let (mut groups, mut outliers) = (BTreeMap::<_, Vec<u64>>::new(), Vec::new());
-    for seen in view.members.iter().filter(|seen| !seen.member.learner) {
-        let member = &seen.member;
-        // Under the alarm nobody writes, so after a linearizable read all should be at the same revision.
-        match seen.healthy() {
-            true => groups
-                .entry(etcd.hash_kv(member, 0).await?)
-                .or_default()
-                .push(member.id),
-            false if named.contains(&member.id) => outliers.push(member.id),
-            false => {
+    let mut ids = Vec::new();
+    if view.has_alarm("CORRUPT") {
+        let named = etcd.alarmed_members(true).await?;
+        for seen in view
+            .members
+            .iter()
+            .filter(|seen| !seen.member.learner && !seen.healthy())
+        {
+            let member = &seen.member;
+            if !named.contains(&member.id) {
                 return Err(StepFailure::new(format!(
                     "etcd member {} doesn't answer, so its data can't be compared",
                     member.label()
@@ -36,29 +88,27 @@ pub(crate) async fn outliers(
                     member.id
                 )));
             }
+            ids.push(member.id);
         }
     }
-    let (majority, others): (Vec<_>, Vec<_>) = groups
-        .into_values()
-        .partition(|ids| ids.len() >= view.voters().quorum());
-    if majority.is_empty() {
-        return Err(
-            StepFailure::new("etcd has a CORRUPT alarm, and no quorum of members has the same data")
-                .hint("stop etcd on all members, then restore a backup from before the alarm: kopsrun restore etcd SET")
-                .hint("or stop all members and keep the data of one: kopsrun etcd recover --from NODE"),
-        );
-    }
-    outliers.extend(others.concat());
-    Ok(outliers)
+    let found = etcd.compare_voters(view).await?;
+    ids.extend(
+        select_outliers(etcd, view, &found)
+            .await?
+            .iter()
+            .map(|member| member.id),
+    );
+    ids.sort_unstable();
+    Ok(ids)
 }
 
 /// Removes those that the person has `agreed` to, if they still are the ones, and disarms.
-pub(super) async fn end_alarm(
+pub(super) async fn remove_outliers(
     etcd: &EtcdCluster,
     view: &ClusterView,
     agreed: &[u64],
 ) -> Result<String, StepFailure> {
-    if etcd.alarmed_members(true).await?.is_empty() || outliers(etcd, view).await? != agreed {
+    if outliers(etcd, view).await? != agreed {
         return Err(
             StepFailure::new("the cluster has changed since the plan was made")
                 .hint("make a new plan: kopsrun recover"),
@@ -70,5 +120,5 @@ pub(super) async fn end_alarm(
     for id in etcd.alarmed_members(true).await? {
         etcd.disarm(id, true).await?;
     }
-    Ok("the remaining members have the same data, and the alarm is disarmed".to_owned())
+    Ok("the remaining members have the same data, and there is no CORRUPT alarm".to_owned())
 }

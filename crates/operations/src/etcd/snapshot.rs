@@ -3,8 +3,8 @@
 use crate::checks::cluster_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::status;
 use crate::etcd::stored_data;
+use crate::etcd::{corruption, status};
 use futures::future::join_all;
 use kopsrun_backup::snapshot::{self, SnapshotMember, check};
 use kopsrun_backup::{BackupError, BackupSet, DecryptionKeys, PlainFile, SetEncryption, manifest};
@@ -63,7 +63,7 @@ pub(crate) async fn choose(
         let text = format!("etcd has raised an alarm: {alarm}");
         note(MessageLevel::Warning, text);
     }
-    let source = source(&view)?;
+    let source = source(&etcd, &view, sink).await?;
     if source.without_majority {
         let text = "quorum is lost: the latest writes may be missing from this snapshot";
         note(MessageLevel::Warning, text.to_owned());
@@ -74,8 +74,15 @@ pub(crate) async fn choose(
     Ok((etcd, source))
 }
 
-fn source(view: &ClusterView) -> Result<SnapshotMember, StepFailure> {
-    SnapshotMember::choose_member(view).ok_or_else(|| {
+async fn source(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    sink: &dyn EventSink,
+) -> Result<SnapshotMember, StepFailure> {
+    let chosen = SnapshotMember::choose_member(etcd, view, sink).await;
+    let chosen =
+        chosen.map_err(|difference| corruption::refuse_without_majority(&difference, view))?;
+    chosen.ok_or_else(|| {
         let failure = StepFailure::new("no etcd member answers, so no snapshot can be taken");
         view.members
             .iter()

@@ -29,7 +29,10 @@ pub enum RecoveryAction {
     FromSurvivor(Option<String>),
     Restore(String),
     Reclaim,
-    RemoveCorrupt(Vec<u64>),
+    RemoveCorrupt {
+        ids: Vec<u64>,
+        has_alarm: bool,
+    },
     /// By its id.
     RemoveMember(String),
     ReplaceNode(String),
@@ -43,7 +46,10 @@ impl fmt::Display for RecoveryAction {
             Self::FromSurvivor(Some(host)) => write!(f, "etcd recover --from {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
-            Self::RemoveCorrupt(_) => write!(f, "clear the CORRUPT alarm"),
+            Self::RemoveCorrupt {
+                has_alarm: true, ..
+            } => write!(f, "clear the CORRUPT alarm"),
+            Self::RemoveCorrupt { .. } => write!(f, "remove each member whose data differs"),
             Self::RemoveMember(id) => write!(f, "etcd remove {id}"),
             Self::ReplaceNode(host) => write!(f, "replace-node {host}"),
         }

@@ -72,6 +72,30 @@ impl DisasterFacts<'_> {
         Ok(())
     }
 
+    /// False: all members have the same data, and there is no alarm.
+    async fn plan_for_outliers(
+        &self,
+        view: &ClusterView,
+        plan: &mut RecoveryPlan,
+    ) -> Result<bool, StepFailure> {
+        let ids = corruption::outliers(&status::open_through(&self.remotes).await?, view).await?;
+        let has_alarm = view.has_alarm("CORRUPT");
+        if ids.is_empty() && !has_alarm {
+            return Ok(false);
+        }
+        plan.actions.push(RecoveryAction::RemoveCorrupt {
+            ids: ids.clone(),
+            has_alarm,
+        });
+        let hosts = self
+            .data
+            .iter()
+            .filter(|(_, identity)| ids.contains(&identity.member));
+        plan.actions
+            .extend(hosts.map(|(host, _)| RecoveryAction::ReplaceNode(host.remote.name.clone())));
+        Ok(true)
+    }
+
     pub(super) async fn with_quorum(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
         let view = status::etcd(self.site).await?.view;
         let revision = view
@@ -81,17 +105,7 @@ impl DisasterFacts<'_> {
             .max()
             .unwrap_or_default();
         self.check_running_cluster(&view, revision)?;
-        if view.has_alarm("CORRUPT") {
-            let ids = corruption::outliers(&status::open(self.site).await?.0, &view).await?;
-            plan.actions
-                .push(RecoveryAction::RemoveCorrupt(ids.clone()));
-            let hosts = self
-                .data
-                .iter()
-                .filter(|(_, identity)| ids.contains(&identity.member));
-            plan.actions.extend(
-                hosts.map(|(host, _)| RecoveryAction::ReplaceNode(host.remote.name.clone())),
-            );
+        if self.plan_for_outliers(&view, plan).await? {
             return Ok(());
         }
         self.check_idle_disks(&view, revision).await?;

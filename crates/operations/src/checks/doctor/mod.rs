@@ -8,9 +8,11 @@ mod stored_learner;
 use crate::checks::cluster_status;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::etcd;
 use crate::node::api_route::{self, NodeRoute};
 use crate::node::{self, api};
 use futures::future::join_all;
+use kopsrun_cluster::ClusterView;
 use kopsrun_connection::LinkError;
 use machine::MachineReadings;
 use serde::Serialize;
@@ -145,9 +147,40 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     if let Some(etcd) = &overview.etcd {
         let hosts: Vec<&str> = seen.iter().map(|(host, _)| host.as_str()).collect();
         findings.extend(stored_learner::check(site, &etcd.view, &hosts).await);
+        findings.extend(check_etcd_data(site, &etcd.view, &hosts).await);
     }
     findings.sort_by(|a, b| (b.state, &a.about, a.what).cmp(&(a.state, &b.about, b.what)));
     findings
+}
+
+/// Only through `hosts`, which have answered: one that is off has cost its time already.
+async fn check_etcd_data(
+    site: &ClusterSite,
+    view: &ClusterView,
+    hosts: &[&str],
+) -> Option<DoctorFinding> {
+    const WHAT: &str = "etcd";
+    if view.voters().healthy < 2 {
+        return None;
+    }
+    let mut group = etcd::list_group(site).ok()?;
+    group.retain(|host| hosts.contains(&host.as_str()));
+    let cluster = etcd::status::open_through(&etcd::connect_hosts(site, group).await.0)
+        .await
+        .ok()?;
+    Some(match cluster.compare_voters(view).await {
+        Ok(found) => {
+            let why = etcd::corruption::check_comparison(&cluster, view, &found)
+                .await
+                .err()?;
+            DoctorFinding::from_failure(CLUSTER, WHAT, why)
+        }
+        Err(why) => {
+            let told = format!("the members' data were not compared: {why}");
+            DoctorFinding::new(CLUSTER, WHAT, FindingState::Warning, told)
+                .advise("try it again: kopsrun etcd hashkv")
+        }
+    })
 }
 
 /// Compares what a node knows with the API servers that serve.

@@ -107,7 +107,7 @@ impl CheckedChange {
                 self.rewrite(None, 0, sink).await?;
                 self.take_back(false).await
             }
-            MemberChange::RemoveCorrupt(ids) => corruption::end_alarm(etcd, view, ids).await,
+            MemberChange::RemoveCorrupt(ids) => corruption::remove_outliers(etcd, view, ids).await,
             MemberChange::Disarm { corrupt } => self.take_back(*corrupt).await,
         }
     }

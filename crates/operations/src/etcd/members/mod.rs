@@ -6,7 +6,7 @@ mod rules;
 use crate::certs::etcd_member_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::status;
+use crate::etcd::{corruption, status};
 use crate::node::api_route::host_and_port;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::EventSink;
@@ -32,7 +32,7 @@ pub enum MemberChange {
     },
     /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
     Reclaim,
-    /// The way out of CORRUPT: remove these members, whose data differ from the majority's, and disarm.
+    /// Remove these members, whose data differ from the majority's, and disarm a CORRUPT alarm.
     RemoveCorrupt(Vec<u64>),
     /// Take alarms back whose cause is gone.
     Disarm {
@@ -62,6 +62,14 @@ pub async fn prepare(
     status::warn_of_closed_hosts(&closed, sink);
     let view = status::after_election(&etcd).await?;
     let plan = check_rules(&view, &member_change)?;
+    let changes_copies = match &member_change {
+        MemberChange::Add(_) | MemberChange::Promote(_) => true,
+        MemberChange::Remove(name) => rules::find_member(&view, name)?.healthy(),
+        _ => false,
+    };
+    if changes_copies {
+        corruption::require_equal_data(&etcd, &view).await?;
+    }
     Ok(CheckedChange {
         etcd: Arc::new(etcd),
         view,
@@ -145,11 +153,11 @@ pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String
     let (revision, same) = etcd.compare_hashes(&members).await?;
     let mut lines = Vec::new();
     for member in &members {
-        let (hash, begin) = etcd.hash_kv(member, revision).await?;
-        lines.push(format!(
-            "{}: {hash:08x} from revision {begin}",
-            describe_member(member)
-        ));
+        let hash = match etcd.hash_kv(member, revision).await {
+            Ok((hash, begin)) => format!("{hash:08x} from revision {begin}"),
+            Err(why) => why.to_string(),
+        };
+        lines.push(format!("{}: {hash}", describe_member(member)));
     }
     Ok((revision, same, lines))
 }

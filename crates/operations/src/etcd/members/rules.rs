@@ -68,7 +68,10 @@ pub(super) fn check_rules(
                 )
             });
             Ok(lines
-                .chain(["disarm the CORRUPT alarm".to_owned()])
+                .chain(
+                    view.has_alarm("CORRUPT")
+                        .then(|| "disarm the CORRUPT alarm".to_owned()),
+                )
                 .collect())
         }
         MemberChange::Disarm { corrupt } => disarm(view, *corrupt),

@@ -171,6 +171,7 @@ async fn run_locked(
         && replace::lacks_node(site, &options.node).await;
     let next = next_steps(options, &facts);
     let mut plan = plan::plan(&facts, overrides)?;
+    super::corruption::require_equal_data(&ground.etcd, &facts.view).await?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
     if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
         && let Some(limit) = options.backup_age

@@ -249,6 +249,7 @@ async fn describe(
         revision_before: checked.summary.revision,
         raft_index: survivor.position.index,
         without_majority: true,
+        comparison: None,
         hash_kv: hash.map(|(hash, compact_revision)| HashKv {
             revision: checked.summary.revision,
             compact_revision,

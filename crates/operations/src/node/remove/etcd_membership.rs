@@ -25,6 +25,9 @@ pub(super) async fn membership(
     let view = etcd.cluster_view().await?;
     let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
     let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
+    if id.is_some() {
+        crate::etcd::corruption::require_equal_data(&etcd, &view).await?;
+    }
     let etcd = Arc::new(etcd);
     Ok((EtcdMembership { etcd, id }, notes))
 }

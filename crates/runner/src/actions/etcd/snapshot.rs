@@ -35,10 +35,14 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
         Ok(view) => view,
         Err(error) => return Ok(failure_result(&error)),
     };
-    let Some(source) = SnapshotMember::choose_member(&view) else {
-        return Ok(TaskResult::failed(
-            "no etcd member answers, so no snapshot can be taken",
-        ));
+    let source = match SnapshotMember::choose_member(&etcd, &view, &NoProgress).await {
+        Ok(Some(source)) => source,
+        Ok(None) => {
+            return Ok(TaskResult::failed(
+                "no etcd member answers, so no snapshot can be taken",
+            ));
+        }
+        Err(difference) => return Ok(TaskResult::failed(difference)),
     };
     if source.without_majority && !call.flag("without_quorum", false) {
         return Ok(TaskResult::failed(

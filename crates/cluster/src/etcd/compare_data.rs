@@ -1,0 +1,342 @@
+//! Whether members have the same data. Raft only makes their logs equal: a bad disk or a bug can still change one database, and by
+//! default etcd raises no alarm for that (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
+
+use crate::error::EtcdError;
+use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::member::{ClusterView, EtcdMember};
+use etcd_client::GetOptions;
+use futures::future::{join_all, try_join_all};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A compaction in the middle of one round can make equal members look different. So a difference counts when it is seen twice in a row.
+const ROUNDS: usize = 6;
+const PAUSE: Duration = Duration::from_millis(250);
+/// Keys in one answer, and the bytes that it may have: a value has at most 1.5 MiB by default.
+const PAGE: (i64, usize) = (300, 512 << 20);
+/// Bytes in use up to which a learner's values are read too, not only its keys and their revisions. They all pass through SSH, twice.
+const SMALL_DATABASE: i64 = 64 << 20;
+const MOST_SHOWN: usize = 10;
+
+/// Members, sorted by the data that they have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataComparison {
+    pub revision: i64,
+    /// The members of a group have the same data. The largest group comes first.
+    pub groups: Vec<Vec<EtcdMember>>,
+}
+
+impl DataComparison {
+    pub fn is_equal(&self) -> bool {
+        self.groups.len() <= 1
+    }
+
+    /// The members that differ from a group of at least `quorum` members. None: they differ, and there is no such group.
+    pub fn list_outliers(&self, quorum: usize) -> Option<Vec<EtcdMember>> {
+        match self.groups.as_slice() {
+            [] | [_] => Some(Vec::new()),
+            [largest, others @ ..] => (largest.len() >= quorum).then(|| others.concat()),
+        }
+    }
+}
+
+/// A hash for each key, of its revisions, lease and value.
+type KeyHashes = BTreeMap<Vec<u8>, [u8; 32]>;
+
+#[derive(PartialEq)]
+enum DataFingerprint {
+    /// etcd's own hash, which also covers the history.
+    History(u32),
+    Keys(KeyHashes),
+    /// This member doesn't have the revision, so it equals no other.
+    Unique(u64),
+}
+
+impl EtcdCluster {
+    /// Compares the healthy voters of `view`. Without a quorum there are none.
+    ///
+    /// # Errors
+    /// One of them no longer answers.
+    pub async fn compare_voters(&self, view: &ClusterView) -> Result<DataComparison, EtcdError> {
+        let healthy = view.members.iter().filter(|seen| seen.healthy());
+        let mut voters = Vec::from_iter(healthy.map(|seen| seen.member.clone()));
+        voters.sort_by(|a, b| a.name.cmp(&b.name));
+        self.compare_data(&voters).await
+    }
+
+    pub(crate) async fn compare_data(
+        &self,
+        voters: &[EtcdMember],
+    ) -> Result<DataComparison, EtcdError> {
+        let mut earlier: Option<Result<DataComparison, EtcdError>> = None;
+        for _ in 0..ROUNDS {
+            match (self.compare_once(voters).await, &earlier) {
+                (Ok(now), _) if now.is_equal() => return Ok(now),
+                (Ok(now), Some(Ok(earlier))) if now.groups == earlier.groups => return Ok(now),
+                (Err(error), Some(Err(_))) => return Err(error),
+                (now, _) => earlier = Some(now),
+            }
+            sleep(PAUSE).await;
+        }
+        Err(EtcdError::Refused(
+            "each comparison of the members' data has another result".to_owned(),
+        ))
+    }
+
+    async fn compare_once(&self, voters: &[EtcdMember]) -> Result<DataComparison, EtcdError> {
+        let read_revisions = || try_join_all(voters.iter().map(|voter| self.read_revision(voter)));
+        let mut first = read_revisions().await?;
+        first.sort_unstable();
+        // A member that has lost or repeated writes counts revisions in its own way. The median is one that the majority has.
+        let revision = first
+            .get(first.len().saturating_sub(1) / 2)
+            .copied()
+            .unwrap_or_default();
+        if voters.len() < 2 {
+            return Ok(DataComparison {
+                revision,
+                groups: vec![voters.to_vec()],
+            });
+        }
+        // These reads are linearizable, so nobody may now be behind what anybody has shown before.
+        let second = read_revisions().await?;
+        let is_behind = second.iter().map(|own| Some(own) < first.last());
+        let fingerprints = Vec::from_iter(is_behind)
+            .into_iter()
+            .zip(self.read_fingerprints(voters, revision).await?);
+        Ok(DataComparison {
+            revision,
+            groups: group_by_equality(voters, fingerprints),
+        })
+    }
+
+    async fn read_fingerprints(
+        &self,
+        voters: &[EtcdMember],
+        revision: i64,
+    ) -> Result<Vec<DataFingerprint>, EtcdError> {
+        let hashes = join_all(voters.iter().map(|voter| self.hash_kv(voter, revision))).await;
+        let hashes: Vec<_> = hashes
+            .into_iter()
+            .map(allow_missing_revision)
+            .collect::<Result<_, _>>()?;
+        let starts = BTreeSet::from_iter(hashes.iter().flatten().map(|(_, start)| *start));
+        // Hashes of histories that begin at different revisions say nothing. And old releases have none right after a compaction.
+        let is_comparable = starts.len() == 1 && hashes.iter().all(Option::is_some);
+        try_join_all(voters.iter().zip(hashes).map(|(voter, hash)| async move {
+            if let Some((hash, _)) = hash.filter(|_| is_comparable) {
+                return Ok(DataFingerprint::History(hash));
+            }
+            let keys = allow_missing_revision(self.read_keys(voter, revision, true).await)?;
+            Ok(keys.map_or(DataFingerprint::Unique(voter.id), DataFingerprint::Keys))
+        }))
+        .await
+    }
+
+    /// One sentence: who differs from whom, and in which keys. It reads all data of one member of each group.
+    pub async fn describe_difference(&self, found: &DataComparison) -> String {
+        let samples = Vec::from_iter(found.groups.iter().filter_map(|group| group.first()));
+        let mut keys = None;
+        // A write that one member has lost may come after the revision that all have. 0 is the newest of each.
+        for revision in [found.revision, 0] {
+            let read = join_all(
+                samples
+                    .iter()
+                    .map(|member| self.read_keys(member, revision, true)),
+            )
+            .await;
+            keys = describe_differing_keys(&Vec::from_iter(read.into_iter().flatten()));
+            if keys.is_some() {
+                break;
+            }
+        }
+        let names = |group: &Vec<EtcdMember>| {
+            Vec::from_iter(group.iter().map(EtcdMember::label)).join(", ")
+        };
+        format!(
+            "the etcd members have different data ({}), in {}",
+            Vec::from_iter(found.groups.iter().map(names)).join(" against "),
+            keys.unwrap_or_else(|| "their revisions or their history".to_owned())
+        )
+    }
+
+    /// Compares a learner with a voter, key by key: etcd gives no hash of a learner. Any other member passes.
+    ///
+    /// # Errors
+    /// [`EtcdError::Refused`]: they differ. Others may pass, as when the learner is a moment behind.
+    pub(crate) async fn check_learner_data(&self, id: u64) -> Result<(), EtcdError> {
+        let view = self.cluster_view().await?;
+        let Some(learner) = view.by_id(id).filter(|seen| seen.member.learner) else {
+            return Ok(());
+        };
+        // The learner has a copy of the leader's data, so a follower is the better witness.
+        let healthy = view.members.iter().filter(|seen| seen.healthy());
+        let voter = healthy.min_by_key(|seen| view.leader == Some(seen.member.id));
+        let Some((voter, status)) =
+            voter.and_then(|seen| Some((&seen.member, seen.status.as_ref()?)))
+        else {
+            return Err(EtcdError::Unreachable("no voter is healthy".to_owned()));
+        };
+        let read =
+            |member| self.read_keys(member, status.revision, status.db_in_use <= SMALL_DATABASE);
+        let keys = try_join_all([read(&learner.member), read(voter)]).await?;
+        describe_differing_keys(&keys).map_or(Ok(()), |keys| {
+            Err(EtcdError::Refused(format!(
+                "the learner {} was not promoted: it differs from {} in {keys}",
+                learner.member.label(),
+                voter.label()
+            )))
+        })
+    }
+
+    async fn read_revision(&self, voter: &EtcdMember) -> Result<i64, EtcdError> {
+        let answer = self.read_range(voter, b"health", GetOptions::new()).await?;
+        Ok(answer
+            .header()
+            .map_or(0, etcd_client::ResponseHeader::revision))
+    }
+
+    async fn read_keys(
+        &self,
+        member: &EtcdMember,
+        revision: i64,
+        with_values: bool,
+    ) -> Result<KeyHashes, EtcdError> {
+        let mut options = GetOptions::new()
+            .with_from_key()
+            .with_serializable()
+            .with_revision(revision)
+            .with_limit(PAGE.0);
+        if !with_values {
+            options = options.with_keys_only();
+        }
+        let (mut keys, mut from) = (KeyHashes::new(), vec![0]);
+        loop {
+            let page = self.read_range(member, &from, options.clone()).await?;
+            for pair in page.kvs() {
+                let numbers = [
+                    pair.create_revision(),
+                    pair.mod_revision(),
+                    pair.version(),
+                    pair.lease(),
+                ];
+                let hash = Sha256::new_with_prefix(numbers.map(i64::to_be_bytes).concat())
+                    .chain_update(pair.value());
+                keys.insert(pair.key().to_vec(), hash.finalize().into());
+            }
+            match page.kvs().last() {
+                Some(last) if page.more() && *last.key() >= *from => {
+                    from = [last.key(), &[0]].concat();
+                }
+                _ => return Ok(keys),
+            }
+        }
+    }
+
+    /// From this very member.
+    pub(crate) async fn read_range(
+        &self,
+        member: &EtcdMember,
+        key: &[u8],
+        options: GetOptions,
+    ) -> Result<etcd_client::GetResponse, EtcdError> {
+        let client = self.client(&member.client_urls).await?;
+        let mut client = client.kv_client().max_decoding_message_size(PAGE.1);
+        let what = format!("read from {}", member.label());
+        timeout(CALL, client.get(key, Some(options)))
+            .await
+            .map_err(|_| EtcdError::timeout(&what, CALL))?
+            .map_err(|error| EtcdError::call(&what, error))
+    }
+}
+
+/// None: the member has compacted that revision, or has not reached it.
+fn allow_missing_revision<T>(answer: Result<T, EtcdError>) -> Result<Option<T>, EtcdError> {
+    match answer {
+        Err(error) if error.message_contains("required revision") => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// The largest group first.
+fn group_by_equality<M: Clone, F: PartialEq>(
+    members: &[M],
+    fingerprints: impl IntoIterator<Item = F>,
+) -> Vec<Vec<M>> {
+    let mut groups: Vec<(F, Vec<M>)> = Vec::new();
+    for (member, own) in members.iter().cloned().zip(fingerprints) {
+        match groups.iter_mut().find(|(shared, _)| *shared == own) {
+            Some((_, group)) => group.push(member),
+            None => groups.push((own, vec![member])),
+        }
+    }
+    groups.sort_by_key(|(_, group)| std::cmp::Reverse(group.len()));
+    groups.into_iter().map(|(_, group)| group).collect()
+}
+
+/// Such as `these keys: /a, /b`. Never a value, which may be a Secret. None: all are equal.
+fn describe_differing_keys(members: &[KeyHashes]) -> Option<String> {
+    let first = members.first()?;
+    let all = members.iter().flat_map(KeyHashes::keys);
+    let keys = BTreeSet::from_iter(
+        all.filter(|key| members.iter().any(|own| own.get(*key) != first.get(*key))),
+    );
+    let shown = keys
+        .iter()
+        .take(MOST_SHOWN)
+        .map(|key| format!("{:.200}", key.escape_ascii().to_string()));
+    let shown = Vec::from_iter(shown).join(", ");
+    match keys.len() {
+        0 => None,
+        1 => Some(format!("the key {shown}")),
+        2..=MOST_SHOWN => Some(format!("the keys {shown}")),
+        count => Some(format!("the keys {shown} and {} more", count - MOST_SHOWN)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_quorum_with_equal_data_has_outliers() {
+        let outliers = |data: &str, quorum| {
+            let members = Vec::from_iter((0..5).map(|id| EtcdMember {
+                id,
+                name: String::new(),
+                peer_urls: Vec::new(),
+                client_urls: Vec::new(),
+                learner: false,
+            }));
+            let found = DataComparison {
+                revision: 1,
+                groups: group_by_equality(&members, data.chars()),
+            };
+            Some(Vec::from_iter(
+                found.list_outliers(quorum)?.iter().map(|member| member.id),
+            ))
+        };
+        assert_eq!(outliers("aaa", 2), Some(vec![]));
+        assert_eq!(outliers("baa", 2), Some(vec![0]));
+        assert_eq!(outliers("bacaa", 3), Some(vec![0, 2]));
+        assert_eq!(outliers("ab", 2), None);
+        // Two of five members are down.
+        assert_eq!(outliers("aab", 3), None);
+    }
+
+    #[test]
+    fn changed_and_missing_keys_are_named() {
+        let keys = |pairs: [(&str, u8); 3]| {
+            KeyHashes::from(pairs.map(|(key, hash)| (key.into(), [hash; 32])))
+        };
+        let one = keys([("a", 1), ("b", 1), ("c", 1)]);
+        let other = keys([("a", 1), ("b", 2), ("d\n", 1)]);
+        assert_eq!(describe_differing_keys(&[one.clone(), one.clone()]), None);
+        assert_eq!(
+            describe_differing_keys(&[one, other]).as_deref(),
+            Some(r"the keys b, c, d\n")
+        );
+    }
+}
