@@ -70,6 +70,8 @@ pub struct StoredDatabase {
     /// Ids of members.
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
+    /// A member that finds itself here has got no write that the others lack, whatever its revision. etcd can't start from its data.
+    pub removed: Vec<u64>,
 }
 
 /// Reads a copy of `member/snap/db`, which has no checksum.
@@ -84,10 +86,14 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     BoltFile::open(file, size)?.walk(&mut reader)?;
     let ids = reader.cluster.members.iter().map(|member| member.id);
     let (learners, voters) = ids.partition(|id| reader.learners.contains(id));
+    // A restore by etcd 3.4 keeps old removals, and may use an id again.
+    let mut removed = std::mem::take(&mut reader.removed);
+    removed.retain(|id| reader.cluster.members.iter().all(|member| member.id != *id));
     let summary = reader.finish()?;
     Ok(StoredDatabase {
         voters,
         learners,
+        removed,
         revision: summary.revision,
         applied: summary.consistent_index,
     })

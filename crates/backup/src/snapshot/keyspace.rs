@@ -66,6 +66,7 @@ pub struct KeyspaceReader {
     pub(super) cluster: StoredCluster,
     /// By raft's own state, since etcd 3.5. The member list may call a voter a learner (etcd#19557).
     pub(super) learners: Vec<u64>,
+    pub(super) removed: Vec<u64>,
 }
 
 impl Default for KeyspaceReader {
@@ -80,6 +81,7 @@ impl Default for KeyspaceReader {
             members: Vec::new(),
             cluster: StoredCluster::default(),
             learners: Vec::new(),
+            removed: Vec::new(),
         }
     }
 }
@@ -108,6 +110,11 @@ impl BoltVisitor for KeyspaceReader {
             }
             b"cluster" if key == b"clusterVersion" => {
                 self.cluster.version = String::from_utf8_lossy(value).into_owned();
+                Ok(())
+            }
+            b"members_removed" => {
+                self.removed
+                    .extend(u64::from_str_radix(&String::from_utf8_lossy(key), 16));
                 Ok(())
             }
             MEMBERS => {

@@ -17,10 +17,12 @@ impl DisasterFacts<'_> {
             }
             let failure = match stored_data::database(self.site, host).await? {
                 Ok(stored) if listed.is_some() || stored.revision <= revision => continue,
+                Ok(stored) if stored.removed.contains(&identity.member) => continue,
                 Ok(stored) => StepFailure::new(format!(
                     "{name} has data up to revision {}, but the running etcd is only at revision {revision}",
                     stored.revision
                 ))
+                .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
                 .hint(format!(
                     "to keep the newer data, stop the running etcd, then: kopsrun etcd recover --from {name}"
                 )),

@@ -84,10 +84,18 @@ pub(super) async fn select_survivor(
     // The copy of a database that is in use may be torn, and etcd itself may be able to start from a damaged one.
     let mut stored = stored_data::database(site, best).await?.ok();
     let known = KnownMembers::new(site, &roll.members, Some(best).zip(stored.as_ref()));
-    if known.is_learner(all[index].1.member) {
-        let (learner, ..) = all.remove(index);
-        let why =
-            format!("{learner} is a learner, and etcd can't be recovered from a learner's data");
+    let member = all[index].1.member;
+    let is_removed = stored
+        .as_ref()
+        .is_some_and(|stored| stored.removed.contains(&member));
+    if is_removed || known.is_learner(member) {
+        let (host, ..) = all.remove(index);
+        let kind = if is_removed {
+            "removed member"
+        } else {
+            "learner"
+        };
+        let why = format!("{host} is a {kind}, and etcd can't be recovered from a {kind}'s data");
         if options.from.is_some() || all.is_empty() {
             return Err(StepFailure::new(why)
                 .hint("recover from a voter's data or from a backup: kopsrun recover"));
