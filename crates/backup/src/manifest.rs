@@ -276,6 +276,11 @@ impl SetManifest {
             .any(|gap| matches!(gap, SetGap::Key { .. }))
     }
 
+    /// It has more than a snapshot: also the files and keys that a new control plane needs.
+    pub fn is_complete(&self) -> bool {
+        !self.nodes.is_empty() && !self.lacks_keys() && !self.gaps.contains(&SetGap::ControlPlane)
+    }
+
     /// Nodes are missing.
     pub fn partial(&self) -> bool {
         !self.missing.is_empty()

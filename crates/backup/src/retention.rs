@@ -23,6 +23,8 @@ pub struct RetentionPolicy {
 pub struct PruneCandidate {
     pub taken: Timestamp,
     pub verified: bool,
+    /// It has the control plane's files and keys too.
+    pub complete: bool,
     /// It is of the cluster that is meant.
     pub ours: bool,
 }
@@ -90,6 +92,12 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     for &index in verified.iter().take(policy.verified) {
         keep(index, VERIFIED);
     }
+    // A snapshot alone rebuilds no cluster, so it doesn't take the place of the last set that does.
+    let complete = verified.iter().position(|&index| sets[index].complete);
+    if let Some(at) = complete.filter(|at| (1..=*at).contains(&policy.verified)) {
+        keep(verified[at], VERIFIED);
+        keep(verified[at], "complete");
+    }
     if verified.len() < policy.verified {
         for &index in &newest {
             keep(index, "too few are verified");
@@ -122,6 +130,7 @@ mod tests {
         PruneCandidate {
             taken: taken.parse().expect("a time"),
             verified,
+            complete: true,
             ours: true,
         }
     }
@@ -158,11 +167,24 @@ mod tests {
         );
     }
 
+    #[test]
+    fn incomplete_sets_leave_the_newest_complete_one() {
+        let mut sets = [1, 2, 3, 4].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
+        (sets[2].complete, sets[3].complete) = (false, false);
+        let policy = RetentionPolicy {
+            last: 1,
+            verified: 1,
+            ..RetentionPolicy::default()
+        };
+        assert_eq!(left(&sets, &policy), [sets[1].clone(), sets[3].clone()]);
+    }
+
     fn candidates() -> impl Strategy<Value = Vec<PruneCandidate>> {
         let one = (0i64..200 * 86_400, any::<bool>(), prop::bool::weighted(0.8));
         let one = one.prop_map(|(seconds, verified, ours)| PruneCandidate {
             taken: Timestamp::from_second(1_790_000_000 + seconds).expect("a time"),
             verified,
+            complete: true,
             ours,
         });
         prop::collection::vec(one, 0..60)

@@ -112,6 +112,7 @@ fn decide(
         candidates.push(PruneCandidate {
             taken: set.manifest.taken,
             verified: set.mark().is_some(),
+            complete: set.manifest.is_complete(),
             ours: whose.is_ok(),
         });
         foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
