@@ -256,6 +256,10 @@ fn other_programs_get_in(cluster: &KubeCluster) {
     let merged = std::fs::read_to_string(&file).expect("a kubeconfig");
     assert!(merged.contains("https://other") && merged.matches("server: ").count() == 2);
     assert_eq!(mode(&file), 0o600);
+    assert_eq!(
+        fs::read_to_string(format!("{path}.bak")).expect("a copy"),
+        other
+    );
     lab.kopsrun(&["status", "--kubeconfig", path])
         .says(0, &["4 of 4 nodes ready"]);
 

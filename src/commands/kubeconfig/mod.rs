@@ -7,9 +7,7 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
-use crate::cli::slow_hosts;
-use crate::language::value::Value;
-use crate::language::yaml;
+use crate::cli::{output_file, slow_hosts};
 use crate::operations::cluster::name::guess_name;
 use crate::operations::tunnel;
 use crate::secret::Secret;
@@ -63,6 +61,8 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
         let (text, name) = add_to_file(&text, &guess_name(&site), file.as_deref())?;
         match file {
             Some(file) => {
+                // Comments are lost, and so are changes to an earlier export.
+                output_file::keep_other_content(&file, text.expose().as_bytes(), context)?;
                 write(&file, &text, context)?;
                 let file = file.display();
                 context.print(&format!(
@@ -86,12 +86,10 @@ fn add_to_file(
         file_failure(path, &format!("{why}; nothing was written"))
             .hint("name another file with --to")
     };
+    // Not Ansible's YAML: there `12:30` is a number and `1e3` is text, and for kubectl it is the other way round.
     let parse = |text: &Secret<String>| {
-        let parsed = yaml::parse_one(text.expose(), &path.into(), &mut Vec::new());
-        // A diagnostic would quote the line, which may hold a key.
-        let value = parsed.and_then(|node| node.value());
-        value
-            .map(|value| value.to_json())
+        // The error would quote the line, which may hold a key.
+        serde_saphyr::from_str::<serde_json::Value>(text.expose())
             .map_err(|_| refuse("it is not valid YAML"))
     };
     let existing = match file.filter(|file| file.is_file()) {
@@ -100,10 +98,11 @@ fn add_to_file(
     };
     let mut config = parse(&Secret::new(existing))?;
     let name = merge::merge(&mut config, &parse(exported)?, name).map_err(|why| refuse(&why))?;
-    Ok((
-        Secret::new(yaml::to_nice_yaml(&Value::from_json(&config))?),
-        name,
-    ))
+    // Scripts expect a key on one line.
+    let style = serde_saphyr::ser_options! { prefer_block_scalars: false };
+    let text =
+        serde_saphyr::to_string_with_options(&config, style).map_err(CliFailure::internal)?;
+    Ok((Secret::new(text), name))
 }
 
 /// For its owner alone, also where others could read what was there before.
@@ -120,4 +119,38 @@ pub(super) fn write(
         std::fs::set_permissions(file, Permissions::from_mode(0o600)).map_err(failed)?;
     }
     files::write(file, text.expose().as_bytes(), context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_text_for_kubectl() {
+        let key = "QUJD".repeat(500);
+        let ours = Secret::new(format!(
+            "clusters: [cluster: {{}}]\nusers: [user: {{client-key-data: {key}}}]"
+        ));
+        let (alone, _) = add_to_file(&ours, "prod", None).expect("exported");
+        assert!(
+            alone
+                .expose()
+                .contains(&format!("client-key-data: {key}\n"))
+        );
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        for word in [
+            "1234e56", "y", "off", "0o17", "012", "0x1f", "1_000", "null",
+        ] {
+            let theirs = format!(
+                "kind: Config\nusers:\n- name: '{word}'\n  user:\n    password: 12:30:45\n"
+            );
+            std::fs::write(file.path(), theirs).expect("written");
+            let (text, _) = add_to_file(&ours, "prod", Some(file.path())).expect("merged");
+            let text = text.expose().replace('"', "'");
+            assert!(
+                text.contains(&format!("name: '{word}'")) && text.contains("12:30:45"),
+                "{text}"
+            );
+        }
+    }
 }
