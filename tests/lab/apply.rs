@@ -234,6 +234,10 @@ pub fn settings_that_differ_are_reported(lab: &TestLab) {
             "apiServer.extraArgs has",
         ),
         ("dns_domain: other.local", "dns_domain is 'other.local'"),
+        (
+            "kubelet_cgroup_driver: other",
+            "kubelet_cgroup_driver is 'other'",
+        ),
     ] {
         let file = lab.write("group_vars/kube_control_plane.yml", declared);
         for manner in ["--plan", "--yes"] {

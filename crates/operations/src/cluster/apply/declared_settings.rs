@@ -7,6 +7,9 @@ use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::try_join_all;
+use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::{Value as Json, json};
 
@@ -141,36 +144,153 @@ async fn compare_files(
     spec: &ClusterSpec,
     host: &DeclaredHost,
 ) -> Result<Vec<String>, StepFailure> {
-    let mut texts = Vec::new();
-    if spec
-        .kubelet_overrides
-        .as_object()
-        .is_some_and(|declared| !declared.is_empty())
-    {
-        let live = settings::read_file(&site.host(&host.name).await?, KUBELET_FILE).await?;
-        let found = find_missing(&spec.kubelet_overrides, &live.unwrap_or_default());
-        texts.extend(
-            found
-                .iter()
-                .map(|found| describe("kubelet_configuration", found, KUBELET_FILE)),
-        );
+    let mut texts = compare_kubelet(site, spec, &host.name).await?;
+    if !host.wants_plane {
+        return Ok(texts);
     }
-    for (name, section) in COMPONENTS.into_iter().filter(|_| host.wants_plane) {
-        let declared = settings::list_extra_flags(&spec.cluster_overrides[section]);
-        if declared.is_empty() {
+    let remote = site.host(&host.name).await?;
+    let overrides = &spec.cluster_overrides;
+    let sections = COMPONENTS.map(|(name, section)| (name, &overrides[section]));
+    for (name, declared) in sections
+        .into_iter()
+        .chain([("etcd", &overrides["etcd"]["local"])])
+    {
+        let mut names = Vec::from_iter(items(&declared["certSANs"]).filter_map(Json::as_str));
+        if name == "kube-apiserver" {
+            names.extend(spec.extra_names.iter().map(String::as_str));
+        }
+        if declared.is_null() && names.is_empty() {
             continue;
         }
-        let live = settings::read_file(
-            &site.host(&host.name).await?,
-            &settings::manifest_path(name),
-        )
-        .await?;
-        let live = live.unwrap_or_default();
-        let flags = settings::list_flags(&live);
-        let missing = declared
-            .iter()
-            .filter(|flag| !flags.contains(&flag.as_str()));
-        texts.extend(missing.map(|flag| format!("{name} runs without {flag}")));
+        let live = settings::read_file(&remote, &settings::manifest_path(name))
+            .await?
+            .unwrap_or_default();
+        let mut missing = find_missing_in_pod(declared, &live);
+        missing.extend(find_missing_names(&remote, &live, &names).await?);
+        texts.extend(
+            missing
+                .iter()
+                .map(|what| format!("{name} runs without {what}")),
+        );
     }
     Ok(texts)
+}
+
+/// With the host's own variables, although a new cluster takes only those of its control plane.
+async fn compare_kubelet(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    host: &str,
+) -> Result<Vec<String>, StepFailure> {
+    const VARIABLE: &str = "kubelet_configuration";
+    let own = (site.value)(host, VARIABLE)?.filter(Json::is_object);
+    let declared = own.as_ref().unwrap_or(&spec.kubelet_overrides);
+    let mut single = Vec::new();
+    for (name, key) in [
+        ("dns_domain", "clusterDomain"),
+        ("kubelet_cgroup_driver", "cgroupDriver"),
+    ] {
+        let value = (site.variable)(host, name).filter(|_| declared[key].is_null());
+        single.extend(value.map(|value| (name, key, value)));
+    }
+    if *declared == json!({}) && single.is_empty() {
+        return Ok(Vec::new());
+    }
+    let live = settings::read_file(&site.host(host).await?, KUBELET_FILE)
+        .await?
+        .unwrap_or_default();
+    let found = find_missing(declared, &live);
+    let mut texts = Vec::from_iter(
+        found
+            .iter()
+            .map(|found| describe(VARIABLE, found, KUBELET_FILE)),
+    );
+    for (name, key, value) in single {
+        if let Some(other) = live[key].as_str().filter(|other| *other != value) {
+            texts.push(format!(
+                "{name} is '{value}', but '{other}' in {KUBELET_FILE}"
+            ));
+        }
+    }
+    Ok(texts)
+}
+
+fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+/// The flags, variables and mounts of a section of the ClusterConfiguration that a static pod lacks.
+fn find_missing_in_pod(declared: &Json, pod: &Json) -> Vec<String> {
+    let (flags, container) = (settings::list_flags(pod), &pod["spec"]["containers"][0]);
+    let mut missing = settings::list_extra_flags(declared);
+    missing.retain(|flag| !flags.contains(&flag.as_str()));
+    let lacks = |list: &Json, item: &Json| !find_missing(&json!([item]), list).is_empty();
+    for variable in items(&declared["extraEnvs"]).filter(|one| lacks(&container["env"], one)) {
+        missing.push(format!(
+            "the declared value of the environment variable {}",
+            variable["name"]
+        ));
+    }
+    for volume in items(&declared["extraVolumes"]) {
+        let (from, to) = (&volume["hostPath"], &volume["mountPath"]);
+        if lacks(
+            &pod["spec"]["volumes"],
+            &json!({ "hostPath": { "path": from } }),
+        ) || lacks(&container["volumeMounts"], &json!({ "mountPath": to }))
+        {
+            missing.push(format!("a mount of {from} at {to}"));
+        }
+    }
+    missing
+}
+
+/// Those of `names` that the pod's certificate lacks.
+async fn find_missing_names(
+    remote: &RemoteHost,
+    pod: &Json,
+    names: &[&str],
+) -> Result<Vec<String>, StepFailure> {
+    let path = settings::list_flags(pod)
+        .into_iter()
+        .find_map(|flag| flag.strip_prefix("--tls-cert-file="));
+    let Some(path) = path.filter(|_| !names.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let pem = remote
+        .read(path)
+        .await
+        .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+    let certificate = pem.and_then(|pem| CertificateInfo::read(pem.expose()));
+    let missing = names.iter().filter(|name| {
+        !certificate
+            .as_ref()
+            .is_some_and(|own| own.covers_host(name))
+    });
+    Ok(missing
+        .map(|name| format!("{name} in its certificate"))
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_needs_the_declared_flags_variables_and_mounts() {
+        let declared = json!({
+            "extraArgs": [{ "name": "v", "value": "4" }],
+            "extraEnvs": [{ "name": "A", "value": "secret" }],
+            "extraVolumes": [{ "name": "v", "hostPath": "/a", "mountPath": "/b" }],
+        });
+        let pod = json!({ "spec": {
+            "containers": [{ "command": ["etcd", "--v=4"], "env": declared["extraEnvs"], "volumeMounts": [{ "name": "v", "mountPath": "/b" }] }],
+            "volumes": [{ "name": "v", "hostPath": { "path": "/a" } }],
+        }});
+        assert!(find_missing_in_pod(&declared, &pod).is_empty());
+        let missing = find_missing_in_pod(&declared, &json!({}));
+        assert!(
+            missing.len() == 3 && !missing.concat().contains("secret"),
+            "{missing:?}"
+        );
+    }
 }
