@@ -291,7 +291,7 @@ fn edits_by_hand_stop_an_upgrade(lab: &TestLab) {
         "/var/lib/kubelet/config.yaml",
     );
     lab.sh("node2", &format!(
-        "cp {manifest} {kubelet} /root; echo 'podPidsLimit: 200' >>{kubelet}; \
+        "cp {manifest} {kubelet} /root; echo 'podPidsLimit: 200' >>{kubelet}; sed -i /^rotateCert/d {kubelet}; \
          sed -i 's/- --leader-elect=true/&\\n    - --terminated-pod-gc-threshold=10/; s/cpu: 200m/cpu: 210m/' {manifest}"
     ));
     let upgrade = [
@@ -311,7 +311,7 @@ fn edits_by_hand_stop_an_upgrade(lab: &TestLab) {
         .says(5, &edits)
         .says(5, &["--discard-edits"]);
     lab.succeed(&[&upgrade[..], &["--plan", "--discard-edits"]].concat())
-        .says(0, &["will be lost on node2"]);
+        .says(0, &["will be lost on node2", "rotateCertificates"]);
     // As a kubeadm that can't read the ConfigMap which the first node of an upgrade has written.
     let kubeadm = "$(readlink -f $(command -v kubeadm))";
     lab.sh("node2", &format!("mount --bind /bin/false {kubeadm}"));

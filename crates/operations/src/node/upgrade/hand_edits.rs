@@ -11,7 +11,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::{Value as Json, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads kubeadm's documents on standard input, with `KUBEADM_VERSION` in place of a version. Prints its own version, and each
 /// manifest behind a line `#kopsrun`, in the order of [`COMPONENTS`].
@@ -53,7 +53,7 @@ pub(super) async fn check(
     let kubelet = &settings::read_config_map(kube, settings::KUBELET_CONFIGURATION).await?;
     let found = try_join_all(targets.iter().map(|target| async move {
         let remote = site.host(&target.node.host).await?;
-        let mut edits = Vec::new();
+        let (mut edits, mut added) = (Vec::new(), Vec::new());
         if let Some(cluster) = cluster.as_ref().filter(|_| target.node.plane) {
             edits.extend(read_manifest_edits(site, &remote, cluster).await?);
         }
@@ -61,11 +61,19 @@ pub(super) async fn check(
             (kubelet, settings::read_file(&remote, KUBELET_FILE).await?)
         {
             edits.extend(find_kubelet_edits(&own, shared));
+            added = find_missing(shared, &own);
         }
-        Ok::<_, StepFailure>(edits)
+        Ok::<_, StepFailure>((edits, added))
     }));
     let mut hosts_by_edit: indexmap::IndexMap<String, Vec<&str>> = indexmap::IndexMap::new();
-    for (target, edits) in targets.iter().zip(found.await?) {
+    let mut added_settings = BTreeSet::new();
+    for (target, (edits, added)) in targets.iter().zip(found.await?) {
+        added_settings.extend(
+            added
+                .into_iter()
+                .filter(|found| found.other.is_null())
+                .map(|found| found.path),
+        );
         for edit in edits {
             let edit = edit.chars().take(300).collect();
             hosts_by_edit
@@ -83,15 +91,19 @@ pub(super) async fn check(
         lines.push(format!("and {} more", hosts_by_edit.len() - MOST_SHOWN));
     }
     if discard || lines.is_empty() {
-        return Ok(lines
-            .iter()
-            .map(|line| format!("will be lost on {line}"))
-            .collect());
+        let mut notes = Vec::from_iter(lines.iter().map(|line| format!("will be lost on {line}")));
+        // No refusal: a setting that was deleted on a node looks like one that was added to the ConfigMap, as the hint below advises.
+        if !added_settings.is_empty() {
+            let names = Vec::from_iter(added_settings).join(", ");
+            notes.push(format!("kubelets that lack these settings get them from the ConfigMap kubelet-config: {names}"));
+        }
+        return Ok(notes);
     }
     let why = "kubeadm would undo changes that were made by hand on the nodes";
     Err((lines.iter().fold(StepFailure::new(why), StepFailure::hint))
         .hint("to keep flags and mounts, add them as extraArgs and extraVolumes: kubectl -n kube-system edit configmap kubeadm-config")
         .hint("to keep kubelet settings, add them for all nodes: kubectl -n kube-system edit configmap kubelet-config")
+        .hint("other edits, such as probes or resources, can't be kept: make them again after the upgrade")
         .hint("to lose them, add: --discard-edits"))
 }
 
