@@ -1,5 +1,7 @@
 //! The controller's end of an agent: tasks by id on one stream, content in both directions on credit.
 
+mod tunnel;
+
 use super::error::LinkError;
 use super::file_content::{BlobContent, BlobSource};
 use super::send_window::SendWindow;
@@ -37,7 +39,8 @@ pub(super) struct RemoteAgent {
     /// Ended with the agent; then its streams close and it ends on the host.
     reading: AbortHandle,
     /// Tasks that the agent may be given: a thousand hosts may delegate to one at the same time.
-    turns: Semaphore,
+    turns: Arc<Semaphore>,
+    tunnels: Arc<Semaphore>,
 }
 
 impl Drop for RemoteAgent {
@@ -202,7 +205,8 @@ impl RemoteAgent {
             shared,
             hello,
             reading: reading.abort_handle(),
-            turns: Semaphore::new(host::MAX_TASKS),
+            turns: Arc::new(Semaphore::new(host::MAX_TASKS)),
+            tunnels: Arc::new(Semaphore::new(tunnel::MAX_TUNNELS)),
         }
     }
 

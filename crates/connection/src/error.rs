@@ -324,7 +324,7 @@ impl LinkError {
                 "the task may or may not have run: check the host before you repeat a command (kopsrun's modules are safe to repeat)".to_owned(),
             ],
             Self::Tunnel { address, .. } => vec![format!(
-                "check that something listens on {address} and that the host's sshd allows tunnels: AllowTcpForwarding yes"
+                "check that something listens on {address}, and that no firewall blocks it"
             )],
             Self::Content { .. } => Vec::new(),
         }

@@ -11,7 +11,7 @@ use super::target::{ConnectionMethod, ConnectionTarget};
 use host::{ModuleOutcome, ModuleTask};
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
@@ -26,6 +26,8 @@ pub(super) struct HostConnection {
     state: tokio::sync::Mutex<ConnectionState>,
     /// How many attempts to connect have ended.
     attempts: AtomicU64,
+    /// sshd has refused a tunnel. It isn't asked again, because it logs each refusal.
+    pub(super) forwarding_refused: AtomicBool,
 }
 
 #[derive(Default)]
@@ -57,6 +59,7 @@ impl HostConnection {
             pool,
             state: tokio::sync::Mutex::default(),
             attempts: AtomicU64::new(0),
+            forwarding_refused: AtomicBool::new(false),
         }
     }
 

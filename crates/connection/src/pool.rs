@@ -14,6 +14,7 @@ use super::ssh::{self, ConnectContext, SshSession, lock};
 use super::target::{ConnectionMethod, ConnectionTarget, SshHop, SshProgram};
 use russh::ChannelOpenFailure;
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -380,7 +381,7 @@ impl HostLink {
         Ok(output)
     }
 
-    /// A TCP connection made by the host.
+    /// A TCP connection made by the host: by its sshd where that forwards, else by the agent.
     pub async fn tunnel(&self, address: &str, port: u16) -> Result<HostTunnel, LinkError> {
         let to = format!("{address}:{port}");
         let failed = |reason: String| LinkError::Tunnel {
@@ -388,35 +389,31 @@ impl HostLink {
             address: to.clone(),
             reason,
         };
-        match (self.0.carrier().await?, &self.0.target.connection) {
-            (TransportKind::Ssh(ssh), _) => {
-                ssh.tunnel(address, port)
-                    .await
-                    .map_err(|error| match error {
-                        _ if ssh.is_closed() => LinkError::Lost {
-                            host: self.name().to_owned(),
-                            doing: format!("opening a tunnel to {to}"),
-                            reason: ssh.reason(),
-                        },
-                        russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed) => {
-                            failed("no connection".to_owned())
-                        }
-                        russh::Error::ChannelOpenFailure(
-                            ChannelOpenFailure::AdministrativelyProhibited,
-                        ) => failed("sshd refused the tunnel".to_owned()),
-                        other => failed(format!("failed to open a tunnel ({other})")),
-                    })
+        let refused = &self.0.forwarding_refused;
+        match self.0.carrier().await? {
+            TransportKind::Ssh(ssh) if !refused.load(Ordering::Relaxed) => {
+                match ssh.tunnel(address, port).await {
+                    Ok(tunnel) => Ok(tunnel),
+                    Err(_) if ssh.is_closed() => Err(LinkError::Lost {
+                        host: self.name().to_owned(),
+                        doing: format!("opening a tunnel to {to}"),
+                        reason: ssh.reason(),
+                    }),
+                    Err(russh::Error::ChannelOpenFailure(ChannelOpenFailure::ConnectFailed)) => {
+                        Err(failed("no connection".to_owned()))
+                    }
+                    Err(russh::Error::ChannelOpenFailure(_)) => {
+                        refused.store(true, Ordering::Relaxed);
+                        self.0.agent().await?.open_tunnel(address, port).await
+                    }
+                    Err(other) => Err(failed(format!("failed to open a tunnel ({other})"))),
+                }
             }
-            (TransportKind::Program, ConnectionMethod::Program(program)) => {
-                let extra = ["-W".to_owned(), to.clone()];
-                Ok(process::tunnel(process::ssh(
-                    self.name(),
-                    program,
-                    &extra,
-                    None,
-                )?))
+            // `ssh -W` would show a refusal only as a stream that ends.
+            TransportKind::Ssh(_) | TransportKind::Program => {
+                self.0.agent().await?.open_tunnel(address, port).await
             }
-            _ => {
+            TransportKind::Local => {
                 let socket = tokio::net::TcpStream::connect((address, port));
                 let socket = socket
                     .await

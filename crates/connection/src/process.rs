@@ -319,7 +319,7 @@ impl Drop for AskPass {
     }
 }
 
-/// A child's streams as a socket (`ssh -W`).
+/// A child's streams as a socket (`ssh -s`).
 struct ChildStream(ChildProcess);
 
 pub(super) fn tunnel(process: ChildProcess) -> HostTunnel {

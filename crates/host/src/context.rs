@@ -251,6 +251,17 @@ impl ModuleContext {
         Ok(bytes)
     }
 
+    /// The bytes that the controller sends without being asked, until it says that no more will come.
+    pub(crate) fn open_input(&self) -> Result<impl Read + Send, ModuleFailure> {
+        match &self.source {
+            ContentSource::Channel(port) => Ok(IncomingData {
+                job: Arc::clone(&self.job),
+                port: Arc::clone(port),
+            }),
+            ContentSource::Memory { .. } => Err(ModuleFailure::new("there is no controller")),
+        }
+    }
+
     /// Streams content to the controller, before the outcome. Waits while the controller can't take more.
     pub fn send(&self, bytes: &[u8]) -> Result<(), ModuleFailure> {
         match &self.source {
@@ -402,7 +413,7 @@ impl Read for IncomingData {
             if let Some(message) = &state.missing {
                 return Err(io::Error::other(message.clone()));
             }
-            if !state.received.is_empty() {
+            if !state.received.is_empty() || state.input_ended {
                 break;
             }
             state = self
@@ -438,6 +449,8 @@ struct ChannelState {
     /// Process groups that run for this task.
     groups: Vec<Pid>,
     received: VecDeque<u8>,
+    /// Nothing will follow what is in `received`.
+    input_ended: bool,
     /// Bytes that were read, of whichever blob, and for which the sender got no new credit yet.
     unacknowledged: u64,
     missing: Option<String>,
@@ -451,6 +464,7 @@ impl Default for ChannelState {
             cancelled: false,
             groups: Vec::new(),
             received: VecDeque::new(),
+            input_ended: false,
             unacknowledged: 0,
             missing: None,
             credit: WINDOW,
@@ -505,6 +519,7 @@ impl TaskChannel {
     /// Data for this task. What exceeds the window is a broken peer: the transfer fails, memory stays bounded.
     pub(crate) fn receive(&self, data: &[u8]) {
         let mut state = lock(&self.state);
+        state.input_ended |= data.is_empty();
         if state.received.len() as u64 + data.len() as u64 > WINDOW {
             state.missing = Some("more data was received than requested".to_owned());
         } else {

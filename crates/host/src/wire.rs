@@ -43,7 +43,7 @@ const COMPRESSED: u8 = 0x20;
 pub enum Frame {
     Control(ControlMessage),
     /// A piece of content of the task with this id: to the agent of the blob that it asked for, from the agent of what
-    /// it fetches.
+    /// it fetches. In a tunnel it is the stream, and an empty piece to the agent ends that direction.
     Data(u64, Vec<u8>),
 }
 

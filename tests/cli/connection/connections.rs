@@ -332,6 +332,46 @@ async fn tunnels_carry_data_and_one_that_nobody_reads_stops_nothing() {
     assert!(matches!(error, LinkError::Tunnel { .. }), "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_agent_makes_tunnels_where_sshd_forwards_nothing() {
+    let sshd = TestSshd::start(&SshdConfig {
+        lines: "DisableForwarding yes\nMaxSessions 1",
+        ..SshdConfig::default()
+    });
+    let link = sshd.link().await.unwrap();
+    let (echo, flood) = servers().await;
+    let mut unread = link.tunnel("127.0.0.1", flood).await.unwrap();
+    let (mut read, mut write) = tokio::io::split(link.tunnel("localhost", echo).await.unwrap());
+    let sent: Vec<u8> = (0..5_000_000u32)
+        .map(|i| (i.wrapping_mul(i) >> 9) as u8)
+        .collect();
+    let send = async {
+        write.write_all(&sent).await.unwrap();
+        write.shutdown().await.unwrap();
+    };
+    let mut got = Vec::new();
+    tokio::join!(send, read.read_to_end(&mut got)).1.unwrap();
+    assert!(got == sent);
+    assert_eq!(stdout(&link, "echo alive").await, "alive");
+    // It has only waited.
+    unread.read_exact(&mut got).await.unwrap();
+
+    for (address, words) in [("127.0.0.1", "refused"), ("no.such.invalid", "resolve")] {
+        let error = link.tunnel(address, free_port()).await.err().unwrap();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+    // The server neither reads nor closes, and still the host lets go of the connection.
+    let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = server.local_addr().unwrap().port();
+    let (tunnel, accepted) = tokio::join!(link.tunnel("127.0.0.1", port), server.accept());
+    let (mut socket, _) = accepted.unwrap();
+    drop(tunnel.unwrap());
+    let ended = async { while socket.write_all(&[0; 4096]).await.is_ok() {} };
+    tokio::time::timeout(Duration::from_secs(20), ended)
+        .await
+        .unwrap();
+}
+
 #[tokio::test]
 async fn a_dropped_tunnel_ends_on_the_other_side() {
     let sshd = TestSshd::usual();

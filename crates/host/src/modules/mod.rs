@@ -9,6 +9,7 @@ mod authorized_key;
 pub(crate) mod background;
 mod charset;
 mod command;
+mod connect;
 mod copy;
 mod cron;
 mod dnf;
@@ -106,6 +107,7 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<text_files::blockinfile::BlockInFileArgs>::ENTRY,
     ModuleOf::<command::CommandArgs>::ENTRY,
     ModuleOf::<command::ShellArgs>::ENTRY,
+    ModuleOf::<connect::ConnectArgs>::ENTRY,
     ModuleOf::<copy::CopyArgs>::ENTRY,
     ModuleOf::<copy::TemplateArgs>::ENTRY,
     ModuleOf::<copy::ReceivedTree>::ENTRY,

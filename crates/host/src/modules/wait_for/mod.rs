@@ -315,7 +315,7 @@ fn listen(
 }
 
 /// The addresses of a host; of a name by the program getent, as no name service may be called here.
-fn resolve(host: &str) -> Vec<IpAddr> {
+pub(super) fn resolve(host: &str) -> Vec<IpAddr> {
     if let Ok(address) = host.trim_matches(['[', ']']).parse() {
         return vec![address];
     }

@@ -1,0 +1,106 @@
+//! A TCP connection that the agent makes: one task, with credit in both directions. One that nobody reads holds up no other task.
+
+use super::{CancelGuard, FetchedBytes, RemoteAgent, SharedAgent};
+use crate::error::LinkError;
+use crate::pool::HostTunnel;
+use crate::ssh::lock;
+use host::ModuleTask;
+use host::wire::{ControlMessage, Frame, MAX_DATA};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+
+/// Tunnels live long, so they get only a part of the agent's tasks.
+pub(super) const MAX_TUNNELS: usize = host::MAX_TASKS * 3 / 4;
+
+/// How long the last bytes of a dropped tunnel have to reach the server.
+const LINGER: Duration = Duration::from_secs(2);
+
+impl RemoteAgent {
+    /// Returns when the connection stands.
+    pub(crate) async fn open_tunnel(
+        self: Arc<Self>,
+        address: &str,
+        port: u16,
+    ) -> Result<HostTunnel, LinkError> {
+        let failed = |reason: &str| LinkError::Tunnel {
+            host: self.shared.host.clone(),
+            address: format!("{address}:{port}"),
+            reason: format!("no connection ({reason:.200})"),
+        };
+        let place = Arc::clone(&self.tunnels).try_acquire_owned();
+        let place = place.map_err(|_| failed("too many tunnels are open"))?;
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        let mut task = ModuleTask {
+            module: "_connect".to_owned(),
+            ..ModuleTask::default()
+        };
+        task.args.insert("address".to_owned(), address.into());
+        task.args.insert("port".to_owned(), port.into());
+        let (sender, mut data) = mpsc::unbounded_channel();
+        let (guard, reply) = self.begin(task, Arc::new(()), Some(sender)).await?;
+        // The first byte only says that the connection stands.
+        if data.recv().await.is_none() {
+            let outcome = self.shared.read_reply(reply).await?;
+            let said = outcome.data.get("msg").and_then(|text| text.as_str());
+            return Err(failed(said.unwrap_or_default()));
+        }
+        // Two pipes, because the end of one can't tell a shutdown from a drop.
+        let (reader, output) = tokio::io::duplex(MAX_DATA);
+        let (writer, input) = tokio::io::duplex(MAX_DATA);
+        tokio::spawn(async move {
+            let _held = (self, place, turn);
+            let (dropped, output) = tokio::io::split(output);
+            let CancelGuard { shared, id } = &guard;
+            let send = async {
+                shared.send_input(*id, input).await;
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = send => {}
+                () = shared.deliver_output(*id, data, output) => {}
+                () = wait_for_drop(dropped) => {}
+            }
+        });
+        Ok(Box::new(tokio::io::join(reader, writer)))
+    }
+}
+
+async fn wait_for_drop(mut pipe: ReadHalf<DuplexStream>) {
+    // Nobody writes in this direction.
+    pipe.read_u8().await.ok();
+    tokio::time::sleep(LINGER).await;
+}
+
+impl SharedAgent {
+    async fn send_input(&self, id: u64, mut input: DuplexStream) {
+        let credit = (lock(&self.tasks).running.get(&id)).map(|task| Arc::clone(&task.credit));
+        let Some(credit) = credit else { return };
+        let mut buffer = vec![0; MAX_DATA];
+        loop {
+            let count = input.read(&mut buffer).await.unwrap_or(0);
+            let Ok(frame) = Frame::Data(id, buffer[..count].to_vec()).encode() else {
+                return;
+            };
+            if !credit.take(count).await || self.frames.send(frame).await.is_err() || count == 0 {
+                return;
+            }
+        }
+    }
+
+    /// Until the task is over. The agent gets credit only for bytes that were taken.
+    async fn deliver_output(
+        &self,
+        id: u64,
+        mut data: mpsc::UnboundedReceiver<FetchedBytes>,
+        mut output: WriteHalf<DuplexStream>,
+    ) {
+        while let Some((piece, _room)) = data.recv().await {
+            if output.write_all(&piece).await.is_ok() {
+                let bytes = piece.len() as u64;
+                self.send_control(&ControlMessage::More { id, bytes }).await;
+            }
+        }
+    }
+}
