@@ -76,6 +76,7 @@ impl RemoteHost {
                 _ => Map::new(),
             },
             escalate: self.escalate.clone(),
+            system_path: true,
             ..host::ModuleTask::default()
         }
     }

@@ -1,6 +1,6 @@
 //! What a module sees of the world: how it is to run, its content, the programs that it starts.
 
-use crate::process::{HostProcess, find_program};
+use crate::process::{HostProcess, find_program, operation_path};
 use crate::users;
 use crate::wire::{ControlMessage, Frame, MAX_DATA, WINDOW, WireError};
 use crate::{BlobRef, ModuleFailure, ModuleTask};
@@ -51,10 +51,15 @@ impl ModuleContext {
         job: Arc<TaskChannel>,
         port: Arc<dyn FramePort>,
     ) -> Self {
+        let mut environment = task.environment.clone();
+        if task.system_path {
+            let path = operation_path(environment.get("PATH"));
+            environment.insert("PATH".to_owned(), path);
+        }
         Self {
             check: task.check,
             diff: task.diff,
-            environment: task.environment.clone(),
+            environment,
             blobs: task
                 .blobs
                 .iter()

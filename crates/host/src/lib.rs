@@ -50,6 +50,9 @@ pub struct ModuleTask {
     /// Added to the environment of every process that the module starts.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
+    /// PATH also gets the directories of system programs, which sudo's `secure_path` may lack.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub system_path: bool,
     /// Run in the child agent of this user instead of the login user's.
     #[serde(default, rename = "become")]
     pub escalate: Option<BecomeUser>,

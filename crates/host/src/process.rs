@@ -195,6 +195,11 @@ fn system_path(of_task: Option<&String>) -> OsString {
     std::env::join_paths(dirs).unwrap_or_default()
 }
 
+/// The PATH of operations. On Flatcar, kubespray installs into /opt/bin.
+pub(crate) fn operation_path(of_task: Option<&String>) -> String {
+    format!("{}:/opt/bin", system_path(of_task).to_string_lossy())
+}
+
 /// The full path of a program, looked for in PATH (the task's, if it sets one) and in the system's directories.
 pub(crate) fn find_program(of_task: Option<&String>, name: &str) -> Option<PathBuf> {
     std::env::split_paths(&system_path(of_task))

@@ -546,6 +546,7 @@ impl<'a> ModuleCall<'a> {
             check: self.check,
             diff: self.diff,
             environment: self.environment()?,
+            system_path: self.attempt.batch.run.request.system_path,
             escalate: self.escalate()?,
             blobs: Vec::new(),
             queue: None,

@@ -28,6 +28,8 @@ pub struct PlaybookRequest {
     pub limit: Option<String>,
     /// The operation knows that its host is powered off: being unreachable ends nothing, also under `run_once`.
     pub host_is_off: bool,
+    /// For step files: see [`host::ModuleTask::system_path`].
+    pub system_path: bool,
     /// Tags to run; empty means all.
     pub tags: Vec<String>,
     pub skip_tags: Vec<String>,
@@ -223,6 +225,7 @@ impl PlaybookRequest {
             inventory,
             limit: None,
             host_is_off: false,
+            system_path: false,
             tags: Vec::new(),
             skip_tags: Vec::new(),
             extra_vars: IndexMap::new(),

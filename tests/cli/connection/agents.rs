@@ -268,3 +268,20 @@ async fn the_ssh_program_does_everything_too() {
         assert!(text.contains(words), "{text}");
     }
 }
+
+#[tokio::test]
+async fn only_operations_get_the_directories_that_sudo_leaves_out() {
+    let sshd = TestSshd::usual();
+    let link = sshd.link().await.unwrap();
+    for system_path in [false, true] {
+        let mut task = shell("echo $PATH");
+        task.system_path = system_path;
+        (task.environment).insert("PATH".to_owned(), "/usr/bin:/bin".to_owned());
+        let outcome = link.run(task, ()).await.unwrap();
+        let path = outcome.data["stdout"].as_str().unwrap();
+        assert!(path.starts_with("/usr/bin:/bin"), "{path}");
+        for dir in ["/usr/local/sbin", "/usr/local/bin", "/opt/bin"] {
+            assert_eq!(path.contains(dir), system_path, "{path}");
+        }
+    }
+}

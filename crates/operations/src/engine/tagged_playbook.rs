@@ -86,6 +86,7 @@ impl StepFileRun<'_> {
             Json::from(crate::saved_files::COPY_WHOLE),
         )]));
         request.roles_path.splice(0..0, file.roles);
+        request.system_path = true;
         request.tags = vec![part.to_owned()];
         Ok(request)
     }

@@ -34,8 +34,7 @@ pub(super) const CONFIG_MAPS: [(&str, &str); 3] = [
 const API_LIMIT: Duration = Duration::from_secs(20);
 
 const IS_KUBEADM_NODE: &str = "[ -e /var/lib/kubelet/kubeadm-flags.env ] || exit 0";
-const READ_NODE: &str = r#"PATH=$PATH:/usr/local/bin:/usr/local/sbin:/usr/sbin:/opt/bin
-echo "system os $(. /etc/os-release; echo "$PRETTY_NAME")"
+const READ_NODE: &str = r#"echo "system os $(. /etc/os-release; echo "$PRETTY_NAME")"
 echo "system kernel $(uname -r)"
 echo "system architecture $(uname -m)"
 p='kubeadm kubelet kubectl kubernetes-cni cri-tools containerd containerd.io cri-o runc'

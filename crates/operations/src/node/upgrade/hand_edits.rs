@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads kubeadm's documents on standard input, with `KUBEADM_VERSION` in place of a version. Prints its own version, and each
 /// manifest behind a line `#kopsrun`, in the order of [`COMPONENTS`].
-const RENDER: &str = r#"set -e; PATH=$PATH:/usr/local/bin:/opt/bin; d=$(mktemp -d); trap 'rm -rf "$d"' EXIT
+const RENDER: &str = r#"set -e; d=$(mktemp -d); trap 'rm -rf "$d"' EXIT
 version=$(kubeadm version -o short); echo "$version"
 sed "s/KUBEADM_VERSION/$version/" >"$d/config"
 KUBEADM_INIT_DRYRUN_DIR=$d kubeadm init phase control-plane all --config "$d/config" --dry-run >/dev/null
