@@ -67,13 +67,24 @@ const FUNCTIONS: &str = concat!(
 const SEARCH: &str = concat!(
     "i=$(id -u); t \"$b\"; ",
     "t /var/tmp/kopsrun-$i; t /run/user/$i/kopsrun; t /dev/shm/kopsrun-$i; t /tmp/kopsrun-$i; ",
-    "echo \"kopsrun-boot fail $r\" | tr \"\\n\" \" \"; echo",
 );
+
+const GIVE_UP: &str = "echo \"kopsrun-boot fail $r\" | tr \"\\n\" \" \"; echo";
 
 impl AgentPrograms {
     /// The command for a login shell of any kind. `careful`: a program that is there already is hashed before it runs.
     /// `first`: a frame for the agent, or nothing.
-    pub(super) fn command(&self, careful: bool, skip: &[String], first: &[u8]) -> String {
+    pub(super) fn command(
+        &self,
+        careful: bool,
+        skip: &[String],
+        first: &[u8],
+        remote_tmp: Option<&str>,
+    ) -> String {
+        let last = match remote_tmp.filter(|folder| is_plain(folder)) {
+            Some(folder) => format!("t {}/kopsrun-$i; ", folder.trim_end_matches('/')),
+            None => String::new(),
+        };
         let mut cases = String::new();
         for program in self.all() {
             let others = match program.arch.as_str() {
@@ -96,7 +107,7 @@ impl AgentPrograms {
         format!(
             "exec /bin/sh -c 'v={}; skip=\"{}\"; w={}; {FUNCTIONS}{quick}\
              o=$(umask); l=$LC_ALL; LC_ALL=C; export LC_ALL; umask 077; m=$(uname -m); \
-             case $m in {cases}*) echo \"kopsrun-boot arch $m\"; exit 0;; esac; {SEARCH}'",
+             case $m in {cases}*) echo \"kopsrun-boot arch $m\"; exit 0;; esac; {SEARCH}{last}{GIVE_UP}'",
             if careful { "v" } else { "" },
             skip.join(" "),
             match first {

@@ -303,7 +303,7 @@ impl LinkError {
             Self::Jump { source, .. } => source.advice(),
             Self::NoSpace { .. } => vec!["free 4 MB on the host in ~/.cache/kopsrun, /var/tmp, /dev/shm or /tmp".to_owned()],
             Self::NoExec { .. } => vec![
-                "all these directories are mounted noexec or not writable: let this user write and execute in one, for example ~/.cache/kopsrun".to_owned(),
+                "all these directories are mounted noexec or not writable: let this user write and execute in one, or name another by its absolute path in ansible_remote_tmp".to_owned(),
             ],
             Self::UnsupportedArch { arch, known, .. } => vec![format!(
                 "this kopsrun binary includes agents for {}; build one for {arch} (see ARCHITECTURE.md) and put it beside the binary as kopsrun-agent-{arch}",

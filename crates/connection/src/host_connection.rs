@@ -232,7 +232,10 @@ impl HostConnection {
         let (mut careful, mut skip) = (false, Vec::new());
         for _ in 0..BOOT_TRIES {
             let mut streams = self
-                .open(carrier, &programs.command(careful, &skip, frame))
+                .open(
+                    carrier,
+                    &programs.command(careful, &skip, frame, self.target.remote_tmp.as_deref()),
+                )
                 .await?;
             let booted = bootstrap::boot(
                 &mut streams.reader,

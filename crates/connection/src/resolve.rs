@@ -29,13 +29,12 @@ impl ConnectionTarget {
         vars: &ConnectionVars<'_>,
         settings: &ConnectionSettings,
     ) -> Result<Self, LinkError> {
-        let connection = TargetResolver {
+        let resolver = TargetResolver {
             name,
             vars,
             settings,
-        }
-        .connection()
-        .map_err(|fault| LinkError::Config {
+        };
+        let connection = resolver.connection().map_err(|fault| LinkError::Config {
             host: name.to_owned(),
             message: fault.0,
             hints: fault.1,
@@ -43,6 +42,7 @@ impl ConnectionTarget {
         Ok(Self {
             name: name.to_owned(),
             connection,
+            remote_tmp: resolver.var(&["ansible_remote_tmp"]),
         })
     }
 }

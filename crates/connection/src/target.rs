@@ -11,6 +11,8 @@ pub struct ConnectionTarget {
     /// Name in the inventory.
     pub name: String,
     pub connection: ConnectionMethod,
+    /// `ansible_remote_tmp`: the last place that is tried for the agent.
+    pub remote_tmp: Option<String>,
 }
 
 /// The way to a host.

@@ -43,6 +43,7 @@ const REACH: &[&str] = &[
     "ansible_ssh_timeout",
     "ansible_timeout",
     "ansible_ssh_executable",
+    "ansible_remote_tmp",
     "kopsrun_host_key",
 ];
 

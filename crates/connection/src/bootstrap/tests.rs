@@ -86,7 +86,7 @@ impl BootstrapWorld {
         careful: bool,
         skip: &[String],
     ) -> Result<AgentHello, BootFault> {
-        let mut child = self.spawn(shell, &programs.command(careful, skip, &[]));
+        let mut child = self.spawn(shell, &programs.command(careful, skip, &[], None));
         let (mut out, mut input) = (child.stdout.take().unwrap(), child.stdin.take().unwrap());
         boot(&mut out, &mut input, Some(programs), LIMIT)
             .await
@@ -209,7 +209,7 @@ async fn bears_noise_and_tells_it_when_nothing_else_comes() {
     let (world, programs) = (BootstrapWorld::new(), programs(&here()));
     let noisy = format!(
         "echo Welcome; echo to kopsrun-boot; {}",
-        programs.command(false, &[], &[])
+        programs.command(false, &[], &[], None)
     );
     let mut child = world.spawn("sh", &noisy);
     let (mut out, mut input) = (child.stdout.take().unwrap(), child.stdin.take().unwrap());
@@ -248,7 +248,7 @@ async fn bears_noise_and_tells_it_when_nothing_else_comes() {
 
 #[test]
 fn the_script_survives_every_login_shell() {
-    let command = programs("x86_64").command(true, &[], &[]);
+    let command = programs("x86_64").command(true, &[], &[], None);
     let script = command
         .strip_prefix("exec /bin/sh -c '")
         .and_then(|c| c.strip_suffix('\''))
