@@ -174,7 +174,7 @@ pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
 
 /// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.
 pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a Node> {
-    let named = |node: &&Node| node.metadata.name.as_deref() == Some(host);
+    let named = |node: &&Node| name(node).eq_ignore_ascii_case(host);
     nodes.iter().find(named).or_else(|| {
         let address = ["ip", "ansible_host"]
             .iter()

@@ -75,7 +75,8 @@ pub(super) async fn of_new_machine(
         {
             hostname(site, machine, all).await?
         }
-        None => host.clone(),
+        // A kubelet registers in small letters, whatever it is told.
+        None => host.to_lowercase(),
     };
     Ok(NodeNames {
         name,
