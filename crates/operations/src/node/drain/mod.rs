@@ -13,7 +13,7 @@ use kopsrun_cluster::kube::{
 };
 use kopsrun_journal::{EventSink, RunEvent};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
@@ -129,7 +129,19 @@ impl PodSurvey {
         budgets: &'a [DisruptionBudget],
     ) -> impl Iterator<Item = String> + 'a {
         let full = budgets.iter().filter(|b| b.status.disruptions_allowed < 1);
-        full.filter_map(|budget| {
+        let shared = self.evict.iter().filter_map(|pod| {
+            let guards = budgets.iter().filter(|budget| budget.guards(pod));
+            let names = Vec::from_iter(guards.map(|budget| budget.name()));
+            (names.len() > 1).then(|| {
+                format!(
+                    "Kubernetes never evicts the pods of {}, because several PodDisruptionBudgets select them: {}",
+                    owner(pod),
+                    names.join(", ")
+                )
+            })
+        });
+        let shared = BTreeSet::from_iter(shared);
+        let full = full.filter_map(|budget| {
             let pod = self.evict.iter().find(|pod| budget.guards(pod))?;
             Some(format!(
                 "PodDisruptionBudget {} of {} allows no eviction now: {} of {} pods are healthy, {} required",
@@ -139,7 +151,8 @@ impl PodSurvey {
                 budget.status.expected_pods,
                 budget.status.desired_healthy
             ))
-        })
+        });
+        shared.into_iter().chain(full)
     }
 }
 
