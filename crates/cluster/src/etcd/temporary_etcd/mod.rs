@@ -4,6 +4,7 @@
 //! It listens on Unix sockets in its own private directory, so nobody else on the machine can read what it serves.
 
 mod node;
+mod root_user;
 
 pub use node::{FIND_PROGRAMS, NodeEtcd};
 
@@ -12,6 +13,7 @@ use crate::remote_host::RemoteHostError;
 use etcd_client::{Channel, Client, CompactionOptions, GetOptions};
 use hyper_util::rt::TokioIo;
 use kopsrun_safe_types::foreign::JoinName;
+use root_user::{ROOT, ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -23,7 +25,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
-use tonic::transport::Endpoint;
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 /// In bytes. An API server writes when it starts, and etcd's default of 2 GiB would refuse that on a larger snapshot.
 const QUOTA: &str = "34359738368";
@@ -251,11 +253,17 @@ impl TemporaryEtcd {
         dir: &Path,
     ) -> Result<Self, TemporaryEtcdError> {
         restore(programs, snapshot, dir).await?;
-        Self::launch(programs, dir, &[]).await
+        let mut etcd = Self::launch(programs, dir, &[]).await?;
+        // This copy is thrown away, and the drill's API server has no user.
+        timeout(CALL, etcd.client.auth_disable())
+            .await
+            .map_err(|_| EtcdError::timeout("turn authentication off", CALL))?
+            .map_err(|e| EtcdError::call("turn authentication off", e))?;
+        Ok(etcd)
     }
 
     /// Start etcd as the only member of the data that lie in `data` below `dir`, the copy of a member's data directory. All
-    /// that is in its log counts as agreed on then.
+    /// that is in its log counts as agreed on then. Authentication stays as it is, also in a snapshot.
     pub async fn start_from_data_dir(
         programs: &EtcdBinaries,
         dir: &Path,
@@ -275,11 +283,19 @@ impl TemporaryEtcd {
         let log = dir.join("log");
         let out = File::create(&log).map_err(io(&log))?;
         let errors = out.try_clone().map_err(io(&log))?;
+        let root = RootCertificate::generate().map_err(io(dir))?;
+        for (name, content) in root.files() {
+            host::files::put(&dir.entry(name), content, 0o600).map_err(io(dir))?;
+        }
         let client = format!("unix://{SOCKET}");
         let mut child = Command::new(&programs.etcd)
             .args(["--name", "drill", "--data-dir", "data"])
             .args(["--quota-backend-bytes", QUOTA])
-            .args(["--listen-client-urls", &client])
+            .args([
+                "--listen-client-urls",
+                &format!("{client},unixs://{ROOT_SOCKET}"),
+            ])
+            .args(ROOT_FLAGS)
             .args(["--advertise-client-urls", &client])
             .args(["--listen-peer-urls", PEER])
             .args(["--initial-advertise-peer-urls", PEER])
@@ -302,10 +318,14 @@ impl TemporaryEtcd {
                     said: last_lines(&text),
                 });
             }
-            if let Ok(client) = connect(dir).await
-                && let Ok(Ok(_)) = timeout(READY, client.clone().get("health", None)).await
+            if let Ok(client) = connect(dir, &root).await
+                && let Ok(read) = timeout(READY, client.clone().get("health", None)).await
             {
-                return Ok(Self { child, client });
+                match read.map_err(|e| EtcdError::call("read the restored data", e)) {
+                    Ok(_) => return Ok(Self { child, client }),
+                    Err(error) if error.is_final() => return Err(error.into()),
+                    Err(_) => {}
+                }
             }
             if begin.elapsed() > READY {
                 return Err(EtcdError::timeout("serve a read from the snapshot", READY).into());
@@ -421,18 +441,24 @@ fn last_lines(text: &str) -> String {
     lines[from..].join(" | ")
 }
 
-async fn connect(dir: &Path) -> Result<Client, EtcdError> {
+async fn connect(dir: &Path, root: &RootCertificate) -> Result<Client, EtcdError> {
     let fail = |error: String| EtcdError::Unreachable(error);
     // The name of a socket may have 108 bytes at most, and directories are longer: through the open directory it is short.
     let open = std::sync::Arc::new(File::open(dir).map_err(|e| fail(e.to_string()))?);
     let connector = tower::service_fn(move |_: tonic::transport::Uri| {
         let open = std::sync::Arc::clone(&open);
         async move {
-            let path = format!("/proc/self/fd/{}/{SOCKET}", open.as_raw_fd());
+            let path = format!("/proc/self/fd/{}/{ROOT_SOCKET}", open.as_raw_fd());
             UnixStream::connect(path).await.map(TokioIo::new)
         }
     });
-    let channel = Endpoint::from_static("http://drill")
+    let tls = ClientTlsConfig::new()
+        .ca_certificate(Certificate::from_pem(&root.certificate))
+        .identity(Identity::from_pem(&root.certificate, root.key.expose()))
+        .domain_name(ROOT);
+    let channel = Endpoint::from_static("https://drill")
+        .tls_config(tls)
+        .map_err(|e| fail(EtcdError::chain(&e)))?
         .connect_with_connector(connector)
         .await
         .map_err(|e| fail(EtcdError::chain(&e)))?;

@@ -3,6 +3,7 @@
 //! It is asked through its own `etcdctl`, as root, over a Unix socket in a private directory: nobody else on the node can read what it
 //! serves. The directory goes with it; where that came to nothing, with the next one.
 
+use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{EtcdVersion, PEER, QUOTA, SOCKET};
 use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
@@ -114,7 +115,11 @@ impl NodeEtcd {
              >restore.log 2>&1 || {{ tail -n 3 restore.log >&2; exit 1; }}; rm -f snapshot.db"
         );
         self.run_in_directory(&restore).await?;
-        self.launch("").await
+        self.launch("").await?;
+        // This copy is thrown away, and the drill's API server has no user.
+        self.run_in_directory(&format!("{CTL} auth disable"))
+            .await
+            .map(drop)
     }
 
     /// Start etcd as the only member of a copy of the data in this directory of the node.
@@ -151,13 +156,22 @@ impl NodeEtcd {
 
     /// Whatever becomes of this machine, it ends after three hours.
     async fn launch(&self, more: &str) -> Result<(), RemoteHostError> {
+        let root = RootCertificate::generate()?;
+        for (name, content) in root.files() {
+            let path = format!("{}/{name}", self.dir);
+            self.remote
+                .write(&path, content, ["0600", "0", "0"], false)
+                .await?;
+        }
+        let tls = ROOT_FLAGS.join(" ");
         let script = format!(
             "setsid nice -n 19 timeout 10800 ./etcd --name drill --data-dir data --quota-backend-bytes {QUOTA} \
-             --listen-client-urls unix://{SOCKET} --advertise-client-urls unix://{SOCKET} \
+             --listen-client-urls unix://{SOCKET},unixs://{ROOT_SOCKET} {tls} --advertise-client-urls unix://{SOCKET} \
              --listen-peer-urls {PEER} --initial-advertise-peer-urls {PEER} --initial-cluster drill={PEER} {more} \
              >log 2>&1 </dev/null & echo $! >pid; \
              for i in $(seq 3000); do \
-             if {CTL} get health >/dev/null 2>&1; then exit 0; fi; \
+             if {CTL} get health >answer 2>&1; then exit 0; fi; \
+             if grep -E '^Error: .*({FINAL_ANSWERS})' answer >&2; then exit 1; fi; \
              kill -0 $(cat pid) 2>/dev/null || break; sleep 0.2; done; {{ grep -m 1 ^panic log || tail -n 3 log; }} >&2; exit 1"
         );
         self.run_in_directory(&script).await.map(drop)
@@ -249,4 +263,8 @@ impl NodeEtcd {
     }
 }
 
-const CTL: &str = "./etcdctl --command-timeout=300s --endpoints=unix://client:1";
+/// A socket has no name that a certificate could prove, and only root can make one in this directory.
+const CTL: &str = "./etcdctl --command-timeout=300s --endpoints=unixs://root:1 --cert=root.crt --key=root.key --insecure-skip-tls-verify";
+
+/// Answers to a read that no wait changes, as a pattern for grep.
+const FINAL_ANSWERS: &str = "permission denied|user name|user not found|corrupt cluster";

@@ -1,0 +1,42 @@
+//! Data with `auth enable` want a user, and nobody has the password. But etcd takes a client certificate's common name for the user,
+//! and keeps the user `root` for as long as authentication is on. So a temporary etcd trusts a certificate of its own with that name.
+
+use kopsrun_safe_types::secret::Secret;
+use rcgen::{CertificateParams, DnType, KeyPair};
+use std::io;
+
+pub(super) const ROOT: &str = "root";
+/// With TLS, beside the plain socket.
+pub(super) const ROOT_SOCKET: &str = "root:1";
+pub(super) const ROOT_FLAGS: [&str; 4] = [
+    "--cert-file=root.crt",
+    "--key-file=root.key",
+    "--trusted-ca-file=root.crt",
+    "--client-cert-auth",
+];
+
+/// PEM. Server and client show the same certificate, which has signed itself.
+pub(super) struct RootCertificate {
+    pub(super) certificate: String,
+    pub(super) key: Secret<String>,
+}
+
+impl RootCertificate {
+    pub(super) fn generate() -> io::Result<Self> {
+        let mut params = CertificateParams::new([ROOT.to_owned()]).map_err(io::Error::other)?;
+        params.distinguished_name.push(DnType::CommonName, ROOT);
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        Ok(Self {
+            certificate: params.self_signed(&key).map_err(io::Error::other)?.pem(),
+            key: Secret::new(key.serialize_pem()),
+        })
+    }
+
+    /// Names and contents, for etcd's directory.
+    pub(super) fn files(&self) -> [(&'static str, &[u8]); 2] {
+        [
+            ("root.crt", self.certificate.as_bytes()),
+            ("root.key", self.key.expose().as_bytes()),
+        ]
+    }
+}
