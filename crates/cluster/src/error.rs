@@ -25,6 +25,9 @@ pub enum EtcdError {
         code: Code,
         message: String,
     },
+    /// etcd runs, and doesn't let kopsrun in. The text says why.
+    #[error("etcd has authentication on, and {0}")]
+    Denied(String),
     /// What was asked for is impossible or would be wrong.
     #[error("{0}")]
     Refused(String),
@@ -77,6 +80,7 @@ impl EtcdError {
     /// etcd refused the thing itself: asking another member gives the same answer.
     pub fn is_final(&self) -> bool {
         match self {
+            _ if self.is_denied() => true,
             Self::Call { code, .. } => !matches!(
                 code,
                 Code::Unavailable
@@ -90,14 +94,20 @@ impl EtcdError {
         }
     }
 
+    /// A refusal by etcd's access control. Its codes differ by release and call.
     pub(crate) fn is_denied(&self) -> bool {
-        matches!(
-            self,
-            Self::Call {
-                code: Code::PermissionDenied,
-                ..
-            }
-        )
+        let answers = [
+            "permission denied",
+            "user name is empty",
+            "user name not found",
+            "user not found",
+        ];
+        let said = |words| {
+            ["etcdserver", "auth"]
+                .iter()
+                .any(|part| self.message_contains(&format!("{part}: {words}")))
+        };
+        matches!(self, Self::Denied(_)) || answers.into_iter().any(said)
     }
 
     pub(crate) fn message_contains(&self, words: &str) -> bool {

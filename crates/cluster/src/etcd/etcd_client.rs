@@ -5,6 +5,8 @@ use crate::error::EtcdError;
 use crate::etcd::etcd_settings::{self, EtcdCredentials, EtcdSettings};
 use crate::etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 use crate::host_access::HostAccess;
+use crate::pki::pinned_tls;
+use crate::pki::reissue::IssuedCertificate;
 use etcd_client::{Channel, Client};
 use futures::future::{join_all, select_ok};
 use hyper_util::rt::TokioIo;
@@ -35,7 +37,33 @@ const HASH: Duration = Duration::from_secs(120);
 pub struct EtcdHost {
     pub host_access: Arc<dyn HostAccess>,
     pub settings: EtcdSettings,
-    credentials: EtcdCredentials,
+    tls: ClientTls,
+}
+
+/// How a host's etcd is spoken to at an `https` URL.
+enum ClientTls {
+    Mutual(EtcdCredentials),
+    /// It wants no client certificate, and names no CA. This is the certificate in its own file.
+    Pinned(Vec<u8>),
+    Absent,
+}
+
+impl EtcdHost {
+    fn explain_denial(&self, error: &EtcdError) -> EtcdError {
+        let certificate = match &self.tls {
+            ClientTls::Mutual(credentials) if !error.message_contains("user name is empty") => {
+                IssuedCertificate::read(credentials.certificate.expose())
+            }
+            _ => None,
+        };
+        EtcdError::Denied(match certificate {
+            Some(IssuedCertificate { subject, .. }) => {
+                let name = subject.split(", ").find(|part| part.starts_with("CN="));
+                format!("{:.200} is no user with the role root", name.unwrap_or(&subject))
+            }
+            None => "takes no user from a client certificate: kopsrun needs TLS with client-cert-auth for that".to_owned(),
+        })
+    }
 }
 
 /// An etcd cluster as seen through its hosts.
@@ -157,6 +185,7 @@ impl EtcdCluster {
                     self.last_good.store(index, Ordering::Relaxed);
                     return Ok(value);
                 }
+                Err(error) if error.is_denied() => return Err(gate.explain_denial(&error)),
                 Err(error) if error.is_final() => return Err(error),
                 Err(error) => {
                     self.forget(&urls).await;
@@ -211,6 +240,8 @@ impl EtcdCluster {
                 id,
                 join_all(list.into_iter().map(|m| self.member_health(m))).await,
             ),
+            // That says nothing of the quorum.
+            (Err(error @ EtcdError::Denied(_)), _) => return Err(error),
             (Err(_), seen) => seen?,
         };
         let alarms = if stale {
@@ -391,9 +422,7 @@ async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, RemoteHostEr
     let settings = etcd_settings::settings(host_access.as_ref())
         .await?
         .ok_or_else(|| RemoteHostError::new("etcd is not configured"))?;
-    let credentials = etcd_settings::credentials(host_access.as_ref(), &settings)
-        .await?
-        .ok_or_else(|| RemoteHostError::new("no etcd client certificate found"))?;
+    let tls = read_client_tls(host_access.as_ref(), &settings).await?;
     if settings.client_urls().is_empty() {
         let reason = format!("{} has no advertised client URL", settings.file);
         return Err(RemoteHostError::new(reason));
@@ -401,8 +430,31 @@ async fn gate(host_access: Arc<dyn HostAccess>) -> Result<EtcdHost, RemoteHostEr
     Ok(EtcdHost {
         host_access,
         settings,
-        credentials,
+        tls,
     })
+}
+
+async fn read_client_tls(
+    host_access: &dyn HostAccess,
+    settings: &EtcdSettings,
+) -> Result<ClientTls, RemoteHostError> {
+    if let Some(credentials) = etcd_settings::credentials(host_access, settings).await? {
+        return Ok(ClientTls::Mutual(credentials));
+    }
+    if first(&settings.client_urls()).is_none_or(|url| !url.starts_with("https:")) {
+        return Ok(ClientTls::Absent);
+    }
+    // With a CA, etcd asks every client for a certificate.
+    if settings.get("TRUSTED_CA_FILE").is_none() {
+        let generated = (settings.data_dir()).map(|dir| format!("{dir}/fixtures/client/cert.pem"));
+        if let Some(path) = settings.get("CERT_FILE").or(generated.as_deref())
+            && let Some(pem) = host_access.read(path).await?
+            && let Some(certificate) = IssuedCertificate::read(pem.expose())
+        {
+            return Ok(ClientTls::Pinned(certificate.der));
+        }
+    }
+    Err(RemoteHostError::new("no etcd client certificate found"))
 }
 
 /// The one by which others call it.
@@ -422,11 +474,24 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
     let port = uri.port_u16().unwrap_or(2379);
     let address = format!("{host}:{port}");
     let tls = uri.scheme_str() == Some("https");
+    let (uri, pinned) = match &gate.tls {
+        // The connector makes this TLS, so tonic must not.
+        ClientTls::Pinned(certificate) if tls => {
+            let plain = url.replacen("https:", "http:", 1).parse::<Uri>();
+            (
+                plain.map_err(|e| fail(format!("not a URL: {e}")))?,
+                Some(certificate.clone()),
+            )
+        }
+        ClientTls::Absent if tls => {
+            return Err(fail("no etcd client certificate found".to_owned()));
+        }
+        _ => (uri, None),
+    };
     let mut endpoint = Endpoint::from(uri)
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5));
-    if tls {
-        let c = &gate.credentials;
+    if tls && let ClientTls::Mutual(c) = &gate.tls {
         endpoint = endpoint
             .tls_config(
                 ClientTlsConfig::new()
@@ -439,11 +504,14 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
     let host_access = Arc::clone(&gate.host_access);
     let connector = tower::service_fn(move |_: Uri| {
         let (host_access, host) = (Arc::clone(&host_access), host.clone());
+        let pinned = pinned.clone();
         async move {
-            host_access
-                .connect_port(&host, port)
-                .await
-                .map(TokioIo::new)
+            let stream = host_access.connect_port(&host, port).await?;
+            match pinned {
+                Some(certificate) => pinned_tls::connect(stream, &host, certificate).await,
+                None => Ok(stream),
+            }
+            .map(TokioIo::new)
         }
     });
     let channel = timeout(CONNECT, endpoint.connect_with_connector(connector))

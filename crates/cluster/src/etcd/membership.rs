@@ -169,7 +169,11 @@ async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
     let until = Instant::now() + PATIENCE;
     loop {
         match ask().await {
-            Err(error) if !matches!(error, EtcdError::Refused(_)) && Instant::now() < until => {
+            Err(error)
+                if !matches!(error, EtcdError::Refused(_))
+                    && !error.is_denied()
+                    && Instant::now() < until =>
+            {
                 sleep(PAUSE).await;
             }
             answer => return answer,

@@ -1,4 +1,5 @@
 //! Certificates, in memory and at ports.
 
+pub(crate) mod pinned_tls;
 pub mod port_certificate;
 pub mod reissue;

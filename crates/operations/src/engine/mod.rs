@@ -70,6 +70,9 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
             kopsrun_cluster::EtcdError::NoWayIn { closed } => Self::no_access("etcd", &[], closed),
             kopsrun_cluster::EtcdError::Unreachable(_) => failure
                 .hint("if etcd is down, recover it with the least data loss: kopsrun recover"),
+            kopsrun_cluster::EtcdError::Denied(_) => failure.hint(
+                "as etcd's root, for each member's client certificate: etcdctl user add CN --no-password && etcdctl user grant-role CN root",
+            ),
             // Under this alarm not even the lock can be taken.
             _ if failure.message.contains("database space exceeded") => {
                 failure.hint("clear the NOSPACE alarm first: kopsrun recover")
