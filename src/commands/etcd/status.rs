@@ -41,7 +41,8 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
             OutputFormat::Text => context.print_report(&draw(&status, context.verbosity > 0))?,
         }
         let well = status.view.members.iter().all(ObservedMember::healthy)
-            && status.view.alarms.is_empty();
+            && status.view.alarms.is_empty()
+            && status.split.is_none();
         Ok(if well { 0 } else { ExitKind::Failed.code() })
     })
 }
@@ -118,7 +119,10 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
         voters.healthy,
         count_of(voters.total, "voter")
     );
-    if voters.has_quorum() {
+    if let Some(split) = &status.split {
+        report.line(LineTone::Bad, split);
+        report.line(LineTone::Plain, status::SPLIT_ADVICE);
+    } else if voters.has_quorum() {
         let tone = match voters.dead() {
             0 => LineTone::Good,
             _ => LineTone::ATTENTION,

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 impl EtcdHost {
     /// Its own member is in this list.
-    fn is_in(&self, members: &[EtcdMember]) -> bool {
+    pub(crate) fn is_in(&self, members: &[EtcdMember]) -> bool {
         let (clients, peers) = (self.settings.client_urls(), self.settings.peer_urls());
         members.iter().any(|member| {
             member.client_urls.iter().any(|url| clients.contains(url))

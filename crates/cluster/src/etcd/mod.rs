@@ -19,5 +19,6 @@ pub mod protobuf;
 pub mod quorum;
 pub mod shard_barrier;
 pub(crate) mod snapshot_stream;
+pub(crate) mod split_cluster;
 pub mod temporary_etcd;
 pub mod wal;

@@ -276,7 +276,8 @@ fn ailing(status: &EtcdStatus) -> Vec<String> {
         .alarms
         .iter()
         .map(|a| format!("etcd alarm: {a}"));
-    lost.into_iter().chain(sick).chain(alarms).collect()
+    let split = status.split.clone().into_iter();
+    split.chain(lost).chain(sick).chain(alarms).collect()
 }
 
 /// Of sets in their order, the oldest first.

@@ -24,6 +24,20 @@ pub struct EtcdStatus {
     /// Bytes of a database at which etcd takes no more writes.
     #[serde(default)]
     pub quota: i64,
+    /// The hosts have different member lists, and `view` is only one of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub split: Option<String>,
+}
+
+/// Only a person can say whose writes count.
+pub const SPLIT_ADVICE: &str = "each side takes its own writes: stop etcd on the side whose writes may be lost, then for each of its hosts: kopsrun replace-node NODE --discard-data";
+
+/// Before members change.
+pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailure> {
+    let split = etcd.describe_split().await;
+    split.map_or(Ok(()), |split| {
+        Err(StepFailure::new(split).hint(SPLIT_ADVICE))
+    })
 }
 
 /// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
@@ -45,7 +59,12 @@ pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
 async fn read_status(
     (etcd, closed): (EtcdCluster, Vec<(String, String)>),
 ) -> Result<EtcdStatus, StepFailure> {
-    let mut view = after_election(&etcd).await?;
+    let (view, split) = tokio::join!(after_election(&etcd), etcd.describe_split());
+    let mut view = view?;
+    let split = match split {
+        None => etcd.describe_other_clusters(&view).await,
+        split => split,
+    };
     let name = |s: &ObservedMember| s.member.label().to_owned();
     view.members.sort_by_cached_key(name);
     let held = match view.stale {
@@ -56,6 +75,7 @@ async fn read_status(
     Ok(EtcdStatus {
         quota: quota(&etcd),
         view,
+        split,
         closed,
         lock: held.and_then(|text| serde_json::from_str(&text).ok()),
     })

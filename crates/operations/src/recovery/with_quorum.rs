@@ -99,7 +99,10 @@ impl DisasterFacts<'_> {
     }
 
     pub(super) async fn with_quorum(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
-        let view = status::etcd(self.site).await?.view;
+        let status::EtcdStatus { view, split, .. } = status::etcd(self.site).await?;
+        if let Some(split) = split {
+            return Err(StepFailure::new(split).hint(status::SPLIT_ADVICE));
+        }
         let revision = view
             .members
             .iter()

@@ -7,7 +7,7 @@ use crate::checks::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, SOON, api_hosts, etcd_hosts,
 };
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::status::EtcdStatus;
+use crate::etcd::status::{EtcdStatus, SPLIT_ADVICE};
 use crate::node;
 use crate::node::upgrade::is_supported_skew;
 use crate::wording::count_of;
@@ -136,6 +136,10 @@ fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
 
 fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFinding> {
     let (view, voters) = (&etcd.view, etcd.view.voters());
+    // Advice for one side would harm the other.
+    if let Some(split) = &etcd.split {
+        return vec![of_all("etcd", FindingState::Bad, split.clone()).advise(SPLIT_ADVICE)];
+    }
     let mut findings = Vec::new();
     for seen in view.failed_members() {
         let label = seen.member.label();

@@ -61,6 +61,12 @@ pub async fn prepare(
     let (etcd, closed) = status::open(site).await?;
     status::warn_of_closed_hosts(&closed, sink);
     let view = status::after_election(&etcd).await?;
+    if matches!(
+        member_change,
+        MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
+    ) {
+        status::require_no_split(&etcd).await?;
+    }
     let plan = check_rules(&view, &member_change)?;
     let changes_copies = match &member_change {
         MemberChange::Add(_) | MemberChange::Promote(_) => true,

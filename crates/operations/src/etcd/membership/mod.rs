@@ -170,6 +170,7 @@ async fn run_locked(
         && !options.in_place
         && replace::lacks_node(site, &options.node).await;
     let next = next_steps(options, &facts);
+    super::status::require_no_split(&ground.etcd).await?;
     let mut plan = plan::plan(&facts, overrides)?;
     super::corruption::require_equal_data(&ground.etcd, &facts.view).await?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.

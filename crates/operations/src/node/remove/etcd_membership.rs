@@ -26,6 +26,7 @@ pub(super) async fn membership(
     let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
     let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
     if id.is_some() {
+        crate::etcd::status::require_no_split(&etcd).await?;
         crate::etcd::corruption::require_equal_data(&etcd, &view).await?;
     }
     let etcd = Arc::new(etcd);

@@ -1,0 +1,102 @@
+//! A member that starts with `force-new-cluster` keeps the cluster's id, forgets the others, and takes writes alone.
+
+use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, read_member};
+use crate::etcd::member::{ClusterView, EtcdMember};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::time::timeout;
+
+/// What the etcd of one host says.
+struct HostMemberList<'a> {
+    gate: &'a EtcdHost,
+    cluster_id: u64,
+    own_id: u64,
+    members: Vec<EtcdMember>,
+}
+
+impl EtcdCluster {
+    /// Asks the etcd of every host. One sentence where two serve, and one doesn't count the other as a member.
+    ///
+    /// Another cluster's id is left to [`Self::describe_other_clusters`]: replacing such a member is the repair.
+    pub async fn describe_split(&self) -> Option<String> {
+        let mut lists = Vec::new();
+        // A member may just be behind, and a read through its quorum ends that. The last round is for a removal between two answers.
+        for is_confirmed in [false, true, true] {
+            lists = self.read_member_lists(is_confirmed).await;
+            let excludes = |one: &HostMemberList<'_>, other: &HostMemberList<'_>| {
+                one.cluster_id == other.cluster_id
+                    && one.members.iter().all(|member| member.id != other.own_id)
+            };
+            if !lists
+                .iter()
+                .any(|one| lists.iter().any(|other| excludes(one, other)))
+            {
+                return None;
+            }
+        }
+        Some(describe_lists(&lists))
+    }
+
+    /// One sentence where a host's etcd is of another cluster, and `view` doesn't show that host at all.
+    pub async fn describe_other_clusters(&self, view: &ClusterView) -> Option<String> {
+        let members = Vec::from_iter(view.members.iter().map(|seen| seen.member.clone()));
+        if self.gates().all(|gate| gate.is_in(&members)) {
+            return None;
+        }
+        let lists = self.read_member_lists(false).await;
+        let is_hidden = |list: &HostMemberList<'_>| {
+            list.cluster_id != view.cluster_id && !list.gate.is_in(&members)
+        };
+        lists.iter().any(is_hidden).then(|| describe_lists(&lists))
+    }
+
+    async fn read_member_lists(&self, is_confirmed: bool) -> Vec<HostMemberList<'_>> {
+        let asked = self
+            .gates
+            .iter()
+            .map(|gate| timeout(HEALTH, self.read_member_list(gate, is_confirmed)));
+        let answers = join_all(Vec::from_iter(asked)).await;
+        answers.into_iter().flatten().flatten().collect()
+    }
+
+    async fn read_member_list<'a>(
+        &self,
+        gate: &'a EtcdHost,
+        is_confirmed: bool,
+    ) -> Option<HostMemberList<'a>> {
+        let mut client = self.client(&gate.settings.client_urls()).await.ok()?;
+        if is_confirmed {
+            client.get("health", None).await.ok()?;
+        }
+        let answer = client.member_list().await.ok()?;
+        let header = answer.header()?;
+        Some(HostMemberList {
+            gate,
+            cluster_id: header.cluster_id(),
+            own_id: header.member_id(),
+            members: answer.members().iter().map(read_member).collect(),
+        })
+    }
+}
+
+fn describe_lists(lists: &[HostMemberList<'_>]) -> String {
+    let mut sides: BTreeMap<BTreeSet<&str>, Vec<&str>> = BTreeMap::new();
+    for list in lists {
+        let names = list.members.iter().map(EtcdMember::label).collect();
+        sides
+            .entry(names)
+            .or_default()
+            .push(list.gate.host_access.host());
+    }
+    let sides = sides.into_iter().map(|(names, hosts)| {
+        format!(
+            "[{:.200}] on {}",
+            Vec::from_iter(names).join(", "),
+            hosts.join(", ")
+        )
+    });
+    format!(
+        "etcd is split: the member list is {}",
+        Vec::from_iter(sides).join(", but ")
+    )
+}
