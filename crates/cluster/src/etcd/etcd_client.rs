@@ -214,7 +214,7 @@ impl EtcdCluster {
     }
 
     /// The member list of whoever answers; for a cluster that has lost its majority.
-    async fn members_unconfirmed(&self) -> Result<(u64, Vec<EtcdMember>), EtcdError> {
+    pub(crate) async fn members_unconfirmed(&self) -> Result<(u64, Vec<EtcdMember>), EtcdError> {
         self.call_any_member("read the member list", HEALTH, |mut client| async move {
             list(&mut client).await
         })

@@ -66,6 +66,7 @@ impl EtcdCluster {
         wanted: i64,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<(), EtcdError> {
+        self.disarm_former_members().await?;
         let begin = self.revision().await?;
         // The removal counts too.
         let writes = u64::try_from(wanted - begin - 1).unwrap_or_default();
@@ -77,6 +78,30 @@ impl EtcdCluster {
             done += 1;
             progress(done, writes);
         }
+        self.remove_filler().await
+    }
+
+    /// Proves that the cluster takes writes. No key stays.
+    pub async fn check_writes(&self) -> Result<(), EtcdError> {
+        self.put(FILLER, &[]).await?;
+        self.remove_filler().await
+    }
+
+    /// A snapshot holds the alarms of its time. After a restore they name members that are gone, and still block every write.
+    pub async fn disarm_former_members(&self) -> Result<(), EtcdError> {
+        for corrupt in [true, false] {
+            for id in self.alarmed_members(corrupt).await? {
+                // Under a CORRUPT alarm no read confirms the list.
+                let (_, members) = self.members_unconfirmed().await?;
+                if members.iter().all(|member| member.id != id) {
+                    self.disarm(id, corrupt).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove_filler(&self) -> Result<(), EtcdError> {
         self.call_any_member("remove a key", CALL, |mut client| async move {
             client.delete(FILLER, None).await
         })

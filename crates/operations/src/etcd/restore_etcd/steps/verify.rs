@@ -23,6 +23,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     let (etcd, view) = work.view_if_formed().await.map_err(StepFailure::new)?;
+    etcd.disarm_former_members().await?;
     let healthy = view.members.iter().filter(|seen| seen.healthy());
     let members: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
     let (revision, same) = etcd.compare_hashes(&members).await?;
@@ -44,6 +45,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         return Err(StepFailure::new(sentence));
     }
     remember(work, &view)?;
+    etcd.check_writes().await?;
     work.verified.get_or_init(|| sentence);
     Ok(())
 }
