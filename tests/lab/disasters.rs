@@ -20,8 +20,12 @@ pub fn drilled_set(lab: &TestLab) -> String {
 
 pub fn newest_set(lab: &TestLab) -> String {
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
-    let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
-    list[0]["set"].as_str().expect("a name").to_owned()
+    let list: Vec<Value> = serde_json::from_str(&list.stdout).expect("JSON");
+    // The list begins with the oldest. Sets with other names have only certificates or only etcd.
+    let mut sets = list.iter().rev().filter_map(|set| set["set"].as_str());
+    sets.find(|set| set.starts_with("cluster-"))
+        .expect("a set")
+        .to_owned()
 }
 
 fn lose_two_disks(lab: &TestLab) {

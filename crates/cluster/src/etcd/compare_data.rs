@@ -8,6 +8,7 @@ use etcd_client::GetOptions;
 use futures::future::{join_all, try_join_all};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -18,6 +19,9 @@ const PAUSE: Duration = Duration::from_millis(250);
 const PAGE: (i64, usize) = (300, 512 << 20);
 /// Bytes in use up to which a learner's values are read too, not only its keys and their revisions. They all pass through SSH, twice.
 const SMALL_DATABASE: i64 = 64 << 20;
+/// Bytes of memory for the keys of one member, and what a key takes beside its name. That is enough for three million of Kubernetes.
+const MOST_KEY_BYTES: usize = 640 << 20;
+const KEY_OVERHEAD: usize = 128;
 const MOST_SHOWN: usize = 10;
 
 /// Members, sorted by the data that they have.
@@ -164,9 +168,15 @@ impl EtcdCluster {
 
     /// Compares a learner with a voter, key by key: etcd gives no hash of a learner. Any other member passes.
     ///
+    /// `revision` starts at 0, and keeps the revision for the next try: a learner that lags steadily never has the newest.
+    ///
     /// # Errors
     /// [`EtcdError::Refused`]: they differ. Others may pass, as when the learner is a moment behind.
-    pub(crate) async fn check_learner_data(&self, id: u64) -> Result<(), EtcdError> {
+    pub(crate) async fn check_learner_data(
+        &self,
+        id: u64,
+        revision: &AtomicI64,
+    ) -> Result<(), EtcdError> {
         let view = self.cluster_view().await?;
         let Some(learner) = view.by_id(id).filter(|seen| seen.member.learner) else {
             return Ok(());
@@ -179,9 +189,15 @@ impl EtcdCluster {
         else {
             return Err(EtcdError::Unreachable("no voter is healthy".to_owned()));
         };
-        let read =
-            |member| self.read_keys(member, status.revision, status.db_in_use <= SMALL_DATABASE);
-        let keys = try_join_all([read(&learner.member), read(voter)]).await?;
+        let wanted = match revision.load(Ordering::Relaxed) {
+            0 => status.revision,
+            kept => kept,
+        };
+        let read = |member| self.read_keys(member, wanted, status.db_in_use <= SMALL_DATABASE);
+        let keys = try_join_all([read(&learner.member), read(voter)]).await;
+        let is_gone = matches!(&keys, Err(error) if error.message_contains("has been compacted"));
+        revision.store(if is_gone { 0 } else { wanted }, Ordering::Relaxed);
+        let keys = keys?;
         describe_differing_keys(&keys).map_or(Ok(()), |keys| {
             Err(EtcdError::Refused(format!(
                 "the learner {} was not promoted: it differs from {} in {keys}",
@@ -213,9 +229,18 @@ impl EtcdCluster {
             options = options.with_keys_only();
         }
         let (mut keys, mut from) = (KeyHashes::new(), vec![0]);
+        let mut bytes = 0;
         loop {
             let page = self.read_range(member, &from, options.clone()).await?;
             for pair in page.kvs() {
+                bytes += pair.key().len() + KEY_OVERHEAD;
+                if bytes > MOST_KEY_BYTES {
+                    return Err(EtcdError::Refused(format!(
+                        "{} has too many keys to compare: their list takes more than {} MiB",
+                        member.label(),
+                        MOST_KEY_BYTES >> 20
+                    )));
+                }
                 let numbers = [
                     pair.create_revision(),
                     pair.mod_revision(),

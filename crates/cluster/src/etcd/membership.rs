@@ -5,6 +5,7 @@ use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
 use crate::etcd::member::EtcdMember;
 use etcd_client::MemberAddOptions;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -58,7 +59,8 @@ impl EtcdCluster {
     /// # Errors
     /// Also if its keys are not those of a voter: its vote would count for wrong data.
     pub async fn promote(&self, id: u64) -> Result<(), EtcdError> {
-        wait_for_answer(|| self.check_learner_data(id)).await?;
+        let revision = AtomicI64::new(0);
+        wait_for_answer(|| self.check_learner_data(id, &revision)).await?;
         let until = Instant::now() + PATIENCE;
         loop {
             let promoted = self

@@ -194,7 +194,7 @@ pub async fn run(
         )
         .await?;
         let done = format!(
-            "etcd {goal} runs on {}, all healthy, with equal hashes",
+            "etcd {goal} runs on {}, all healthy, with equal data",
             count_of(work.members.len(), "member")
         );
         let next = vec![

@@ -40,6 +40,12 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
             ));
         }
     };
+    if let Err(why) = check_data(&etcd, &view, &todo).await {
+        return Ok(add_cluster_facts(
+            TaskResult::failed(why).with("changed", false),
+            &view,
+        ));
+    }
     if call.check {
         let done = TaskResult::changed(true).with("msg", todo.sentence());
         return Ok(add_cluster_facts(done, &view));
@@ -57,6 +63,37 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
             Ok(add_cluster_facts(done, &view))
         }
         Err(why) => Ok(add_cluster_facts(TaskResult::failed(why), &view)),
+    }
+}
+
+/// A new member copies the leader's data, and a healthy one that leaves takes its vote along.
+async fn check_data(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    todo: &MemberStep,
+) -> Result<(), String> {
+    let leaving = match todo {
+        MemberStep::Remove(member) => Some(member),
+        MemberStep::Add(_) | MemberStep::Promote(_) => None,
+    };
+    if leaving.is_some_and(|member| !view.by_id(member.id).is_some_and(ObservedMember::healthy)) {
+        return Ok(());
+    }
+    let found = etcd
+        .compare_voters(view)
+        .await
+        .map_err(|error| error.to_string())?;
+    match found.list_outliers(view.voters().quorum()) {
+        // Removing a member that differs is the repair.
+        Some(outliers)
+            if outliers.is_empty() || leaving.is_some_and(|member| outliers.contains(member)) =>
+        {
+            Ok(())
+        }
+        _ => Err(format!(
+            "refused: {}",
+            etcd.describe_difference(&found).await
+        )),
     }
 }
 

@@ -4,14 +4,28 @@ use super::{failure_result, open};
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use kopsrun_backup::snapshot::{SnapshotMember, take};
-use kopsrun_journal::{EventSink, RunEvent};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 /// Progress isn't told: a task has one result.
-struct NoProgress;
+#[derive(Default)]
+struct WarningSink(Mutex<Vec<String>>);
 
-impl EventSink for NoProgress {
-    fn emit(&self, _: RunEvent) {}
+impl EventSink for WarningSink {
+    fn emit(&self, event: RunEvent) {
+        if let RunEvent::Note {
+            level: MessageLevel::Warning,
+            text,
+            ..
+        } = event
+        {
+            self.0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .push(text);
+        }
+    }
 
     fn emit_synced(&self, _: RunEvent) -> std::io::Result<()> {
         Ok(())
@@ -19,6 +33,18 @@ impl EventSink for NoProgress {
 }
 
 pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+    let sink = WarningSink::default();
+    let done = take_snapshot(call, &sink).await;
+    for text in sink.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
+        call.attempt.batch.run.warn(&text);
+    }
+    done
+}
+
+async fn take_snapshot(
+    call: &ModuleCall<'_>,
+    sink: &WarningSink,
+) -> Result<TaskResult, TaskProblem> {
     let dest = call
         .text("dest")
         .ok_or_else(|| call.fault("etcd_snapshot: the argument dest is missing"))?;
@@ -35,7 +61,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
         Ok(view) => view,
         Err(error) => return Ok(failure_result(&error)),
     };
-    let source = match SnapshotMember::choose_member(&etcd, &view, &NoProgress).await {
+    let source = match SnapshotMember::choose_member(&etcd, &view, sink).await {
         Ok(Some(source)) => source,
         Ok(None) => {
             return Ok(TaskResult::failed(
@@ -55,7 +81,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
             .with("member", from)
             .with("msg", "a snapshot would be taken"));
     }
-    let set = match take(&dest, &etcd, &source, &NoProgress).await {
+    let set = match take(&dest, &etcd, &source, sink).await {
         Ok(set) => set,
         Err(error) => return Ok(TaskResult::failed(error.to_string()).with("member", from)),
     };

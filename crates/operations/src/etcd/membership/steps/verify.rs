@@ -102,7 +102,7 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
         .hint("compare the members before you change anything else: kopsrun etcd status"));
     }
     Ok(format!(
-        "{}, all healthy, {} more may fail, leader {}, equal hashes at revision {revision}",
+        "{}, all healthy, {} more may fail, leader {}, equal data at revision {revision}",
         count_of(voters.total, "voter"),
         voters.tolerance(),
         label(view, leader)

@@ -29,7 +29,7 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
         && (!of.member().serves_api
             || api::answers(&of.work.site, &of.member().host.remote.name).await)
     {
-        true => Ok(verify::equal_hashes(of)
+        true => Ok(verify::check_equal_data(of)
             .await
             .map_or_else(StepCheck::Blocked, StepCheck::Done)),
         false => Ok(StepCheck::Needed),
@@ -40,7 +40,7 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     of.prepare_restart().await?;
     // A run that goes on mustn't pass what stopped the one before it.
     if of.running_version().await.is_some() {
-        verify::equal_hashes(of).await?;
+        verify::check_equal_data(of).await?;
     }
     let (host, version) = (&of.member().host, of.version);
     // What a killed run has kept is older than what is there now.

@@ -13,7 +13,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
     StepDefinition::once("verify", run)
         .title("Verify the etcd cluster")
         .sentence(
-            "check that all members are healthy, with the same version and equal hashes; then delete the saved binaries",
+            "check that all members are healthy, with the same version and equal data; then delete the saved binaries",
         )
         .bind_context(of)
 }
@@ -40,17 +40,17 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         StepFailure::new,
     )
     .await?;
-    let proof = equal_hashes(of).await?;
+    let proof = check_equal_data(of).await?;
     for member in &of.work.members {
         member.host.remote.script(&format!("rm -rf {KEPT}")).await?;
     }
     Ok(proof)
 }
 
-pub(super) async fn equal_hashes(of: &ReleaseStep) -> Result<String, StepFailure> {
+pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFailure> {
     let etcd = &of.work.etcd;
     match etcd.compare_hashes(&etcd.members().await?).await? {
-        (revision, true) => Ok(format!("equal hashes at revision {revision}")),
+        (revision, true) => Ok(format!("equal data at revision {revision}")),
         (revision, false) => Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"
         ))
