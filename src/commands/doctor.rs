@@ -32,6 +32,12 @@ pub(crate) struct DoctorArgs {
 
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
+    if site.inventory.hosts().is_empty() {
+        return Err(CliFailure::new(
+            ExitKind::Input,
+            "the inventory has no hosts",
+        ));
+    }
     block_on(context, async {
         let checks = doctor::run_checks(&site);
         let findings = slow_hosts::with_notice(&site, context, checks).await;

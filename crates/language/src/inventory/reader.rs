@@ -16,6 +16,9 @@ use std::sync::Arc;
 /// Names that aren't inventories in a directory of inventories.
 const IGNORED_NAMES: [&str; 3] = ["host_vars", "group_vars", "vars_plugins"];
 
+/// Directories that kubespray writes into an inventory, and that its own ansible.cfg skips.
+const KUBESPRAY_OUTPUT: [&str; 2] = ["artifacts", "credentials"];
+
 /// The graph that is being filled, and the source that is being read.
 pub struct SourceReader<'a> {
     graph: &'a mut InventoryGraph,
@@ -144,10 +147,12 @@ impl<'a> SourceReader<'a> {
         }
         names.sort_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
         let patterns = self.settings.patterns()?;
+        let (read_before, mut skipped) = (self.read, Vec::new());
         for name in names {
             let shown = name.to_string_lossy();
             let ignored = shown.starts_with('.')
                 || IGNORED_NAMES.contains(&&*shown)
+                || KUBESPRAY_OUTPUT.contains(&&*shown) && path.join(&name).is_dir()
                 || self
                     .settings
                     .ignored_ends
@@ -158,6 +163,16 @@ impl<'a> SourceReader<'a> {
                     .any(|pattern| pattern.is_match(&*shown).unwrap_or(false));
             if !ignored {
                 self.path(&path.join(&name))?;
+            } else if shown.ends_with(".ini") {
+                skipped.push(path.join(&name));
+            }
+        }
+        if self.read == read_before {
+            for file in skipped {
+                self.warnings.push(Diagnostic::new(format!(
+                    "{} was skipped, as are all .ini files in a directory: name it with -i",
+                    file.display()
+                )));
             }
         }
         Ok(())
