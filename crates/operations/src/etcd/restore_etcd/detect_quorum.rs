@@ -3,7 +3,9 @@
 use super::facts::AnsweringMajority;
 use crate::etcd::status;
 use futures::future::join_all;
-use kopsrun_cluster::{ClusterView, EtcdCluster, MemberHealth, ObservedMember, RemoteHost};
+use kopsrun_cluster::{
+    ClusterView, EtcdCluster, EtcdError, MemberHealth, ObservedMember, RemoteHost,
+};
 use std::time::{Duration, Instant};
 
 /// How long members may take to elect a leader before their quorum counts as lost.
@@ -25,12 +27,15 @@ pub(crate) struct MemberCensus {
 }
 
 /// Asks until there is a majority, or there can't be one: with fewer processes than that, nobody is elected.
-pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
+///
+/// # Errors
+/// etcd denies access, so it may well have a quorum.
+pub(crate) async fn majority(remotes: &[RemoteHost]) -> Result<MemberCensus, EtcdError> {
     let begin = Instant::now();
     let mut roll = MemberCensus::default();
     loop {
         let Ok(etcd) = status::open_through(remotes).await else {
-            return roll;
+            return Ok(roll);
         };
         let (view, running) = tokio::join!(
             etcd.cluster_view(),
@@ -43,7 +48,7 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
                 roll.quorum = quorum(&view);
                 if let Some(quorum) = &mut roll.quorum {
                     quorum.has = etcd.count().await.ok();
-                    return roll;
+                    return Ok(roll);
                 }
                 roll.alive = alive(&view);
                 let possible = roll.alive.len() + count_starting(&etcd, &view, &running);
@@ -51,11 +56,12 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> MemberCensus {
                 roll.members = view.members;
                 enough
             }
+            Err(error @ EtcdError::Denied(_)) => return Err(error),
             // One that is starting may know the others.
             Err(_) => !running.is_empty(),
         };
         if !possible || begin.elapsed() > ELECTION {
-            return roll;
+            return Ok(roll);
         }
         tokio::time::sleep(PAUSE).await;
     }
