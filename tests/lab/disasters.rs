@@ -21,11 +21,9 @@ pub fn drilled_set(lab: &TestLab) -> String {
 pub fn newest_set(lab: &TestLab) -> String {
     let list = lab.succeed(&["backup", "list", "--output", "json"]);
     let list: Vec<Value> = serde_json::from_str(&list.stdout).expect("JSON");
-    // The list begins with the oldest. Sets with other names have only certificates or only etcd.
-    let mut sets = list.iter().rev().filter_map(|set| set["set"].as_str());
-    sets.find(|set| set.starts_with("cluster-"))
-        .expect("a set")
-        .to_owned()
+    let sets = list.iter().filter_map(|set| set["set"].as_str());
+    let newest = sets.filter(|set| set.starts_with("cluster-")).max();
+    newest.expect("a set").to_owned()
 }
 
 fn lose_two_disks(lab: &TestLab) {

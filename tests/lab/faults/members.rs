@@ -2,6 +2,7 @@
 
 use super::fault::{LabFault, SmallDisk, TimedFault};
 use super::{finished, nothing_is_left_on, rounds, until};
+use crate::disasters::newest_set;
 use crate::machines::TestLab;
 use rand::Rng;
 use serde_json::Value;
@@ -75,14 +76,6 @@ impl MemberWork {
             }
         }
     }
-}
-
-fn newest_set(lab: &TestLab) -> String {
-    let list = lab.succeed(&["backup", "list", "--output", "json"]);
-    let list: Vec<Value> = serde_json::from_str(&list.stdout).expect("JSON");
-    let sets = list.iter().filter_map(|set| set["set"].as_str());
-    let newest = sets.filter(|set| set.starts_with("cluster-")).max();
-    newest.expect("a set").to_owned()
 }
 
 fn all_is_well(lab: &TestLab, rounds: usize) {
