@@ -1,6 +1,7 @@
 //! `cluster` against a real etcd with TLS.
 
 use crate::local_etcd::LocalCluster;
+use kopsrun::cluster::etcd::temporary_etcd::{EtcdBinaries, TemporaryEtcd};
 use kopsrun::cluster::{
     ClusterLock, ClusterView, EtcdCluster, LeaseError, MemberHealth, etcd::wal,
 };
@@ -169,4 +170,98 @@ async fn no_way_in_names_every_host_and_why() {
         error.to_string(),
         "can't reach etcd through any host: node1: etcd is not configured"
     );
+}
+
+async fn open_healthy(cluster: &LocalCluster) -> Arc<EtcdCluster> {
+    let etcd = open(cluster).await;
+    until(&etcd, "healthy members", |v| {
+        v.voters().dead() == 0 && !v.stale
+    })
+    .await;
+    etcd
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_with_authentication_are_read_and_keep_it() {
+    let mut cluster = LocalCluster::start(1);
+    let etcd = open_healthy(&cluster).await;
+    etcd.put("/canary", b"alive").await.expect("written");
+    for call in [
+        "user add root:secret",
+        "user grant-role root root",
+        "auth enable",
+    ] {
+        cluster.etcdctl(0, call);
+    }
+    let denied = etcd.cluster_view().await.expect_err("denied").to_string();
+    assert_eq!(
+        denied,
+        "etcd has authentication on, and CN=node1 is no user with the role root"
+    );
+    cluster.kill(0);
+
+    let program = crate::local_etcd::etcd();
+    let programs = EtcdBinaries::find(program.parent().expect("its directory")).await;
+    let programs = programs.expect("etcd's programs");
+    let home = cluster.nodes[0].data.parent().expect("its directory");
+    let survivor = TemporaryEtcd::start_from_data_dir(&programs, home).await;
+    let mut survivor = survivor.expect("started");
+    let snapshot = home.join("snapshot.db");
+    survivor.snapshot(&snapshot).await.expect("a snapshot");
+    let without_user = |dir: &std::path::Path| {
+        let mut etcdctl = std::process::Command::new(program.with_file_name("etcdctl"));
+        etcdctl.args(["--endpoints=unix://client:1", "get", "/canary"]);
+        etcdctl
+            .current_dir(dir)
+            .output()
+            .expect("etcdctl runs")
+            .status
+            .success()
+    };
+    assert!(!without_user(home));
+    survivor.stop().await;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let drill = TemporaryEtcd::start(&programs, &snapshot, dir.path()).await;
+    assert_eq!(drill.as_ref().err().map(ToString::to_string), None);
+    let mut drill = drill.expect("started");
+    assert_eq!(drill.count().await.expect("counted").1, 1);
+    // As the drill's API server asks.
+    assert!(without_user(dir.path()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn etcd_without_client_certificates_or_tls_is_reached() {
+    let mut cluster = LocalCluster::start(1);
+    cluster.remove_client_certificates(0);
+    for scheme in ["https", "http"] {
+        cluster.kill(0);
+        let url = cluster.nodes[0].client_url().replace("https", scheme);
+        cluster.nodes[0].changes = vec![
+            ("TRUSTED_CA_FILE", String::new()),
+            ("CLIENT_CERT_AUTH", String::new()),
+            ("LISTEN_CLIENT_URLS", url.clone()),
+            ("ADVERTISE_CLIENT_URLS", url),
+        ];
+        cluster.run(0, &cluster.initial(), "new");
+        open_healthy(&cluster).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_forgot_the_others_is_a_split() {
+    let mut cluster = LocalCluster::start(3);
+    assert_eq!(open_healthy(&cluster).await.describe_split().await, None);
+    cluster.kill(0);
+    cluster.nodes[0].changes = vec![("FORCE_NEW_CLUSTER", "true".to_owned())];
+    cluster.run(0, &cluster.initial(), "new");
+    let begin = Instant::now();
+    let split = loop {
+        if let Some(split) = open(&cluster).await.describe_split().await {
+            break split;
+        }
+        assert!(begin.elapsed() < Duration::from_secs(60), "no split");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    };
+    assert!(split.contains("[node1] on node1"), "{split}");
 }

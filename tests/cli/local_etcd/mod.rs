@@ -28,6 +28,8 @@ pub struct LocalMember {
     pub client: u16,
     pub peer: u16,
     pub data: PathBuf,
+    /// Settings that are added or replaced at its next start. An empty value removes one.
+    pub changes: Vec<(&'static str, String)>,
     files: BTreeMap<String, PathBuf>,
     child: Option<Child>,
 }
@@ -38,7 +40,7 @@ pub struct LocalCluster {
     issuer: Issuer<'static, KeyPair>,
 }
 
-fn etcd() -> PathBuf {
+pub fn etcd() -> PathBuf {
     let given = std::env::var_os("KOPSRUN_ETCD").map(PathBuf::from);
     let path = std::env::var_os("PATH").unwrap_or_default();
     given
@@ -112,6 +114,7 @@ impl LocalCluster {
             client: free_port(),
             peer: free_port(),
             data: home.join("data"),
+            changes: Vec::new(),
             files,
             child: None,
         });
@@ -150,6 +153,8 @@ impl LocalCluster {
             ("PEER_TRUSTED_CA_FILE", ca),
             ("PEER_CLIENT_CERT_AUTH", "true".to_owned()),
         ];
+        let mut settings = BTreeMap::from_iter(settings.into_iter().chain(node.changes.clone()));
+        settings.retain(|_, value| !value.is_empty());
         let text: String = settings
             .iter()
             .map(|(k, v)| format!("ETCD_{k}={v}\n"))
@@ -164,6 +169,32 @@ impl LocalCluster {
             .spawn()
             .expect("etcd starts");
         node.child = Some(child);
+    }
+
+    /// Runs etcdctl with the certificate of member `n`, and returns what it prints.
+    pub fn etcdctl(&self, n: usize, arguments: &str) -> String {
+        let node = &self.nodes[n];
+        let output = Command::new(etcd().with_file_name("etcdctl"))
+            .env("ETCDCTL_API", "3")
+            .env("ETCDCTL_ENDPOINTS", node.client_url())
+            .env("ETCDCTL_CACERT", self.dir.path().join("ca.pem"))
+            .env("ETCDCTL_CERT", node.file("admin", ".pem"))
+            .env("ETCDCTL_KEY", node.file("admin", "-key.pem"))
+            .args(arguments.split(' '))
+            .output()
+            .expect("etcdctl runs");
+        assert!(output.status.success(), "{arguments}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Its host has only the member's settings and the server's certificate from now on.
+    pub fn remove_client_certificates(&mut self, n: usize) {
+        let node = &mut self.nodes[n];
+        let (certificate, key) = (node.file("admin", ".pem"), node.file("admin", "-key.pem"));
+        node.files.remove("/etc/ssl/etcd/ssl/ca.pem");
+        for file in [certificate, key] {
+            node.files.insert(file.clone(), file.into());
+        }
     }
 
     /// Power loss.
