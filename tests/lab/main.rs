@@ -34,6 +34,7 @@ mod hostile_host;
 mod identity;
 mod ipv6;
 mod kubeadm;
+mod kubelet_certificate;
 mod kubernetes;
 mod matrix;
 mod modules;

@@ -73,7 +73,7 @@ const LONGEST_PATH: usize = 1024;
 
 /// An absolute path without `.` and `..`, as Go's `filepath.Join` makes it. None for what modules would expand, and for
 /// the kernel's own files.
-pub(crate) fn clean_path(directory: &str, path: &str) -> Option<String> {
+pub fn clean_path(directory: &str, path: &str) -> Option<String> {
     let directory = if path.starts_with('/') { "" } else { directory };
     let mut parts = Vec::new();
     for part in directory.split('/').chain(path.split('/')) {

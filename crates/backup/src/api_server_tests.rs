@@ -56,6 +56,7 @@ fn archive_of(dir: &tempfile::TempDir, files: &[(&str, &str)]) -> NodeArchive {
         size: 0,
         files: super::archive::entries(&path).expect("read"),
         named_files: Vec::new(),
+        etcd_files: crate::manifest::EtcdFileList::default(),
     }
 }
 

@@ -4,7 +4,7 @@ use super::archive;
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
-use super::manifest::{MissingNode, NodeArchive, SetManifest};
+use super::manifest::{EtcdFileList, MissingNode, NodeArchive, SetGap, SetManifest};
 use super::seal::pack_set;
 use crate::{RolesOfHosts, SetDirectory};
 use futures::future::join_all;
@@ -14,6 +14,7 @@ use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -26,11 +27,47 @@ pub const PATHS: &[&str] = &[
     "/usr/local/share/ca-certificates",
 ];
 
+/// By node: the files of its etcd, and a sentence for each that is named and can't be had.
+pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
+
+/// What the archives lack of etcd's files.
+pub(super) fn find_etcd_gaps(archives: &[NodeArchive], etcd: &EtcdFilesOfNodes) -> Vec<SetGap> {
+    let mut gaps = Vec::new();
+    for archive in archives {
+        let listed = archive.etcd_files.certificates.iter();
+        let gone = listed
+            .filter(|path| archive.file(path).is_none())
+            .map(|path| {
+                format!("{path} is not in the backup set: it was removed during the backup")
+            });
+        let problems = etcd
+            .get(&archive.node)
+            .into_iter()
+            .flat_map(|(_, problems)| problems);
+        gaps.extend(problems.cloned().chain(gone).map(|problem| SetGap::File {
+            node: archive.node.clone(),
+            problem,
+        }));
+    }
+    gaps
+}
+
+pub(super) fn warn_of_gaps(gaps: &[SetGap], sink: &dyn EventSink) {
+    for gap in gaps {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: gap.to_string(),
+            host: None,
+        });
+    }
+}
+
 /// Archive `paths` of all `nodes` into a new set under `root`. A set appears only when it is complete on the disk; nodes
 /// that couldn't be read are named in it.
 pub async fn take(
     root: &SetDirectory,
     paths: &[String],
+    etcd: &EtcdFilesOfNodes,
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     roles: &RolesOfHosts<'_>,
     seal: &SetEncryption,
@@ -39,10 +76,13 @@ pub async fn take(
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "certs", taken)?;
     let IncompleteSet { set, part, .. } = &made;
-    let (archives, missing) = archive_all(part, &|_| paths.to_vec(), nodes, roles, sink).await;
+    let (archives, missing) =
+        archive_all(part, &|_| paths.to_vec(), etcd, nodes, roles, sink).await;
     if archives.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
+    let gaps = find_etcd_gaps(&archives, etcd);
+    warn_of_gaps(&gaps, sink);
     let mut manifest = SetManifest {
         version: 1,
         set: set.clone(),
@@ -54,7 +94,7 @@ pub async fn take(
         cluster: None,
         kubernetes_version: None,
         stored: Vec::new(),
-        gaps: Vec::new(),
+        gaps,
     };
     if !seal.is_plain() {
         manifest = pack_set(&made, manifest, seal).await?;
@@ -66,16 +106,32 @@ pub async fn take(
 pub(super) async fn archive_all(
     part: &Path,
     paths_of: &(dyn Fn(&str) -> Vec<String> + Sync),
+    etcd: &EtcdFilesOfNodes,
     nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     roles: &RolesOfHosts<'_>,
     sink: &dyn EventSink,
 ) -> (Vec<NodeArchive>, Vec<MissingNode>) {
     let read = join_all(nodes.into_iter().map(|(node, remote)| async move {
+        let mut paths = paths_of(&node);
+        let etcd_files = etcd
+            .get(&node)
+            .map(|(files, _)| files.clone())
+            .unwrap_or_default();
+        // The others come with their directory.
+        let is_outside = |file: &&str| !paths.iter().any(|path| Path::new(file).starts_with(path));
+        let outside = Vec::from_iter(etcd_files.paths().filter(is_outside).map(str::to_owned));
+        paths.extend(outside);
         let result = match remote {
-            Ok(remote) => archive_node(&remote, &paths_of(&node), part).await,
+            Ok(remote) => archive_node(&remote, &paths, part).await,
             Err(error) => Err(error.into()),
         };
-        (node, result)
+        (
+            node,
+            result.map(|archive| NodeArchive {
+                etcd_files,
+                ..archive
+            }),
+        )
     }))
     .await;
     let (mut archives, mut missing) = (Vec::new(), Vec::new());
@@ -144,5 +200,6 @@ fn describe(node: String, archive: String, path: &Path) -> Result<NodeArchive, B
         size,
         files,
         named_files: Vec::new(),
+        etcd_files: EtcdFileList::default(),
     })
 }

@@ -69,7 +69,12 @@ impl CertificateInfo {
             Ok(address) => format!("IP:{address}"),
             Err(_) => format!("DNS:{host}"),
         };
-        self.sans.iter().any(|s| s.eq_ignore_ascii_case(&wanted))
+        let domain = wanted
+            .strip_prefix("DNS:")
+            .and_then(|name| name.split_once('.'));
+        let wildcard = domain.map(|(_, domain)| format!("DNS:*.{domain}"));
+        let mut forms = [wanted].into_iter().chain(wildcard);
+        forms.any(|form| self.sans.iter().any(|s| s.eq_ignore_ascii_case(&form)))
     }
 }
 

@@ -1,8 +1,10 @@
 //! Every certificate in a tar of a node: in PEM files, inside of kubeconfigs, with the keys that belong to them. In memory.
 
+use super::api_server_references::clean_path;
 use super::certificate::CertificateInfo;
 use super::public_key::public_key;
 use base64::Engine as _;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use serde::Serialize;
@@ -45,6 +47,7 @@ pub struct FoundCertificate {
 pub const BEFORE: &str = ".before-";
 
 /// A file of a node.
+#[derive(Clone)]
 pub struct HostFile {
     pub mode: u32,
     /// Name, or number where the node knew none.
@@ -94,6 +97,89 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
     Ok(files)
 }
 
+/// The links in the tar, each with the absolute path of its target.
+pub fn links(tar: &[u8]) -> io::Result<BTreeMap<String, String>> {
+    let mut links = BTreeMap::new();
+    for entry in Archive::new(tar).entries()? {
+        let entry = entry?;
+        let is_link = entry.header().entry_type() == EntryType::Symlink;
+        if let Some(target) = entry.link_name()?.filter(|_| is_link) {
+            let path = format!("/{}", entry.path()?.display());
+            let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
+            let target = clean_path(directory, &target.to_string_lossy());
+            links.extend(target.map(|target| (path, target)));
+        }
+    }
+    Ok(links)
+}
+
+/// A CA whose private key lies on the host.
+#[derive(Debug, Clone)]
+pub struct AuthorityWithKey {
+    pub issued: IssuedCertificate,
+    pub path: String,
+    pub key: String,
+}
+
+/// The CAs in `files` that can sign there. A CA may stand anywhere in a bundle or a chain, and its key may have any name.
+pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWithKey> {
+    let keys = list_keys(files);
+    let (mut proven, mut guessed) = (Vec::new(), Vec::new());
+    for (path, file) in files {
+        let all = IssuedCertificate::read_all(file.bytes.expose());
+        let with_key = |issued: &IssuedCertificate, key: String| AuthorityWithKey {
+            issued: issued.clone(),
+            path: path.clone(),
+            key,
+        };
+        let known = proven.len();
+        for ca in all.iter().filter(|issued| issued.ca) {
+            proven.extend(match_key(path, ca.pem().as_bytes(), &keys).map(|key| with_key(ca, key)));
+        }
+        // openssl may read a key that isn't read here, and says what is wrong with one that it can't use.
+        if proven.len() == known && all.iter().all(|issued| issued.ca) {
+            let key = key_names(path)
+                .into_iter()
+                .find(|key| files.contains_key(key));
+            guessed.extend(all.last().zip(key).map(|(ca, key)| with_key(ca, key)));
+        }
+    }
+    // A CA's own file says more about its use than a chain that repeats it.
+    proven.sort_by_key(|ca| !key_names(&ca.path).contains(&ca.key));
+    proven.extend(guessed);
+    proven
+}
+
+/// The file with the key of the first certificate in `path`: by its usual name, else by its content. It may be `path` itself.
+pub fn find_key(path: &str, files: &BTreeMap<String, HostFile>) -> Option<String> {
+    let named = key_names(path)
+        .into_iter()
+        .find(|key| files.contains_key(key));
+    named.or_else(|| match_key(path, files.get(path)?.bytes.expose(), &list_keys(files)))
+}
+
+/// The files with a private key, each with the bits of its public key.
+fn list_keys(files: &BTreeMap<String, HostFile>) -> Vec<(&String, Vec<u8>)> {
+    let keys = files.iter().filter_map(|(path, file)| {
+        let block = private_key_block(file.bytes.expose())?;
+        let contents = Secret::new(block.contents);
+        Some((path, public_key(&block.label, contents.expose())?))
+    });
+    keys.collect()
+}
+
+fn match_key(path: &str, certificate: &[u8], keys: &[(&String, Vec<u8>)]) -> Option<String> {
+    let (_, bits) = CertificateInfo::all(certificate).into_iter().next()?;
+    let matching = keys.iter().filter(|(_, key)| *key == bits);
+    let best = matching.min_by_key(|(key, _)| !key_names(path).contains(key));
+    best.map(|(key, _)| (*key).clone())
+}
+
+fn private_key_block(pem: &[u8]) -> Option<Pem> {
+    let mut blocks = Pem::iter_from_buffer(pem).filter_map(Result::ok);
+    blocks.find(|block| block.label.ends_with("PRIVATE KEY"))
+}
+
 /// The files whose name promises a certificate, a key or a kubeconfig, and that are empty or cut off, as a full disk leaves them.
 pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item = &String> {
     let is_damaged = |path: &str, content: &[u8]| {
@@ -138,14 +224,16 @@ fn of_file(
         .into_iter()
         .find_map(|name| files.get(&name))
         .unwrap_or(content);
-    for (index, (certificate, bits)) in CertificateInfo::all(content.bytes.expose())
-        .into_iter()
-        .enumerate()
-    {
-        // The first one is the key's; those behind it are its authorities.
-        let (key, mode) = match index {
-            0 => compare_key(beside.bytes.expose(), &bits, beside.mode),
-            _ => (KeyState::None, None),
+    let all = CertificateInfo::all(content.bytes.expose());
+    // The key is that of the first one, and those behind it are its CAs. In a bundle of CAs it may be that of any.
+    let is_bundle = all.len() > 1 && all.iter().all(|(certificate, _)| certificate.ca);
+    let fits =
+        |(_, bits): &(_, Vec<u8>)| compare_key(beside.bytes.expose(), bits, 0).0 == KeyState::Match;
+    let owner = is_bundle.then(|| all.iter().position(fits)).flatten();
+    for (index, (certificate, bits)) in all.into_iter().enumerate() {
+        let (key, mode) = match index == owner.unwrap_or(0) {
+            true => compare_key(beside.bytes.expose(), &bits, beside.mode),
+            false => (KeyState::None, None),
         };
         found.push(FoundCertificate {
             place: path.to_owned(),
@@ -171,10 +259,7 @@ pub fn key_of(certificate: &[u8], key: &[u8]) -> KeyState {
 }
 
 fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>) {
-    let block = Pem::iter_from_buffer(pem)
-        .filter_map(Result::ok)
-        .find(|p| p.label.ends_with("PRIVATE KEY"));
-    let Some(block) = block else {
+    let Some(block) = private_key_block(pem) else {
         return (KeyState::None, None);
     };
     let contents = Secret::new(block.contents);
@@ -240,6 +325,7 @@ mod tests {
         let sample = tar.into_inner().expect("whole");
         fuzz_support::feed("archive", &[&sample], |input| {
             drop(certificates(input));
+            drop(links(input));
         });
     }
 }

@@ -2,7 +2,7 @@
 
 use super::added_files::{AddedFiles, add_files};
 use super::archive;
-use super::archive_certs::archive_all;
+use super::archive_certs::{EtcdFilesOfNodes, archive_all, find_etcd_gaps, warn_of_gaps};
 use super::backup_set::{BackupSet, IncompleteSet};
 use super::encryption::SetEncryption;
 use super::error::BackupError;
@@ -42,6 +42,7 @@ pub struct FullBackup<'a> {
     pub roles: &'a RolesOfHosts<'a>,
     /// Hosts, or why they can't be entered.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
+    pub etcd_files: EtcdFilesOfNodes,
     pub added: AddedFiles,
     pub kube_system_uid: Option<String>,
     pub seal: &'a SetEncryption,
@@ -73,7 +74,15 @@ pub async fn take(
         };
         usual.iter().cloned().chain(extra).collect()
     };
-    let (mut nodes, missing) = archive_all(part, &paths_of, what.nodes, what.roles, sink).await;
+    let (mut nodes, missing) = archive_all(
+        part,
+        &paths_of,
+        &what.etcd_files,
+        what.nodes,
+        what.roles,
+        sink,
+    )
+    .await;
     for node in &mut nodes {
         if let Some(named) = api_servers.get(&node.node) {
             node.named_files.clone_from(&named.entries);
@@ -117,13 +126,10 @@ pub async fn take(
         gaps: Vec::new(),
     };
     manifest.gaps = find_gaps(part, &manifest, &api_servers).await?;
-    for gap in &manifest.gaps {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: gap.to_string(),
-            host: None,
-        });
-    }
+    manifest
+        .gaps
+        .extend(find_etcd_gaps(&manifest.nodes, &what.etcd_files));
+    warn_of_gaps(&manifest.gaps, sink);
     manifest = pack_set(&made, manifest, what.seal).await?;
     made.finish(manifest)
 }

@@ -41,7 +41,8 @@ mod verification;
 pub use added_files::AddedFiles;
 pub use api_server_files::{ApiServerFile, ApiServerFiles};
 pub use api_server_flags::ApiServerCommand;
-pub use archive_certs::{PATHS, take};
+pub use api_server_references::clean_path;
+pub use archive_certs::{EtcdFilesOfNodes, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
     BackupSet, MANIFEST, SetListing, UnpackDirectory, list, load, newest, newest_of,

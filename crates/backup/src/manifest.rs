@@ -47,7 +47,7 @@ pub struct SetManifest {
 pub enum SetGap {
     /// The snapshot has Kubernetes, and no archive is of a control-plane node with an API server.
     ControlPlane,
-    /// A file that a node's API server names.
+    /// A file that a node's API server or etcd names.
     File { node: String, problem: String },
     /// A key with which objects in the snapshot are encrypted, as `PROVIDER:NAME`.
     Key { key: String, objects: u64 },
@@ -205,6 +205,35 @@ pub struct NodeArchive {
     pub files: Vec<FileEntry>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named_files: Vec<NamedFileEntry>,
+    #[serde(default, skip_serializing_if = "EtcdFileList::is_empty")]
+    pub etcd_files: EtcdFileList,
+}
+
+/// The files and links that etcd's settings lead to on one node. They may lie outside the set's `paths`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EtcdFileList {
+    /// Certificates, keys and revocation lists.
+    pub certificates: Vec<HostPath>,
+    /// The files that say how etcd is started.
+    pub configuration: Vec<HostPath>,
+}
+
+impl EtcdFileList {
+    pub fn paths(&self) -> impl Iterator<Item = &str> {
+        self.certificates
+            .iter()
+            .chain(&self.configuration)
+            .map(HostPath::as_str)
+    }
+
+    pub fn contains(&self, path: &str) -> bool {
+        self.paths().any(|own| own == path)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.paths().next().is_none()
+    }
 }
 
 /// One file, directory or link in an archive.
@@ -297,6 +326,7 @@ impl NodeArchive {
         self.named_files
             .iter()
             .any(|named| named.extra && *named.file == *path)
+            && !self.etcd_files.contains(path)
     }
 
     /// Public keys of the certificate authorities in the archive, by the path of their certificate.

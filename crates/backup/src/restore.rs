@@ -130,7 +130,9 @@ async fn write(
     // A host that was asked for its certificates may have sent anything.
     let asked = |path: &str| {
         let asked = &set.manifest.paths;
-        archive.is_extra(path) || asked.iter().any(|asked| Path::new(path).starts_with(asked))
+        archive.is_extra(path)
+            || archive.etcd_files.contains(path)
+            || asked.iter().any(|asked| Path::new(path).starts_with(asked))
     };
     if let Some(entry) = chosen.iter().find(|entry| !asked(&entry.path)) {
         return Err(BackupError::Refused {

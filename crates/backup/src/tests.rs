@@ -75,6 +75,7 @@ fn set(root: &Path, ca: &str) -> BackupSet {
             size,
             files: super::archive::entries(&path).expect("read"),
             named_files: Vec::new(),
+            etcd_files: crate::manifest::EtcdFileList::default(),
         }],
         missing: Vec::new(),
         snapshot: None,

@@ -288,6 +288,15 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
         for named in node.named_files.iter().filter(|named| named.extra) {
             line(&mut out, "", format!("for its API server: {}", named.file))?;
         }
+        let is_usual = |file: &&str| {
+            manifest
+                .paths
+                .iter()
+                .any(|path| std::path::Path::new(file).starts_with(path))
+        };
+        for file in node.etcd_files.paths().filter(|file| !is_usual(file)) {
+            line(&mut out, "", format!("for its etcd: {file}"))?;
+        }
     }
     for gap in &manifest.gaps {
         line(&mut out, "INCOMPLETE", gap.to_string())?;

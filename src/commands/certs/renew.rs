@@ -16,8 +16,9 @@ Examples:
 A certificate is renewed if its CA key is on a host in the inventory. openssl
 on that host signs it, so the CA key never leaves the host. Subject, names,
 extensions and private keys do not change. All copies of a certificate get the
-same new certificate. Old files are kept next to the new ones. The kubelet
-renews its own certificates.
+same new certificate. Old files are kept next to the new ones. A kubelet's
+client certificate is renewed only if the kubelet has failed to do that itself.
+The exit code is 2 if a certificate is due and can't be renewed.
 
 Nodes are renewed one at a time. The next node starts only when every etcd
 member answers on a new connection. etcd needs no restart. Control-plane

@@ -63,6 +63,15 @@ impl IssuedCertificate {
         Self::der(&block.contents)
     }
 
+    /// All certificates of PEM text that can be read: a chain, or a bundle of CAs.
+    pub fn read_all(pem: &[u8]) -> Vec<Self> {
+        let blocks = Pem::iter_from_buffer(pem).filter_map(Result::ok);
+        blocks
+            .filter(|block| block.label == "CERTIFICATE")
+            .filter_map(|block| Self::der(&block.contents))
+            .collect()
+    }
+
     pub fn der(der: &[u8]) -> Option<Self> {
         let (rest, parsed) = X509Certificate::from_der(der).ok()?;
         let time =
@@ -115,7 +124,7 @@ impl IssuedCertificate {
     }
 
     /// The same kind of certificate for another host: with that host's public key (SubjectPublicKeyInfo, DER), and with
-    /// `rename` applied to each name and address that this one is made out to.
+    /// `rename` applied to each name and address that this one is made out to. It is also made out to `hosts`.
     ///
     /// # Errors
     /// As of [`Self::renewal`], or the certificate has parts that aren't known here.
@@ -124,6 +133,7 @@ impl IssuedCertificate {
         authority: &Self,
         key: &[u8],
         rename: &dyn Fn(&str) -> String,
+        hosts: &[String],
         time: [Timestamp; 2],
     ) -> Result<UnsignedCertificate, String> {
         let own = fields(&self.der).map(|fields| fields.subject_key_extensions);
@@ -132,10 +142,11 @@ impl IssuedCertificate {
             let old_key = element(subject.rest)?;
             let mut made = [rename_subject(subject.whole, rename)?, key.to_vec()].concat();
             let mut rest = old_key.rest;
+            let hosts = Vec::from_iter(hosts.iter().map(|host| encode_host(host)));
             while !rest.is_empty() {
                 let field = element(rest)?;
                 match field.tag {
-                    EXTENSIONS => made.extend(extensions(field.content, rename)?),
+                    EXTENSIONS => made.extend(extensions(field.content, rename, &hosts)?),
                     _ => made.extend_from_slice(field.whole),
                 }
                 rest = field.rest;
@@ -275,25 +286,50 @@ fn rename_subject(der: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>
 }
 
 /// Extensions for another host. The identifier of the key, which names the old one, is left out: it only helps to find chains.
-fn extensions(sequence: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
+fn extensions(
+    sequence: &[u8],
+    rename: &dyn Fn(&str) -> String,
+    hosts: &[Vec<u8>],
+) -> Option<Vec<u8>> {
     let (mut made, mut rest) = (Vec::new(), element(sequence)?.content);
+    let mut lacks_names = !hosts.is_empty();
     while !rest.is_empty() {
         let extension = element(rest)?;
         let object = element(extension.content).filter(|object| object.tag == OBJECT)?;
         match object.content {
             KEY_IDENTIFIER => {}
-            ALTERNATIVE_NAMES => made.extend(alternative_names(&extension, &object, rename)?),
+            ALTERNATIVE_NAMES => {
+                made.extend(alternative_names(&extension, &object, rename, hosts)?);
+                lacks_names = false;
+            }
             _ => made.extend_from_slice(extension.whole),
         }
         rest = extension.rest;
     }
+    if lacks_names {
+        let value = item(BYTES, &item(SEQUENCE, &hosts.concat()));
+        made.extend(item(
+            SEQUENCE,
+            &[item(OBJECT, ALTERNATIVE_NAMES), value].concat(),
+        ));
+    }
     Some(item(EXTENSIONS, &item(SEQUENCE, &made)))
+}
+
+/// As an alternative name.
+fn encode_host(host: &str) -> Vec<u8> {
+    match host.parse() {
+        Ok(IpAddr::V4(address)) => item(ADDRESS, &address.octets()),
+        Ok(IpAddr::V6(address)) => item(ADDRESS, &address.octets()),
+        Err(_) => item(DNS_NAME, host.as_bytes()),
+    }
 }
 
 fn alternative_names(
     extension: &DerElement<'_>,
     object: &DerElement<'_>,
     rename: &dyn Fn(&str) -> String,
+    hosts: &[Vec<u8>],
 ) -> Option<Vec<u8>> {
     // Whether it is critical may stand before the value.
     let mut value = element(object.rest)?;
@@ -306,7 +342,7 @@ fn alternative_names(
     let (mut names, mut rest) = (Vec::new(), element(value.content)?.content);
     while !rest.is_empty() {
         let name = element(rest)?;
-        names.extend(match name.tag {
+        names.push(match name.tag {
             DNS_NAME => item(
                 DNS_NAME,
                 rename(std::str::from_utf8(name.content).ok()?).as_bytes(),
@@ -316,7 +352,12 @@ fn alternative_names(
         });
         rest = name.rest;
     }
-    let value = item(BYTES, &item(SEQUENCE, &names));
+    for host in hosts {
+        if !names.contains(host) {
+            names.push(host.clone());
+        }
+    }
+    let value = item(BYTES, &item(SEQUENCE, &names.concat()));
     let content = [object.whole, &critical, &value].concat();
     Some(item(extension.tag, &content))
 }
@@ -421,7 +462,8 @@ mod tests {
         };
         let key = rcgen::PublicKeyData::subject_public_key_info(&new_key);
         let time = [old.not_before, old.not_after];
-        let sibling = old.issue_for_other_host(&authority, &key, &rename, time);
+        let hosts = ["db.example.test".to_owned()];
+        let sibling = old.issue_for_other_host(&authority, &key, &rename, &hosts, time);
         let sibling = sibling.expect("can be signed");
         let signature = issuer.key().sign(&sibling.to_sign).expect("signed");
         let new = sibling.finish(&signature, &authority).expect("fits");
@@ -437,7 +479,7 @@ mod tests {
             .map(ToString::to_string)
             .collect();
         let names = names.join(" ");
-        for name in ["node6", "node2", "localhost"] {
+        for name in ["node6", "node2", "localhost", "db.example.test"] {
             assert!(names.contains(name), "{names}");
         }
         assert!(!names.contains("node1") && parsed.extended_key_usage().expect("one").is_some());

@@ -10,6 +10,7 @@ pub mod prune;
 pub mod safety_set;
 pub mod schedule;
 
+use crate::certs::etcd_files;
 use crate::cluster::rebuild::record;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -20,7 +21,7 @@ use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
 /// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
-/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server names are added.
+/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server or etcd names are added.
 const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/etcd.env",
     "/etc/etcd/etcd.env",
@@ -86,6 +87,7 @@ pub(crate) async fn take_set(
     let remotes = Vec::from_iter(connected.iter().flatten());
     let is_serving = matches!(origin, SnapshotSource::Member { .. });
     let added = record::collect_files(site, &remotes, is_serving, sink).await;
+    let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
     let nodes = what
         .hosts
         .iter()
@@ -110,6 +112,7 @@ pub(crate) async fn take_set(
         worker_paths: &worker_paths,
         roles: &site.roles(),
         nodes,
+        etcd_files,
         added,
         kube_system_uid,
         seal: &what.seal,

@@ -1,5 +1,6 @@
 //! `backup certs` and `restore certs`: which hosts, what is compared, what is asked.
 
+use crate::certs::etcd_files;
 use crate::checks::cluster_identity;
 use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
@@ -45,6 +46,14 @@ pub async fn take(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
+    // Paths that the operator has chosen stand alone.
+    let remotes = Vec::from_iter(
+        connected
+            .iter()
+            .flatten()
+            .filter(|_| paths == kopsrun_backup::PATHS),
+    );
+    let etcd = etcd_files::list_for_backup(site, &remotes, false).await;
     let nodes = hosts
         .iter()
         .cloned()
@@ -55,7 +64,16 @@ pub async fn take(
             })
         }))
         .collect();
-    Ok(kopsrun_backup::take(&site.backups, paths, nodes, &site.roles(), seal, sink).await?)
+    Ok(kopsrun_backup::take(
+        &site.backups,
+        paths,
+        &etcd,
+        nodes,
+        &site.roles(),
+        seal,
+        sink,
+    )
+    .await?)
 }
 
 /// What `restore certs` is asked to do.
@@ -124,7 +142,8 @@ pub async fn restore(
         .map_err(refused)?;
     let name = set.manifest.set.clone();
     // What is damaged is told before anything is connected.
-    set.read_verified_archive(&what.node, &site.backup_keys)
+    let (_, archive) = set
+        .read_verified_archive(&what.node, &site.backup_keys)
         .map_err(|error| refused(error.into()))?;
     let mut options = what.options.clone();
     options.keys = site.backup_keys.clone();
@@ -133,6 +152,13 @@ pub async fn restore(
         options.only = kopsrun_backup::PATHS
             .iter()
             .map(|&path| path.to_owned())
+            .chain(
+                archive
+                    .etcd_files
+                    .certificates
+                    .iter()
+                    .map(ToString::to_string),
+            )
             .collect();
     }
     warn_of_left_out_files(&set, &what.node, &options.only, sink);

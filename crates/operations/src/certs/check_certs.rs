@@ -1,6 +1,7 @@
 //! `certs check NODE`: whether the certificates of a node serve a member at its addresses, before it is replaced.
 //! `certs diff`: what has changed since a backup.
 
+use crate::certs::etcd_files::is_in_usual_directory;
 use crate::certs::etcd_member_certs::{self, FileVerdict};
 use crate::certs::list_certs::files;
 use crate::checks::cluster_identity::newest;
@@ -74,15 +75,11 @@ pub async fn check(
     let settings = settings.or_else(|| is_member(site, node).then(|| kubespray(node)));
     let mut certificates = Vec::new();
     if let Some(settings) = settings {
-        let live = etcd_member_certs::live_authority(site, node).await;
+        let live = etcd_member_certs::live_authorities(site, node).await;
         let host_access = host_access.as_ref();
-        certificates = etcd_member_certs::check_member_certificates(
-            host_access,
-            &settings,
-            &addresses,
-            live.as_ref(),
-        )
-        .await?;
+        certificates =
+            etcd_member_certs::check_member_certificates(host_access, &settings, &addresses, &live)
+                .await?;
     }
     let names = API_NAMES.iter().map(|&name| name.to_owned());
     let names = names.chain(addresses).collect();
@@ -183,7 +180,13 @@ async fn check_host(
         StepFailure::new(format!("{host} is not in the backup {}", set.manifest.set))
     })?;
     let remote = site.host(host).await?;
-    let now: BTreeMap<String, CurrentFiles> = files(&remote, PATHS)
+    let of_etcd = archive
+        .etcd_files
+        .certificates
+        .iter()
+        .map(|path| path.as_str());
+    let paths = Vec::from_iter(PATHS.iter().copied().chain(of_etcd));
+    let now: BTreeMap<String, CurrentFiles> = files(&remote, &paths)
         .await?
         .iter()
         .map(|(path, content)| {
@@ -211,7 +214,9 @@ fn compare(
     archive: &NodeArchive,
     now: &BTreeMap<String, CurrentFiles>,
 ) -> (usize, Vec<FileDifference>) {
-    let below = |path: &str| PATHS.iter().any(|dir| path.starts_with(&format!("{dir}/")));
+    let of_etcd = &archive.etcd_files.certificates;
+    let below =
+        |path: &str| is_in_usual_directory(path) || of_etcd.iter().any(|own| **own == *path);
     let then: BTreeMap<&str, _> = archive
         .files
         .iter()

@@ -33,6 +33,7 @@ fn differences_are_told_in_words() {
         sha256: String::new(),
         size: 0,
         named_files: Vec::new(),
+        etcd_files: kopsrun_backup::manifest::EtcdFileList::default(),
         files: vec![
             entry("a.pem", "1", Some(info(&["IP:10.0.0.3"]))),
             entry("gone.pem", "2", None),

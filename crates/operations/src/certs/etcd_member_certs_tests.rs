@@ -1,4 +1,5 @@
 use super::*;
+use crate::certs::test_pki::TestCertificate;
 
 fn settings(pairs: &[(&str, &str)]) -> EtcdSettings {
     EtcdSettings {
@@ -32,6 +33,7 @@ fn there(certificate: CertificateInfo) -> CertificateFiles {
         }),
         key: Some(KeyState::Match),
         signed: true,
+        ..CertificateFiles::default()
     }
 }
 
@@ -59,21 +61,49 @@ fn a_member_is_asked_for_every_address_that_others_use() {
 }
 
 #[test]
+fn a_member_with_names_in_its_urls_needs_no_address() {
+    let settings = settings(&[
+        ("CERT_FILE", "/ssl/server.crt"),
+        ("ADVERTISE_CLIENT_URLS", "https://n3.db.example.test:7001"),
+    ]);
+    let all = required_certificates(&settings, &BTreeSet::from(["10.0.0.3".to_owned()]));
+    assert_eq!(Vec::from_iter(&all[0].names), ["n3.db.example.test"]);
+    let wildcard = info(&["DNS:*.db.example.test"]);
+    assert!(
+        wildcard.covers_host("n3.db.example.test") && !wildcard.covers_host("a.n3.db.example.test")
+    );
+}
+
+#[test]
+fn an_intermediate_ca_counts_in_the_bundle_and_behind_the_leaf() {
+    let root = TestCertificate::authority("root", None);
+    let middle = TestCertificate::authority("middle", Some(&root));
+    let leaf = TestCertificate::leaf("node3", &middle).pem;
+    let (chain, bundle) = (leaf.clone() + &middle.pem, root.pem.clone() + &middle.pem);
+    let judge = |pem: &str, bundle: &str, live: &str| {
+        let live = IssuedCertificate::read_all(live.as_bytes());
+        let files = CertificateFiles::parse(pem.as_bytes(), None, bundle.as_bytes(), Some(&live));
+        (files.signed, files.is_foreign)
+    };
+    assert_eq!(judge(&leaf, &bundle, &bundle), (true, false));
+    assert_eq!(judge(&chain, &root.pem, &root.pem), (true, false));
+    assert_eq!(judge(&leaf, &root.pem, &root.pem), (false, false));
+    let other = TestCertificate::authority("root", None);
+    assert_eq!(judge(&chain, &root.pem, &other.pem), (true, true));
+}
+
+#[test]
 fn what_is_wrong_with_a_certificate_is_said() {
     let now: Timestamp = "2026-11-21T00:00:00Z".parse().expect("a time");
     let wanted = WantedCertificate {
         path: "/x.pem".to_owned(),
         key: Some("/x-key.pem".to_owned()),
         authority: Some("/ca.pem".to_owned()),
+        kind: "",
         names: BTreeSet::from(["10.0.0.3".to_owned(), "10.0.0.4".to_owned()]),
     };
     let good = || there(info(&["IP:10.0.0.3", "IP:10.0.0.4"]));
-    let live = good().authority;
-    let wrong = |there: &CertificateFiles, now| {
-        check_file(&wanted, there, live.as_ref(), now)
-            .wrong
-            .join("; ")
-    };
+    let wrong = |there: &CertificateFiles, now| check_file(&wanted, there, now).wrong.join("; ");
     assert_eq!(wrong(&good(), now), "");
     assert_eq!(
         wrong(&there(info(&["IP:10.0.0.3"])), now),
@@ -95,10 +125,7 @@ fn what_is_wrong_with_a_certificate_is_said() {
     let mut other = good();
     other.signed = false;
     other.key = Some(KeyState::Mismatch);
-    other.authority = other.authority.map(|ca| CertificateInfo {
-        spki_sha256: "another".to_owned(),
-        ..ca
-    });
+    other.is_foreign = true;
     let all = wrong(&other, now);
     for word in [
         "the key /x-key.pem doesn't match it",

@@ -1,5 +1,7 @@
 //! `certs list`: every certificate of every node, on disks and behind ports, judged by how long it lasts.
 
+use super::etcd_files::EtcdFiles;
+use super::kubelet_files;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::join_all;
@@ -26,9 +28,9 @@ const MORE: &[&str] = &[
     "/etc/kubernetes/super-admin.conf",
     "/etc/kubernetes/controller-manager.conf",
     "/etc/kubernetes/scheduler.conf",
-    "/etc/kubernetes/kubelet.conf",
+    kubelet_files::KUBECONFIG,
     "/etc/kubernetes/bootstrap-kubelet.conf",
-    "/var/lib/kubelet/pki",
+    kubelet_files::DIRECTORY,
     "/root/.kube/config",
 ];
 /// Ports of Kubernetes that speak TLS: API server, kubelet, controller manager, scheduler.
@@ -47,6 +49,20 @@ pub struct CertificateLine {
     pub problems: Vec<String>,
 }
 
+impl CertificateLine {
+    /// A kubelet signs the certificate of its port itself, and nobody looks at it.
+    pub(crate) fn is_relied_on(&self) -> bool {
+        let place = &self.found.place;
+        !place.ends_with("/pki/kubelet.crt") && !place.ends_with(":10250")
+    }
+
+    /// Its kubelet can neither report nor renew it.
+    pub(crate) fn locks_kubelet_out(&self) -> bool {
+        self.state == CertificateState::Expired
+            && kubelet_files::is_client_certificate(&self.found.place)
+    }
+}
+
 /// All lines, the worst first; and the nodes that couldn't be read.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct CertificateListing {
@@ -57,6 +73,12 @@ pub struct CertificateListing {
 }
 
 impl CertificateListing {
+    pub(crate) fn sort(&mut self) {
+        self.certificates.sort_by(|a, b| {
+            (a.found.certificate.not_after, &a.node).cmp(&(b.found.certificate.not_after, &b.node))
+        });
+    }
+
     /// Something has to be done: an end that is near, a key that doesn't fit or that others can read, a node that can't be
     /// read.
     pub fn needs_attention(&self) -> bool {
@@ -113,9 +135,7 @@ pub async fn list(
         }
     }
     listing.advice = merge_hints(&listing.advice);
-    listing.certificates.sort_by(|a, b| {
-        (a.found.certificate.not_after, &a.node).cmp(&(b.found.certificate.not_after, &b.node))
-    });
+    listing.sort();
     listing
 }
 
@@ -143,12 +163,24 @@ pub(crate) async fn files(
     remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
-    requested_files(fetch(remote, paths).await?.expose(), paths).map_err(|error| {
-        StepFailure::new(format!(
-            "the archive from {} can't be read: {error}",
-            remote.name
-        ))
-    })
+    Ok(files_and_links(remote, paths).await?.0)
+}
+
+/// Also the links, each with its target.
+pub(super) async fn files_and_links(
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<(BTreeMap<String, HostFile>, BTreeMap<String, String>), StepFailure> {
+    let tar = fetch(remote, paths).await?;
+    let unreadable = |error: io::Error| {
+        let host = &remote.name;
+        StepFailure::new(format!("the archive from {host} can't be read: {error}"))
+    };
+    let files = requested_files(tar.expose(), paths).map_err(unreadable)?;
+    Ok((
+        files,
+        find_certificates::links(tar.expose()).map_err(unreadable)?,
+    ))
 }
 
 /// A host may send more than it was asked for, and files are passed on to other nodes.
@@ -169,24 +201,19 @@ async fn list_host_certificates(
     more: &[String],
 ) -> Result<(Vec<FoundCertificate>, Vec<String>), StepFailure> {
     let remote = site.host(host).await?;
+    let etcd = EtcdFiles::read(site, &remote).await?;
     let paths: Vec<&str> = PATHS
         .iter()
         .chain(MORE)
         .copied()
-        .chain(more.iter().map(String::as_str))
+        .chain(more.iter().chain(etcd.files.keys()).map(String::as_str))
         .collect();
     let tar = fetch(&remote, &paths).await?;
     let mut found = certificates(tar.expose()).map_err(|error| {
         StepFailure::new(format!("the archive from {host} can't be read: {error}"))
     })?;
-    // Kubelets keep every certificate that they ever had: the last one counts.
-    let rotated = |one: &FoundCertificate| {
-        one.place
-            .starts_with("/var/lib/kubelet/pki/kubelet-client-")
-    };
-    let ends = |one: &FoundCertificate| one.certificate.not_after;
-    let last = found.iter().filter(|one| rotated(one)).map(ends).max();
-    found.retain(|one| !rotated(one) || Some(ends(one)) == last);
+    let links = find_certificates::links(tar.expose()).unwrap_or_default();
+    found.retain(|one| !kubelet_files::is_superseded(&one.place, &links));
     found.extend(live(&remote, &found).await);
     // On a worker or a load balancer's host, the certificate behind this port lies on a control-plane node.
     let planes = crate::node::planes(site);

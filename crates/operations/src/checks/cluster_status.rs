@@ -13,6 +13,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::GROUP;
 use crate::etcd::status::{self, EtcdStatus};
 use crate::node;
+use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::common_cause::merge_hints;
@@ -24,6 +25,8 @@ use serde::{Deserialize, Serialize};
 
 /// Certificates that end sooner are told.
 pub const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
+/// A dead worker must not hold up the overview. The state of its node says enough.
+const WORKER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
 /// A backup older than this is told as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
 
@@ -31,7 +34,7 @@ const OLD: SignedDuration = SignedDuration::from_hours(26);
 pub struct ClusterOverview {
     pub kubernetes: Option<KubernetesOverview>,
     pub etcd: Option<EtcdStatus>,
-    /// The certificate of etcd or of the control plane that ends first.
+    /// The certificate that ends first.
     pub certificate: Option<ExpiringCertificate>,
     /// How many end within 30 days, or have ended.
     pub certificates_soon: usize,
@@ -108,13 +111,16 @@ pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
 pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, CertificateListing) {
     let limits = ExpiryLimits::warn_within(SOON);
     let planes = servers(site);
-    let (meant, hosts, kubernetes, etcd, listing) = tokio::join!(
+    let (meant, hosts, kubernetes, etcd, mut listing, of_workers) = tokio::join!(
         cluster_identity::expected_cluster(site),
         RunIdentity::read_from_hosts(site),
         kubernetes(site),
         status::etcd(site),
-        list_certs::list(site, &planes, &[], limits)
+        list_certs::list(site, &planes, &[], limits),
+        list_worker_certificates(site, &planes, limits)
     );
+    listing.certificates.extend(of_workers);
+    listing.sort();
     let mut problems = list_certs::describe_unread(&listing.unread);
     let mut advice = listing.advice.clone();
     // If none of its hosts can be read, that is the whole reason why a part can't be seen.
@@ -134,6 +140,18 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
             .flat_map(|k| &k.nodes)
             .filter_map(node_problem),
     );
+    for line in listing
+        .certificates
+        .iter()
+        .filter(|line| line.locks_kubelet_out())
+    {
+        problems.push(format!(
+            "the kubelet's client certificate on {} has expired",
+            line.node
+        ));
+        advice.push(renew_kubelet_hint(&line.node));
+    }
+    problems.dedup();
     problems.extend(etcd.iter().flat_map(ailing));
     if etcd
         .as_ref()
@@ -141,7 +159,7 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     {
         advice.push("recover etcd with the least data loss: kopsrun recover".to_owned());
     }
-    let soon = |line: &&CertificateLine| line.state > CertificateState::Fine;
+    let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
     let sets = meant
         .clone()
         .and_then(|meant| recent_backup::sets(site, meant.as_ref()));
@@ -170,7 +188,8 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
     let overview = ClusterOverview {
         certificate: listing
             .certificates
-            .first()
+            .iter()
+            .find(|line| line.is_relied_on())
             .map(|line| ExpiringCertificate {
                 node: line.node.clone(),
                 place: line.found.place.clone(),
@@ -186,6 +205,27 @@ pub async fn with_certificates(site: &ClusterSite) -> (ClusterOverview, Certific
         advice: merge_hints(&advice),
     };
     (overview, listing)
+}
+
+async fn list_worker_certificates(
+    site: &ClusterSite,
+    servers: &[String],
+    limits: ExpiryLimits,
+) -> Vec<CertificateLine> {
+    let workers = node::workers(site)
+        .into_iter()
+        .filter(|host| !servers.contains(host));
+    let each = workers.map(|host| async move {
+        let hosts = [host];
+        tokio::time::timeout(WORKER_LIMIT, list_certs::list(site, &hosts, &[], limits)).await
+    });
+    let listings = join_all(each).await.into_iter().flatten();
+    listings.flat_map(|listing| listing.certificates).collect()
+}
+
+/// `--within 0` leaves the certificates that are valid, so no control plane is restarted for it.
+pub(super) fn renew_kubelet_hint(host: &str) -> String {
+    format!("renew it: kopsrun certs renew --within 0 --limit {host}")
 }
 
 /// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.

@@ -4,7 +4,8 @@ use super::facts::{
     CertificateLocation, LeafCertificate, RenewIntent, RenewOptions, SigningAuthority,
 };
 use super::{COMMAND, INTENT};
-use crate::certs::list_certs;
+use crate::certs::etcd_files::{EtcdFiles, is_in_usual_directory};
+use crate::certs::{kubelet_files, list_certs};
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -19,13 +20,14 @@ use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
-/// Kubeconfigs that carry certificates. The kubelet's own are left to the kubelet, which renews them itself.
+/// Kubeconfigs that carry certificates.
 const KUBECONFIGS: &[&str] = &[
     "/etc/kubernetes/admin.conf",
     "/etc/kubernetes/super-admin.conf",
     "/etc/kubernetes/controller-manager.conf",
     "/etc/kubernetes/scheduler.conf",
     "/root/.kube/config",
+    kubelet_files::KUBECONFIG,
 ];
 const CLIENT: &str = "client-certificate-data:";
 /// For how long a renewal that came to no end may be gone on with.
@@ -35,6 +37,8 @@ pub(super) struct RenewAccess {
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) leaves: Vec<LeafCertificate>,
     pub(super) authorities: Vec<SigningAuthority>,
+    /// Every CA on the selected hosts, with or without its key.
+    pub(super) trusted: Vec<IssuedCertificate>,
     /// A note for each file that should hold a certificate or a key, and doesn't.
     pub(super) damaged: Vec<String>,
 }
@@ -46,29 +50,48 @@ pub(super) async fn gather(
     let all = site.inventory.hosts();
     let read = join_all(all.iter().map(|host| async move {
         let remote = site.host(host).await?;
+        let etcd = EtcdFiles::read(site, &remote).await?;
         let paths: Vec<&str> = PATHS
             .iter()
             .chain(KUBECONFIGS)
+            .chain([&kubelet_files::DIRECTORY])
             .copied()
-            .chain(options.paths.iter().map(String::as_str))
+            .chain(
+                options
+                    .paths
+                    .iter()
+                    .chain(etcd.files.keys())
+                    .map(String::as_str),
+            )
             .collect();
-        let files = list_certs::files(&remote, &paths).await?;
-        Ok::<_, StepFailure>((remote, files))
+        let (mut files, links) = list_certs::files_and_links(&remote, &paths).await?;
+        files.retain(|path, _| {
+            let is_wanted = !path.starts_with(kubelet_files::DIRECTORY)
+                || kubelet_files::is_client_certificate(path)
+                || options.names_path(path);
+            is_wanted && !kubelet_files::is_superseded(path, &links)
+        });
+        Ok::<_, StepFailure>((remote, files, etcd))
     }))
     .await;
     let mut ground = RenewAccess {
         remotes: BTreeMap::new(),
         leaves: Vec::new(),
         authorities: Vec::new(),
+        trusted: Vec::new(),
         damaged: Vec::new(),
     };
     let roles = site.roles();
     let mut unread = Vec::new();
     for (host, result) in all.iter().map(ToString::to_string).zip(read) {
         match result {
-            Ok((remote, files)) => {
-                ground.sort(&host, roles(&host), &files);
+            Ok((remote, files, etcd)) => {
+                ground.sort(&host, roles(&host), &files, &etcd);
                 if options.hosts.contains(&host) {
+                    let all = files
+                        .values()
+                        .flat_map(|file| IssuedCertificate::read_all(file.bytes.expose()));
+                    ground.trusted.extend(all.filter(|issued| issued.ca));
                     let damaged = find_certificates::damaged_files(&files);
                     ground.damaged.extend(damaged.map(|path| {
                         format!("not renewed: {path} on {host} is empty or damaged; to bring it back: kopsrun restore certs {host}")
@@ -95,7 +118,13 @@ pub(super) async fn gather(
 }
 
 impl RenewAccess {
-    fn sort(&mut self, host: &str, roles: HostRoles, files: &BTreeMap<String, HostFile>) {
+    fn sort(
+        &mut self,
+        host: &str,
+        roles: HostRoles,
+        files: &BTreeMap<String, HostFile>,
+        etcd: &EtcdFiles,
+    ) {
         for (path, content) in files {
             let Some(issued) = certificate(content.bytes.expose()) else {
                 continue;
@@ -110,14 +139,23 @@ impl RenewAccess {
                     place,
                     roles,
                     issued,
+                    key: data(content.bytes.expose())
+                        .is_none()
+                        .then(|| find_certificates::find_key(path, files))
+                        .flatten(),
+                    is_read_by_etcd: etcd.is_named(path),
                 });
-                continue;
             }
-            let mut names = find_certificates::key_names(path).into_iter();
-            if let Some(key) = names.find(|name| files.contains_key(name)) {
-                let authority = SigningAuthority::new((host, roles), issued, [path.clone(), key]);
-                self.authorities.extend(authority);
-            }
+        }
+        for found in find_certificates::find_authorities(files) {
+            let is_of_etcd =
+                etcd.files.contains_key(&found.path) && !is_in_usual_directory(&found.path);
+            let authority =
+                SigningAuthority::new((host, roles), found.issued, [found.path, found.key]);
+            self.authorities.extend(authority.map(|mut authority| {
+                authority.is_of_etcd |= is_of_etcd;
+                authority
+            }));
         }
     }
 }
@@ -144,15 +182,21 @@ fn data(content: &[u8]) -> Option<&str> {
 
 /// The file with another certificate in place of its first one; everything else stays.
 pub(super) fn replace_certificate(content: &[u8], new: &IssuedCertificate) -> Option<Vec<u8>> {
-    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-    const END: &str = "-----END CERTIFICATE-----";
     let text = std::str::from_utf8(content).ok()?;
     if let Some(old) = data(content) {
         let at = text.find(CLIENT)? + CLIENT.len();
         let at = at + text[at..].find(old)?;
-        let new = base64::engine::general_purpose::STANDARD.encode(new.pem());
+        let engine = base64::engine::general_purpose::STANDARD;
+        let chain = String::from_utf8(engine.decode(old).ok()?).ok()?;
+        let new = engine.encode(replace_first_block(&chain, new)?);
         return Some([&text[..at], &new, &text[at + old.len()..]].concat().into());
     }
+    replace_first_block(text, new)
+}
+
+fn replace_first_block(text: &str, new: &IssuedCertificate) -> Option<Vec<u8>> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
     let begin = text.find(BEGIN)?;
     let end = begin + text[begin..].find(END)? + END.len();
     let after = text[end..].trim_start_matches(['\r', '\n']);
@@ -215,13 +259,14 @@ mod tests {
         let encode = |pem: &str| base64::engine::general_purpose::STANDARD.encode(pem);
         let config = format!(
             "users:\n- name: admin\n  user:\n    client-certificate-data: {}\n    client-key-data: QUFB\n",
-            encode(&old)
+            encode(&format!("{old}{chain}"))
         );
         assert_eq!(
             certificate(config.as_bytes()),
             IssuedCertificate::read(old.as_bytes())
         );
         let after = replace_certificate(config.as_bytes(), &issued).expect("replaced");
+        assert_eq!(data(&after), Some(&*encode(&(issued.pem() + &chain))));
         assert_eq!(certificate(&after), Some(issued));
         assert!(String::from_utf8_lossy(&after).ends_with("\n    client-key-data: QUFB\n"));
     }

@@ -1,6 +1,9 @@
 //! Which certificates there are, who signed them, and which of them are to be made anew. Pure.
 
-use super::subjects;
+use super::remaining::{RemainingCertificates, signing_request_hint};
+use super::{kubelet, subjects};
+use crate::certs::kubelet_files::is_client_certificate;
+use crate::checks::cluster_status::SOON;
 use crate::engine::StepFailure;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
@@ -41,6 +44,15 @@ pub struct RenewOptions {
     pub yes: bool,
 }
 
+impl RenewOptions {
+    /// The operator has asked for this file with `--path`.
+    pub(super) fn names_path(&self, file: &str) -> bool {
+        self.paths
+            .iter()
+            .any(|path| Path::new(file).starts_with(path))
+    }
+}
+
 /// Written down before the first change: another try knows by it which certificates are new.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RenewIntent {
@@ -65,6 +77,7 @@ pub(super) struct SigningAuthority {
     pub(super) host: String,
     pub(super) path: String,
     pub(super) key: String,
+    pub(super) is_of_etcd: bool,
     _is_of_trusted_host: (),
 }
 
@@ -76,6 +89,7 @@ impl SigningAuthority {
         [path, key]: [String; 2],
     ) -> Option<Self> {
         (!roles.is_worker()).then(|| Self {
+            is_of_etcd: path.contains("etcd"),
             issued,
             host: host.to_owned(),
             path,
@@ -85,7 +99,7 @@ impl SigningAuthority {
     }
 
     pub(super) fn certificate_use(&self) -> CertificateUse {
-        match self.path.contains("etcd") {
+        match self.is_of_etcd {
             true => CertificateUse::Etcd,
             false => CertificateUse::Kubernetes,
         }
@@ -99,6 +113,19 @@ pub(super) struct LeafCertificate {
     /// Of the host that has it.
     pub(super) roles: HostRoles,
     pub(super) issued: IssuedCertificate,
+    /// The file with its private key.
+    pub(super) key: Option<String>,
+    pub(super) is_read_by_etcd: bool,
+}
+
+impl LeafCertificate {
+    /// For one whose CA can't say it.
+    fn certificate_use(&self) -> CertificateUse {
+        match self.is_read_by_etcd || self.place.path.contains("etcd") {
+            true => CertificateUse::Etcd,
+            false => CertificateUse::Kubernetes,
+        }
+    }
 }
 
 /// A certificate to be made anew: one, however many files it lies in.
@@ -120,6 +147,7 @@ pub(super) struct RenewPlan {
     pub(super) notes: Vec<String>,
     /// A certificate that is still valid was due, and is left because of its subject. Somebody may depend on it.
     pub(super) leaves_valid_ones: bool,
+    pub(super) remaining: RemainingCertificates,
 }
 
 /// Choose. `now` is when it is judged what ends soon.
@@ -139,14 +167,29 @@ pub(super) fn plan(
         BTreeMap::new();
     let mut signers: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
     let (mut told, mut leaves_valid_ones) = (BTreeSet::new(), false);
+    let mut remaining = RemainingCertificates::default();
+    // Without --within every certificate is renewed, but one that can't be is a failure only when its end is near.
+    let soon = now + options.within.map_or(SOON, hours);
     for leaf in leaves {
         let LeafCertificate { place, issued, .. } = &leaf;
         let signer = *(signers.entry(issued.der.clone()))
             .or_insert_with(|| authorities.iter().position(|a| issued.signed_by(&a.issued)));
         let made = issued.not_before == intent.begin;
         let limit = options.within.map(|days| now + hours(days));
-        let mut is_due = options.hosts.contains(&place.host)
-            && (made || limit.is_none_or(|limit| issued.not_after <= limit));
+        let is_selected = options.hosts.contains(&place.host);
+        let is_named = options.names_path(&place.path);
+        let renews_itself =
+            is_client_certificate(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
+        let used_for = signer.map_or_else(
+            || leaf.certificate_use(),
+            |signer| authorities[signer].certificate_use(),
+        );
+        let mut is_due = is_selected
+            && options.only.is_none_or(|only| only == used_for)
+            && (made || !renews_itself && limit.is_none_or(|limit| issued.not_after <= limit));
+        // The system's trust store holds certificates of other machines.
+        let is_counted =
+            is_selected && !place.path.starts_with("/usr/local/share/ca-certificates/");
         let mut tell = |why: String| {
             if told.insert((issued.der.clone(), why.clone())) {
                 let (subject, path, host) = (&issued.subject, &place.path, &place.host);
@@ -163,10 +206,14 @@ pub(super) fn plan(
                     issued.issuer
                 ));
             }
+            if is_counted {
+                remaining.add_leaf(&leaf);
+                if is_due && issued.not_after <= soon {
+                    remaining.add_due(&leaf, signing_request_hint(&leaf));
+                }
+            }
             continue;
         };
-        is_due &= (options.only).is_none_or(|only| only == authorities[signer].certificate_use());
-        let is_named = (options.paths.iter()).any(|path| Path::new(&place.path).starts_with(path));
         if is_due
             && !is_named
             && let Some(why) = subjects::reason_to_leave(&leaf, now)
@@ -177,6 +224,16 @@ pub(super) fn plan(
             ));
             is_due = false;
             leaves_valid_ones |= issued.not_after > now;
+            // A user's certificate may have been left to expire on purpose.
+            if issued.not_after <= soon
+                && (issued.not_after > now || is_client_certificate(&place.path))
+            {
+                let (subject, path, host) = (&issued.subject, &place.path, &place.host);
+                remaining.add_due(&leaf, format!("if '{subject}' belongs on {host}, renew it: kopsrun certs renew --limit {host} --path {path}"));
+            }
+        }
+        if is_counted && !is_due {
+            remaining.add_leaf(&leaf);
         }
         let group = groups.entry((signer, issued.identity.clone()));
         let (newest, places) = group.or_insert_with(|| (issued.clone(), Vec::new()));
@@ -207,6 +264,7 @@ pub(super) fn plan(
         targets,
         notes,
         leaves_valid_ones,
+        remaining,
     })
 }
 

@@ -57,6 +57,8 @@ fn leaf_for(
             rights: Default::default(),
         },
         roles: MEMBER,
+        key: Some("/leaf-key.pem".to_owned()),
+        is_read_by_etcd: false,
         issued: IssuedCertificate::read(pem.as_bytes()).expect("read"),
     }
 }
@@ -73,6 +75,63 @@ fn intent(options: RenewOptions) -> RenewIntent {
 
 fn now() -> Timestamp {
     "2026-11-21T00:05:00Z".parse().expect("a time")
+}
+
+#[test]
+fn a_due_certificate_of_an_outside_ca_gets_a_signing_request() {
+    let outside = pki("company", "/ca.pem", 2100);
+    let key = KeyPair::generate().expect("a key");
+    let remaining = |within, only| {
+        let leaves = vec![leaf(&outside, &key, [2024, 2027], "node1")];
+        let options = RenewOptions {
+            within,
+            only,
+            ..RenewOptions::default()
+        };
+        plan(leaves, &[], &intent(options), now())
+            .expect("a plan")
+            .remaining
+    };
+    let hints = remaining(Some(60), None).hints();
+    assert!(
+        hints[0].ends_with("-in '/etc/ssl/etcd/ssl/leaf.pem' -signkey '/leaf-key.pem'"),
+        "{hints:?}"
+    );
+    assert_eq!(
+        remaining(Some(60), Some(CertificateUse::Kubernetes)).count_due(),
+        0
+    );
+    let far = remaining(None, None);
+    assert_eq!(far.count_due(), 0, "it has 41 days");
+    assert_eq!(
+        far.first.expect("counted").0.to_string(),
+        "2027-01-01T00:00:00Z"
+    );
+}
+
+#[test]
+fn a_kubelet_is_helped_only_when_it_has_missed_its_own_renewal() {
+    let ca = pki("kubernetes", "/etc/kubernetes/pki/ca.crt", 2100);
+    let key = KeyPair::generate().expect("a key");
+    for (years, count) in [([2026, 2028], 0), ([2020, 2027], 1), ([2025, 2026], 1)] {
+        let mut own = leaf_for(
+            ["system:node:node2", "system:nodes"],
+            &ca,
+            &key,
+            years,
+            "node2",
+        );
+        own.roles = HostRoles::default();
+        own.place.path = "/var/lib/kubelet/pki/kubelet-client-current.pem".to_owned();
+        let authorities = std::slice::from_ref(&ca.authority);
+        let found = plan(
+            vec![own],
+            authorities,
+            &intent(RenewOptions::default()),
+            now(),
+        );
+        assert_eq!(found.expect("a plan").targets.len(), count, "{years:?}");
+    }
 }
 
 #[test]

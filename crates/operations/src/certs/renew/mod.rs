@@ -6,8 +6,10 @@
 mod collect_facts;
 mod facts;
 mod health;
+mod kubelet;
 mod node;
 mod processes;
+mod remaining;
 mod renew_context;
 mod steps;
 mod subjects;
@@ -18,8 +20,9 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
-use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::report::{OperationReport, OperationStop, from_end};
 use crate::etcd::GROUP;
+use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
 use std::collections::BTreeSet;
@@ -53,7 +56,21 @@ pub async fn run(
     let intent = collect_facts::intent(site, run, options)?;
     let ground = collect_facts::gather(site, options).await?;
     let now = Timestamp::now();
+    let issuers = ground
+        .leaves
+        .iter()
+        .map(|leaf| leaf.issued.issuer.clone())
+        .collect();
     let mut plan = facts::plan(ground.leaves, &ground.authorities, &intent, now)?;
+    plan.remaining
+        .add_authorities(issuers, &ground.trusted, now);
+    let due = plan.remaining.count_due();
+    let unrenewed = (due > 0).then(|| {
+        format!(
+            "{} due for renewal can't be renewed here",
+            count_of(due, "certificate")
+        )
+    });
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let members: Vec<String> = group.iter().map(ToString::to_string).collect();
     let health = health::HealthBefore::check_health(site, &members, &plan.targets, now).await?;
@@ -67,6 +84,15 @@ pub async fn run(
             notes: plan.notes,
             steps: Vec::new(),
         })?;
+        if let Some(unrenewed) = unrenewed {
+            let message = format!("{unrenewed}; nothing was changed");
+            return Ok(from_end(
+                RunEnd::Failed,
+                2,
+                Some(message),
+                plan.remaining.hints(),
+            ));
+        }
         return Err(match is_incomplete {
             true => OperationStop::Nothing(
                 "the certificates in the notes were not renewed; nothing was changed",
@@ -86,7 +112,10 @@ pub async fn run(
     };
     let unwell = node::unhealthy_control_planes(&ground.remotes, &plan.targets, now).await?;
     let work = Arc::new(renew_context::RenewContext {
+        site: site.clone(),
         unwell,
+        restarted_kubelets: tokio::sync::Mutex::default(),
+        first_remaining: plan.remaining.first.clone(),
         run: Arc::clone(run),
         remotes: ground.remotes,
         signed: tokio::sync::Mutex::default(),
@@ -123,12 +152,18 @@ pub async fn run(
     if is_incomplete {
         next.push("some certificates were not renewed: the plan's notes name them".to_owned());
     }
-    Ok(driver::report(
+    let mut report = driver::report(
         run,
         ended?,
         (done.unwrap_or_default(), next),
         "that node still has its old certificates",
-    ))
+    );
+    if let Some(unrenewed) = unrenewed.filter(|_| report.end == RunEnd::Done) {
+        let message = format!("{unrenewed}; {}", report.message.unwrap_or_default());
+        let next = [plan.remaining.hints(), report.next].concat();
+        report = from_end(RunEnd::Failed, 2, Some(message), next);
+    }
+    Ok(report)
 }
 
 /// The hosts on which [`run`] would give a certificate more than `within` days, or finish a renewal that `run` can see. Changes nothing.

@@ -4,6 +4,8 @@ use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
 use crate::certs::sign_certs;
 use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::RecordedRun;
@@ -12,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 pub(super) struct RenewContext {
+    pub(super) site: ClusterSite,
     pub(super) run: Arc<RecordedRun>,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) targets: Vec<RenewTarget>,
@@ -23,6 +26,9 @@ pub(super) struct RenewContext {
     pub(super) health: HealthBefore,
     /// Hosts whose control plane wasn't at work before, for other reasons than its certificates: those are no part of this.
     pub(super) unwell: BTreeSet<String>,
+    pub(super) restarted_kubelets: tokio::sync::Mutex<BTreeSet<String>>,
+    /// Of the certificates that stay, the earliest end and whose it is.
+    pub(super) first_remaining: Option<(Timestamp, String)>,
     /// What the last step found.
     pub(super) done: OnceLock<String>,
     pub(super) stop: CancellationToken,

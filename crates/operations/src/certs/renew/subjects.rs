@@ -52,7 +52,7 @@ pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<
             && values("O=").all(|group| WORKER_GROUPS.contains(&group));
         return (!is_for_it).then(|| "which is not a worker's own certificate".to_owned());
     }
-    if issued.not_after > now {
+    if issued.not_after > now || leaf.is_read_by_etcd {
         return None;
     }
     // Somebody may still have its key who isn't to get in.

@@ -5,6 +5,7 @@ use crate::backup::schedule::JobOverview;
 use crate::certs::list_certs::{CertificateLine, CertificateListing, CertificateState as Ending};
 use crate::checks::cluster_status::{
     BackupOverview, ClusterOverview, KubernetesOverview, SOON, api_hosts, etcd_hosts,
+    renew_kubelet_hint,
 };
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::status::{EtcdStatus, SPLIT_ADVICE};
@@ -53,7 +54,7 @@ pub(super) fn check_cluster(
         ),
     }
     match &overview.kubernetes {
-        Some(kubernetes) => findings.extend(nodes_of(site, kubernetes)),
+        Some(kubernetes) => findings.extend(nodes_of(site, kubernetes, certificates)),
         None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
         None if !node::planes(site).is_empty() || site.kubeconfig.is_some() => findings.push(
             of_all(
@@ -229,7 +230,11 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     findings
 }
 
-fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFinding> {
+fn nodes_of(
+    site: &ClusterSite,
+    kubernetes: &KubernetesOverview,
+    certificates: &CertificateListing,
+) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let server = EtcdVersion::parse(&kubernetes.version);
     let hosts = site.inventory.hosts();
@@ -241,8 +246,14 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
         let host = hosts.iter().find(is_it);
         let name = host.map_or(node.name.as_str(), |host| &**host);
         let finding = |state, told: String| DoctorFinding::new(name, "node", state, told);
+        let mut lines = certificates.certificates.iter();
+        let is_locked_out = lines.any(|line| line.node == name && line.locks_kubelet_out());
         match node.ready.as_str() {
             "True" => {}
+            _ if is_locked_out => findings.push(
+                finding(FindingState::Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
+                    .advise(renew_kubelet_hint(name)),
+            ),
             "False" => findings.push(
                 finding(FindingState::Bad, "the node is NotReady".to_owned())
                     .advise(format!("see why: kubectl describe node {}", node.name)),
@@ -305,11 +316,8 @@ fn nodes_of(site: &ClusterSite, kubernetes: &KubernetesOverview) -> Vec<DoctorFi
 fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let mut hosts: Vec<&str> = Vec::new();
-    // A kubelet signs the certificate of its port itself, and nobody looks at it.
-    let looked_at =
-        |place: &str| !place.ends_with("/pki/kubelet.crt") && !place.ends_with(":10250");
     let bad = |line: &&CertificateLine| {
-        looked_at(&line.found.place) && (line.state > Ending::Fine || !line.problems.is_empty())
+        line.is_relied_on() && (line.state > Ending::Fine || !line.problems.is_empty())
     };
     for line in certificates.certificates.iter().filter(bad) {
         if hosts.contains(&line.node.as_str()) {

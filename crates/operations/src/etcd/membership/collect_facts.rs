@@ -5,10 +5,10 @@ use super::facts::{
 };
 use super::inspect_machine;
 use super::issue_certificates;
-use super::member_settings::{self, address};
+use super::member_settings::address;
 use super::membership_context::TemplateMember;
 use super::plan::quorum_lost;
-use crate::certs::etcd_member_certs;
+use crate::certs::etcd_member_certs::{self, LiveAuthorities};
 use crate::checks::cluster_identity;
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
@@ -333,23 +333,9 @@ impl ClusterAccess {
                     template_member.host
                 ))
             })?;
-        let wanted = member_settings::environment(
-            &template_member.settings,
-            &template_member.host,
-            home,
-            "",
-        );
-        let wanted = EtcdSettings {
-            file: template_member.settings.file.clone(),
-            values: wanted
-                .into_iter()
-                .map(|(name, value)| (name.trim_start_matches("ETCD_").to_owned(), value))
-                .collect(),
-        };
         let gate = MemberAddresses {
-            addresses: etcd_member_certs::addresses(site, &home.host),
-            settings: wanted,
-            authority,
+            settings: issue_certificates::new_member_settings(template_member, home),
+            live: LiveAuthorities::read(&template_member.remote, &template_member.settings).await?,
         };
         let mut there = None;
         if let Some(remote) = self.remotes.get(&home.host) {
@@ -374,13 +360,14 @@ impl ClusterAccess {
         };
         // Certificates that don't fit count as none: those of a backup, of the machine's old address (which an earlier run may have
         // found), and outdated ones of this cluster. Those of another CA are not ours to overwrite.
-        if let Ok((files, names)) = issue_certificates::issue(site, template_member, home).await {
+        let issued = issue_certificates::issue(site, template_member, home).await;
+        if let Ok((files, names)) = &issued {
             let may_write = match there.as_ref().zip(self.remotes.get(&home.host)) {
                 Some((wrong, remote)) if !(self.has_moved || was_begun || wrong.absent) => {
                     let own_ca = information(remote, ca_path).await?;
-                    let written = credentials::missing_files(&files, remote, &names).await?;
+                    let written = credentials::missing_files(files, remote, names).await?;
                     let is_written = |path: &String| written.iter().any(|file| file.path() == path);
-                    own_ca.is_some_and(|ca| ca.spki_sha256 == gate.authority.spki_sha256)
+                    own_ca.is_some_and(|ca| ca.spki_sha256 == authority.spki_sha256)
                         && wrong.paths.iter().all(is_written)
                 }
                 _ => true,
@@ -390,7 +377,7 @@ impl ClusterAccess {
             }
         }
         Ok((
-            CertificateSource::Missing(missing_certificates(&home.host, why, there)),
+            CertificateSource::Missing(missing_certificates(&home.host, why, there, issued.err())),
             None,
         ))
     }
@@ -399,9 +386,7 @@ impl ClusterAccess {
 /// What the certificates of the new member have to be good for.
 struct MemberAddresses {
     settings: EtcdSettings,
-    addresses: BTreeSet<String>,
-    /// The one that the cluster has now.
-    authority: CertificateInfo,
+    live: LiveAuthorities,
 }
 
 /// Why certificates can't be used.
@@ -418,12 +403,11 @@ impl MemberAddresses {
         &self,
         host_access: &dyn HostAccess,
     ) -> Result<Option<CertificateProblem>, StepFailure> {
-        let live = Some(&self.authority);
         let all = etcd_member_certs::check_member_certificates(
             host_access,
             &self.settings,
-            &self.addresses,
-            live,
+            &BTreeSet::new(),
+            &self.live,
         )
         .await?;
         let wrong = || all.iter().filter(|verdict| !verdict.wrong.is_empty());
@@ -476,16 +460,21 @@ fn missing_certificates(
     host: &str,
     why: StepFailure,
     there: Option<CertificateProblem>,
+    unissued: Option<StepFailure>,
 ) -> StepFailure {
+    let unissued = unissued.map(|why| format!("; new ones can't be issued: {}", why.message));
     let mut failure = StepFailure::new(format!(
-        "there are no usable certificates for {host}: {}",
-        why.message
+        "there are no usable certificates for {host}: {}{}",
+        why.message,
+        unissued.as_deref().unwrap_or_default()
     ));
     failure.hints = why.hints;
+    if unissued.is_some() {
+        failure = failure.hint("kopsrun issues them if a healthy member has the CA's private key beside the CA's certificate");
+    }
     let there = there.iter().filter(|wrong| !wrong.absent);
     there
         .fold(failure, |failure, wrong| failure.hint(format!("on the machine: {}", wrong.why)))
-        .hint("back up certificates while the nodes are healthy: kopsrun backup certs")
         .hint(format!(
             "without a backup: issue certificates for {host} with the etcd CA, copy them to the machine, then run this command again"
         ))

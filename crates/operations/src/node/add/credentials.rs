@@ -35,7 +35,15 @@ pub(crate) async fn place(
                 content,
                 rights,
             } => put(remote, path, content.expose(), rights).await?,
-            NodeFile::Sibling(sibling) => make(sibling, remote, signer, adoption).await?,
+            NodeFile::Sibling(sibling) => {
+                let is_first = shares.iter().find_map(|share| match share {
+                    NodeFile::Sibling(other) if other.key == sibling.key => {
+                        Some(other.path == sibling.path)
+                    }
+                    _ => None,
+                });
+                make(sibling, is_first == Some(false), remote, signer, adoption).await?;
+            }
         }
     }
     Ok(())
@@ -95,21 +103,29 @@ fn is_valid_certificate(
         |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
     // The machine may have had another address.
     (!covers(&sibling.of.der, &adoption.from.address) || covers(&issued.der, &adoption.to.address))
+        && sibling.hosts.iter().all(|host| covers(&issued.der, host))
+        && (sibling.chain.is_empty() || IssuedCertificate::read_all(certificate).len() > 1)
         && issued.signed_by(&sibling.authority)
         && issued.subject == adoption.name(&sibling.of.subject)
         && issued.not_after > Timestamp::now() + LEAST
         && key_of(certificate, key) == KeyState::Match
 }
 
+/// `shares_key`: an earlier certificate has the same key file, so that key stays.
 async fn make(
     sibling: &SiblingCertificate,
+    shares_key: bool,
     remote: &RemoteHost,
     signer: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
     let new_key = format!("{}.new", sibling.key);
+    let keep = match shares_key {
+        true => format!("cp -- {} \"$k\"; ", quote(&sibling.key)),
+        false => String::new(),
+    };
     let script = format!(
-        "umask 077; k={}; [ -s \"$k\" ] || openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out \"$k\" 2>/dev/null\n\
+        "umask 077; k={}; {keep}[ -s \"$k\" ] || openssl genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048 -out \"$k\" 2>/dev/null\n\
          openssl pkey -in \"$k\" -pubout -outform DER | openssl base64 -A",
         quote(&new_key)
     );
@@ -132,7 +148,13 @@ async fn make(
     let end = (now + lasts).min(sibling.authority.not_after);
     let renewal = sibling
         .of
-        .issue_for_other_host(&sibling.authority, &public, &rename, [now - SKEW, end])
+        .issue_for_other_host(
+            &sibling.authority,
+            &public,
+            &rename,
+            &sibling.hosts,
+            [now - SKEW, end],
+        )
         .map_err(StepFailure::new)?;
     let signed =
         sign_certs::sign(signer, &sibling.authority_key, &renewal, &sibling.authority).await?;
@@ -145,7 +167,8 @@ async fn make(
         key = quote(&new_key)
     );
     remote.script(&script).await?;
-    let certificate = signed.pem();
+    let chain = [&signed].into_iter().chain(&sibling.chain);
+    let certificate: String = chain.map(IssuedCertificate::pem).collect();
     put(
         remote,
         &sibling.path,

@@ -3,10 +3,10 @@
 
 use crate::node::rewrite_settings::HostSubstitution;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::find_certificates::{FileRights, HostFile, key_names};
+use kopsrun_backup::find_certificates::{FileRights, HostFile, find_authorities, find_key};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::secret::Secret;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug)]
 pub(crate) enum NodeFile {
@@ -31,6 +31,10 @@ impl NodeFile {
 #[derive(Debug, Clone)]
 pub(crate) struct SiblingCertificate {
     pub(crate) of: IssuedCertificate,
+    /// The CAs behind the peer's certificate in its file.
+    pub(crate) chain: Vec<IssuedCertificate>,
+    /// Names and addresses that it has to carry, whatever the peer's has.
+    pub(crate) hosts: Vec<String>,
     pub(crate) path: String,
     pub(crate) rights: FileRights,
     pub(crate) key: String,
@@ -40,7 +44,8 @@ pub(crate) struct SiblingCertificate {
     pub(crate) authority_key: String,
 }
 
-/// `others` are hosts whose own files the peer may hold too; they are nothing to the new node.
+/// `others` are hosts whose own files the peer may hold too; they are nothing to the new node. `required` has, by their paths on
+/// the new node, the certificates that must carry certain names or addresses.
 ///
 /// # Errors
 /// A certificate is made out to the peer, and the authority that signed it has no key there.
@@ -48,8 +53,9 @@ pub(crate) fn files_to_copy(
     files: &BTreeMap<String, HostFile>,
     adoption: &HostSubstitution,
     others: &[String],
+    required: &BTreeMap<String, BTreeSet<String>>,
 ) -> Result<Vec<NodeFile>, String> {
-    let authorities = authorities(files);
+    let authorities = find_authorities(files);
     let (mut shares, mut keys) = (Vec::new(), Vec::new());
     let foreign = |path: &str| {
         let is = |other: &String| called_after(path, other);
@@ -69,16 +75,31 @@ pub(crate) fn files_to_copy(
             let names = info.sans.iter().chain([&info.subject]);
             names.into_iter().any(|name| adoption.name(name) != **name)
         });
-        let mut beside = key_names(path).into_iter();
-        let Some(key) = beside.find(|key| files.contains_key(key)) else {
-            continue;
-        };
-        if !names_peer && adoption.path(path) == *path {
+        let hosts = Vec::from_iter(
+            required
+                .get(&adoption.path(path))
+                .into_iter()
+                .flatten()
+                .cloned(),
+        );
+        let has_hosts = CertificateInfo::read(bytes)
+            .is_some_and(|info| hosts.iter().all(|host| info.covers_host(host)));
+        if !names_peer && has_hosts && adoption.path(path) == *path {
             continue;
         }
-        let (authority, authority_key) = authorities
+        let key = match find_key(path, files).filter(|key| key != path) {
+            Some(key) => key,
+            None if hosts.is_empty() => continue,
+            None => {
+                return Err(format!(
+                    "{path} on {} has no key file of its own",
+                    adoption.from.name
+                ));
+            }
+        };
+        let authority = authorities
             .iter()
-            .find(|(authority, _)| issued.signed_by(authority))
+            .find(|authority| issued.signed_by(&authority.issued))
             .ok_or_else(|| {
                 format!(
                     "{path} is issued for {}, but the private key of its CA '{}' is not on that host",
@@ -90,8 +111,10 @@ pub(crate) fn files_to_copy(
             rights: content.rights(),
             key: adoption.path(&key),
             key_rights: files[&key].rights(),
-            authority: authority.clone(),
-            authority_key: authority_key.clone(),
+            authority: authority.issued.clone(),
+            authority_key: authority.key.clone(),
+            chain: IssuedCertificate::read_all(bytes).split_off(1),
+            hosts,
             of: issued,
         })));
         keys.extend([path.clone(), key]);
@@ -129,19 +152,10 @@ fn called_after(path: &str, host: &str) -> bool {
     crate::node::rewrite_settings::certificate(path, host, "") != path
 }
 
-/// Certificates that may sign, with the files that hold their keys.
-fn authorities(files: &BTreeMap<String, HostFile>) -> Vec<(IssuedCertificate, String)> {
-    let found = files.iter().filter_map(|(path, content)| {
-        let issued = IssuedCertificate::read(content.bytes.expose()).filter(|issued| issued.ca)?;
-        let key = key_names(path).into_iter().find(|k| files.contains_key(k));
-        Some((issued, key?))
-    });
-    found.collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::certs::test_pki::{TestCertificate, host_files};
     use crate::node::rewrite_settings::NodeNames;
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -151,6 +165,43 @@ mod tests {
             owner: "root".to_owned(),
             group: "root".to_owned(),
             bytes: Secret::new(text.as_bytes().to_vec()),
+        }
+    }
+
+    #[test]
+    fn a_sibling_gets_the_chain_of_the_peer_and_its_own_hosts() {
+        let root = TestCertificate::authority("root", None);
+        let middle = TestCertificate::authority("middle", Some(&root));
+        let leaf = TestCertificate::leaf("alpha.example.test", &middle);
+        let (chain, bundle) = (
+            leaf.pem.clone() + &middle.pem,
+            root.pem.clone() + &middle.pem,
+        );
+        let adoption = HostSubstitution {
+            from: NodeNames::default(),
+            to: NodeNames::default(),
+        };
+        let required = BTreeMap::from([(
+            "/s/peer.crt".to_owned(),
+            ["gamma.example.test".to_owned()].into(),
+        )]);
+        for (peer, trusted, length) in [(&chain, &root.pem, 1), (&leaf.pem, &bundle, 0)] {
+            let files = host_files(&[
+                ("/s/ca.pem", trusted),
+                ("/s/ca-key.pem", &middle.key),
+                ("/s/peer.crt", peer),
+                ("/s/private.key", &leaf.key),
+            ]);
+            let shares = files_to_copy(&files, &adoption, &[], &required).expect("shares");
+            let [NodeFile::Sibling(sibling), _, _] = &shares[..] else {
+                panic!("{shares:?}");
+            };
+            assert_eq!(sibling.authority.subject, "CN=middle");
+            assert_eq!(
+                [&sibling.authority_key, &sibling.key],
+                ["/s/ca-key.pem", "/s/private.key"]
+            );
+            assert_eq!((sibling.chain.len(), sibling.hosts.len()), (length, 1));
         }
     }
 
@@ -205,7 +256,7 @@ mod tests {
             each.collect()
         };
         assert_eq!(
-            told(files_to_copy(&files, &adoption, &others).expect("shares")),
+            told(files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")),
             [
                 "/s/member-node6.pem with /s/member-node6-key.pem by /s/ca-key.pem",
                 "/e/kubelet.env--node-ip=10.0.0.6\n",
@@ -216,7 +267,8 @@ mod tests {
             ]
         );
         files.remove("/s/ca-key.pem");
-        let why = files_to_copy(&files, &adoption, &others).expect_err("nobody can sign");
+        let why = files_to_copy(&files, &adoption, &others, &BTreeMap::new())
+            .expect_err("nobody can sign");
         assert!(why.contains("member-node1.pem"), "{why}");
     }
 }

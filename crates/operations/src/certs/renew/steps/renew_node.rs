@@ -28,17 +28,21 @@ pub(in crate::certs::renew) fn step(
     work: &Arc<RenewContext>,
     host: &str,
 ) -> Box<dyn OperationStep> {
+    let readers = match work.kubelet_target(host) {
+        Some(_) => "the kubelet and other components",
+        None => "control-plane components",
+    };
     StepDefinition::new(&format!("renew-{host}"), check, run)
         .title(format!("Renew the certificates on {host}"))
         .sentence(format!(
-            "back up the old files on {host}, install the new ones, restart control-plane components that use them, and check health"
+            "back up the old files on {host}, install the new ones, restart {readers} that use them, and check health"
         ))
         .undo(undo)
         .bind_context(&Arc::new((Arc::clone(work), host.to_owned())))
 }
 
 async fn check((work, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
-    if work.unfinished_on(host).await?.is_some() {
+    if work.needs_kubelet_restart(host).await || work.unfinished_on(host).await?.is_some() {
         return Ok(StepCheck::Needed);
     }
     let files = count_of(work.places(host).count(), "file");
@@ -58,6 +62,7 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
     for (place, new) in &new {
         install(work, remote, place, new).await?;
     }
+    work.restart_kubelet(host).await?;
     let look = || async { Ok(work.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
     let late = |url| {
         StepFailure::new(format!(

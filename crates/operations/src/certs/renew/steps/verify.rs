@@ -29,17 +29,26 @@ async fn run(work: &RenewContext) -> Result<String, StepFailure> {
     for host in &work.hosts {
         work.wait_for_control_plane(host).await?;
     }
+    for host in &work.hosts {
+        work.wait_for_kubelet(host).await?;
+    }
     let files: usize = work.targets.iter().map(|target| target.places.len()).sum();
     let ends = work.targets.iter().map(|target| match target.made {
         true => target.issued.not_after,
         false => target.not_after,
     });
+    let first = ends.min().unwrap_or_default();
+    let first = match &work.first_remaining {
+        Some((end, whose)) if *end < first => {
+            format!("{} ({whose}, not renewed)", end.strftime("%F"))
+        }
+        _ => first.strftime("%F").to_string(),
+    };
     let sentence = format!(
-        "renewed {} in {} on {}, the first expires on {}; {health}",
+        "renewed {} in {} on {}, the first expires on {first}; {health}",
         count_of(work.targets.len(), "certificate"),
         count_of(files, "file"),
         count_of(work.hosts.len(), "host"),
-        ends.min().unwrap_or_default().strftime("%F")
     );
     Ok(work.done.get_or_init(|| sentence).clone())
 }

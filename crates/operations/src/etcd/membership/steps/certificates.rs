@@ -1,13 +1,15 @@
 //! From the machine, from a backup, or newly issued.
 
 use super::{MembershipStep, StepForecast, StepNames};
+use crate::certs::etcd_files::{directory_of, named_paths};
+use crate::certs::etcd_member_certs::{LiveAuthorities, check_member_certificates};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::CertificateSource;
-use crate::etcd::membership::issue_certificates::issue;
+use crate::etcd::membership::issue_certificates::{issue, new_member_settings, usual_directories};
 use crate::etcd::membership::membership_context::MembershipContext;
 use crate::node::add::credentials;
-use kopsrun_backup::RestoreOptions;
+use kopsrun_backup::{BackupSet, RestoreOptions};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
@@ -56,7 +58,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Done("present on the machine".to_owned()));
     };
     let (_opened, archive) = set.read_verified_archive(&work.home.host, &work.site.backup_keys)?;
-    for entry in kopsrun_backup::select_entries(archive, &directories(work).await?) {
+    for entry in kopsrun_backup::select_entries(archive, &paths_in_set(work, set)) {
         if entry.sha256.is_empty() {
             continue;
         }
@@ -72,7 +74,45 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     )))
 }
 
+/// etcd would start with certificates that its peers refuse, so what is still wrong is said here.
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
+    install(work).await?;
+    let template = &work.template_member;
+    let live = LiveAuthorities::read(&template.remote, &template.settings).await?;
+    let settings = new_member_settings(template, &work.home);
+    let verdicts =
+        check_member_certificates(&work.remote, &settings, &BTreeSet::new(), &live).await?;
+    let faulty = verdicts.iter().filter(|verdict| !verdict.wrong.is_empty());
+    let mut faults = Vec::from_iter(
+        faulty.map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", "))),
+    );
+    if faults.is_empty() && work.issues {
+        let (shares, adoption) = issue(&work.site, template, &work.home).await?;
+        let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
+        faults.extend(
+            missing
+                .iter()
+                .map(|file| format!("{} differs from what was written", file.path())),
+        );
+    } else if faults.is_empty() {
+        faults.extend(
+            absent(work)
+                .await?
+                .iter()
+                .map(|path| format!("{path} is missing")),
+        );
+    }
+    match faults.is_empty() {
+        true => Ok(()),
+        false => Err(StepFailure::new(format!(
+            "the certificates on {} can't be used: {}",
+            work.home.host,
+            faults.join("; ")
+        ))),
+    }
+}
+
+async fn install(work: &MembershipContext) -> Result<(), StepFailure> {
     if work.issues {
         let (shares, adoption) = issue(&work.site, &work.template_member, &work.home).await?;
         let signer = &work.template_member.remote;
@@ -82,7 +122,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         return Ok(());
     };
     let options = RestoreOptions {
-        only: directories(work).await?,
+        only: paths_in_set(work, set),
         keys: work.site.backup_keys.clone(),
         ..RestoreOptions::default()
     };
@@ -112,25 +152,28 @@ impl EventSink for DetailSink<'_> {
     }
 }
 
-/// Files that etcd's settings name.
-async fn files(work: &MembershipContext) -> Result<BTreeSet<String>, StepFailure> {
-    let settings = work.environment().await?.into_iter();
-    let files = settings.filter(|(name, path)| name.ends_with("_FILE") && !path.is_empty());
-    Ok(files.map(|(_, path)| path).collect())
-}
-
-/// The directories of etcd's certificates.
-async fn directories(work: &MembershipContext) -> Result<Vec<String>, StepFailure> {
-    let files = files(work).await?;
-    let above = files.iter().filter_map(|path| path.rsplit_once('/'));
-    let above: BTreeSet<String> = above.map(|(dir, _)| dir.to_owned()).collect();
-    Ok(above.into_iter().collect())
+/// What the machine gets from a set. The lost machine may have named any path, so the healthy member's settings choose the directories.
+fn paths_in_set(work: &MembershipContext, set: &BackupSet) -> Vec<String> {
+    let settings = new_member_settings(&work.template_member, &work.home);
+    let named = named_paths(&settings);
+    let archive = set.manifest.node(&work.home.host);
+    let listed = archive
+        .into_iter()
+        .flat_map(|archive| &archive.etcd_files.certificates);
+    let beside = listed.filter(|path| {
+        named
+            .iter()
+            .any(|own| directory_of(own) == directory_of(path))
+    });
+    let mut paths = usual_directories(&settings);
+    paths.extend(beside.map(ToString::to_string));
+    paths.into_iter().chain(named).collect()
 }
 
 /// Of the files that etcd's settings name, those that the machine lacks.
 async fn absent(work: &MembershipContext) -> Result<Vec<String>, StepFailure> {
     let mut missing = Vec::new();
-    for path in files(work).await? {
+    for path in named_paths(&new_member_settings(&work.template_member, &work.home)) {
         if read(&work.remote, &path).await?.is_none() {
             missing.push(path);
         }

@@ -1,5 +1,6 @@
 //! Machines get what they lack.
 
+use crate::certs::etcd_files::named_paths;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::etcd_service::UNIT;
@@ -105,11 +106,8 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
 }
 
 async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
-    for name in ["TRUSTED_CA_FILE", "CERT_FILE", "KEY_FILE"] {
-        let Some(path) = host.settings.get(name) else {
-            continue;
-        };
-        let content = host.remote.read(path).await;
+    for path in named_paths(&host.settings) {
+        let content = host.remote.read(&path).await;
         if content
             .map_err(|e| StepFailure::new(e.to_string()))?
             .is_none()
@@ -123,21 +121,37 @@ async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
 /// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
 async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.remote.name;
-    if work.set.manifest.member_archive(name).is_none() {
+    let Some(archive) = work.set.manifest.member_archive(name) else {
         return Err(StepFailure::new(format!(
             "{name} lacks certificates, and backup set {} has no archive of it",
             work.set.manifest.set
         )));
-    }
+    };
     work.run_playbook_tag(host, "prepare").await?;
     let mut only: Vec<String> = kopsrun_backup::PATHS
         .iter()
         .map(|&p| p.to_owned())
         .collect();
+    only.extend(
+        archive
+            .etcd_files
+            .certificates
+            .iter()
+            .map(ToString::to_string),
+    );
+    // An older set has them if it was taken with --path.
+    only.extend(named_paths(&host.settings));
     // The kubelet would start a pod at once.
     if host.bare && !host.service.pod {
         only.push(host.settings.file.clone());
         only.push(UNIT.to_owned());
+        only.extend(
+            archive
+                .etcd_files
+                .configuration
+                .iter()
+                .map(ToString::to_string),
+        );
     }
     let options = RestoreOptions {
         check: false,

@@ -46,7 +46,12 @@ impl JoinContext {
         let others: Vec<String> = others
             .filter(|host| *host != new_node.host && *host != self.peer.remote.name)
             .collect();
-        let all = files_to_copy(&self.peer.files, &self.adoption(new_node), &others);
+        let all = files_to_copy(
+            &self.peer.files,
+            &self.adoption(new_node),
+            &others,
+            &std::collections::BTreeMap::new(),
+        );
         let mut all =
             all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
         if self.provisioner == NodeProvisioner::Kubeadm {

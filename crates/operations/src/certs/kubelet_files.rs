@@ -1,0 +1,22 @@
+//! Where a kubelet keeps its certificates, and which of them it uses.
+
+use std::collections::BTreeMap;
+
+pub(super) const DIRECTORY: &str = "/var/lib/kubelet/pki";
+pub(super) const KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
+const CLIENT: &str = "/var/lib/kubelet/pki/kubelet-client-";
+const SERVER: &str = "/var/lib/kubelet/pki/kubelet-server-";
+
+/// The file, or the entry of a kubeconfig, holds the certificate with which a kubelet logs in.
+pub(super) fn is_client_certificate(place: &str) -> bool {
+    let entry = place.strip_prefix(KUBECONFIG);
+    place.starts_with(CLIENT) || matches!(entry, Some("" | "#client-certificate-data"))
+}
+
+/// A kubelet keeps every certificate that it ever had, and a link to the one that counts.
+pub(super) fn is_superseded(path: &str, links: &BTreeMap<String, String>) -> bool {
+    [CLIENT, SERVER].iter().any(|prefix| {
+        let current = format!("{prefix}current.pem");
+        path.starts_with(prefix) && path != links.get(&current).unwrap_or(&current)
+    })
+}
