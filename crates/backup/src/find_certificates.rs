@@ -124,7 +124,8 @@ pub struct AuthorityWithKey {
 /// The CAs in `files` that can sign there. A CA may stand anywhere in a bundle or a chain, and its key may have any name.
 pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWithKey> {
     let keys = list_keys(files);
-    let (mut proven, mut guessed) = (Vec::new(), Vec::new());
+    let mut proven: Vec<AuthorityWithKey> = Vec::new();
+    let mut guessed: Vec<AuthorityWithKey> = Vec::new();
     for (path, file) in files {
         let all = IssuedCertificate::read_all(file.bytes.expose());
         let with_key = |issued: &IssuedCertificate, key: String| AuthorityWithKey {

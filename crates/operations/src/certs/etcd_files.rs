@@ -97,7 +97,7 @@ impl EtcdFiles {
         };
         let mut pending = found.named.clone();
         pending.extend(list_neighbours(remote, &found.named).await?);
-        let mut all = BTreeMap::new();
+        let mut all: BTreeMap<String, HostFile> = BTreeMap::new();
         for _ in 0..MOST_LINKS {
             if pending.is_empty() {
                 break;
@@ -195,7 +195,7 @@ fn select_related(files: &BTreeMap<String, HostFile>, named: BTreeSet<String>) -
             .filter(|(path, _)| named.contains(*path));
         used.any(|(_, issued)| issued == ca || !issued.ca && issued.signed_by(ca))
     };
-    let mut related = Vec::new();
+    let mut related: Vec<String> = Vec::new();
     for authority in find_authorities(files)
         .iter()
         .filter(|ca| is_used(&ca.issued))

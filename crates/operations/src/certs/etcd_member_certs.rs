@@ -188,7 +188,7 @@ async fn read_certificate(
         key.as_ref().map(|key| key.expose().as_slice()),
         authority
             .as_ref()
-            .map_or(&[], |bundle| bundle.expose().as_slice()),
+            .map_or(&[][..], |bundle| bundle.expose().as_slice()),
         live.0.get(wanted.kind).map(Vec::as_slice),
     ))
 }

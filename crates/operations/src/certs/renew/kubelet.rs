@@ -21,6 +21,11 @@ pub(super) fn is_overdue(issued: &IssuedCertificate, now: Timestamp) -> bool {
     issued.not_after <= now || issued.not_after.duration_since(now) < lifetime / 10
 }
 
+fn node_name(target: &RenewTarget) -> Option<&str> {
+    let mut parts = target.issued.subject.split(',');
+    parts.find_map(|part| part.trim().strip_prefix("CN=system:node:"))
+}
+
 impl RenewContext {
     pub(super) fn kubelet_target<'a>(&'a self, host: &'a str) -> Option<&'a RenewTarget> {
         let mut places = self.places(host);
@@ -44,11 +49,7 @@ impl RenewContext {
     }
 
     pub(super) async fn wait_for_kubelet(&self, host: &str) -> Result<(), StepFailure> {
-        let subject = self
-            .kubelet_target(host)
-            .map(|target| &target.issued.subject);
-        let mut parts = subject.into_iter().flat_map(|subject| subject.split(','));
-        let Some(name) = parts.find_map(|part| part.trim().strip_prefix("CN=system:node:")) else {
+        let Some(name) = self.kubelet_target(host).and_then(node_name) else {
             return Ok(());
         };
         let look = || async {

@@ -104,11 +104,7 @@ pub(super) async fn issue(
         .collect();
     let required = etcd_member_certs::required_names(&wanted);
     let shares = files_to_copy(&files, &adoption, &others, &required).map_err(StepFailure::new)?;
-    let is_shared = |path: &String| {
-        shares
-            .iter()
-            .any(|share| std::path::Path::new(share.path()) == path)
-    };
+    let is_shared = |path: &String| shares.iter().any(|share| share.path() == path);
     if let Some(path) = named_paths(&wanted).iter().find(|path| !is_shared(path)) {
         return Err(StepFailure::new(format!(
             "{host} has no file from which {path} can be made"
