@@ -2,9 +2,11 @@
 
 # As `certificate`, for so many days.
 certificate_for() { # days, authority, its key, certificate, key, subject, names
-  certificate "${@:2}"
-  openssl x509 -in "$4" -CA "$2" -CAkey "$3" -set_serial "0x$(openssl rand -hex 8)" -days "$1" -out "$4.new" 2>/dev/null
-  mv "$4.new" "$4"
+  (umask 077 && key_of "$6" >"$5")
+  openssl req -new -key "$5" -subj "$6" |
+    openssl x509 -req -CA "$2" -CAkey "$3" -set_serial "0x$(openssl rand -hex 8)" -days "$1" -out "$4" -extfile <(
+      printf 'basicConstraints=CA:FALSE\nkeyUsage=digitalSignature,keyEncipherment\nextendedKeyUsage=clientAuth,serverAuth\nsubjectAltName=%s\n' "$7"
+    ) 2>/dev/null || die "no certificate can be made for $6"
 }
 
 issue_member_certificate() { # host, days, names
