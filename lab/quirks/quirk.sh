@@ -36,7 +36,6 @@ intermediate-ca    An intermediate CA has signed the certificates; ca.pem has th
 leaf-chain         An intermediate CA has signed the certificates; ca.pem has the root alone, and each certificate's file the chain.
 no-ca-key          No host has the key of etcd's CA; the members' certificates end in 4 days.
 auth               Authentication is on, and the users of the hosts' client certificates have the role root.
-auth-no-role       Authentication is on, and no certificate on the hosts is a user's.
 access-ip          The inventory gives the hosts an access_ip at which etcd doesn't run.
 capitals           Hosts are called like Node1.Corp.example.test, by themselves and in the inventory.
 no-forwarding      sshd has AllowTcpForwarding no.

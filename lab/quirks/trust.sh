@@ -95,7 +95,7 @@ drop_ca_key() {
 # etcd takes the common name of a client's certificate for its user. The lab's own is root.
 enable_auth() { # host, users
   local user
-  need_without "no-tls auth auth-no-role" "$1"
+  need_without "no-tls auth" "$1"
   quirky_etcdctl "$1" role add root >/dev/null
   for user in root "${@:2}"; do
     quirky_etcdctl "$1" user add "$user" --no-password >/dev/null
@@ -113,5 +113,3 @@ quirk_auth() {
   [ ! -e "$STATE/kubeadm" ] || users=(kube-apiserver-etcd-client kube-etcd-healthcheck-client)
   enable_auth "$1" "${users[@]}"
 }
-
-quirk_auth_no_role() { need_all_members "$@"; need_no_api_server; enable_auth "$1"; }

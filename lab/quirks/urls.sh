@@ -67,7 +67,7 @@ use_names() {
   install_member_certificates "$1"
 }
 
-quirk_no_tls() { need_service "$@"; need_without "url-names auth auth-no-role" "$@"; move_peers plain_peer_url drop_tls "$@"; }
+quirk_no_tls() { need_service "$@"; need_without "url-names auth" "$@"; move_peers plain_peer_url drop_tls "$@"; }
 plain_peer_url() { echo "http://$(address "$1"):2380"; }
 drop_tls() {
   local place
