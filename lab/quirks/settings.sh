@@ -147,6 +147,9 @@ stop_member() {
   local unit
   if is_pod "$1"; then
     inside "$1" sh -c "mv $MANIFEST $MANIFEST_ASIDE; while pgrep -x etcd >/dev/null; do sleep 0.1; done"
+  elif has_quirk docker "$1"; then
+    # The container would outlive a client that is killed.
+    inside "$1" systemctl stop etcd
   else
     unit=$(unit_of "$1")
     inside "$1" sh -c "systemctl kill -s KILL ${unit##*/}; systemctl stop ${unit##*/}"
