@@ -43,6 +43,7 @@ mod nodes;
 mod packages;
 mod patch;
 mod play;
+mod quirks;
 mod rebuild;
 mod recover;
 mod replace_node;

@@ -1,5 +1,7 @@
 //! Nodes of a real Kubernetes in an attacker's hands: their kubeconfig, kubelet, API server, files and agent. Needs root and the lab.
 
+mod planted;
+
 use crate::hostile_agent::{take_over, withstands, words};
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NEW, OLD, PLANES};
