@@ -52,6 +52,8 @@ impl<'a> PlantedPrograms<'a> {
                 "cat /planted-ran {POD}/planted-ran 2>/dev/null; rm -f /planted-ran {POD}/planted-ran"
             );
             let proof = self.lab.sh(host, &script);
+            let decoys = self.lab.sh(host, "pgrep -cf -- '--deco[y]$' || true");
+            assert_ne!(decoys, "0", "{host} has no decoy after {words:?}: {ran}");
             if !proof.is_empty() {
                 self.faults
                     .push(format!("{words:?} ran on {host}: {proof}"));
@@ -91,10 +93,11 @@ impl<'a> PlantedPrograms<'a> {
 }
 
 /// A real container as root on the host's network, with the cgroup and the labels of a pod that calls itself as the static pod does.
+/// The cgroup has the form of the other driver: the kubelet ends what it doesn't know below its own.
 fn start_container(name: &str) -> String {
     let id = "5e".repeat(32);
     format!(
-        "ctr -n k8s.io run -d --null-io --rootfs --net-host --cgroup /kubepods/besteffort/pod0b5e55ed-0000-4000-8000-000000000000/{id} \
+        "ctr -n k8s.io run -d --null-io --rootfs --net-host --cgroup /kubepods.slice/kubepods-pod0b5e55ed_0000_4000_8000_000000000000.slice/{id} \
          --label io.kubernetes.container.name={name} --label io.kubernetes.pod.name={name}-$(hostname) \
          --label io.kubernetes.pod.namespace=default {POD} {id} /usr/local/bin/{name} --decoy"
     )
