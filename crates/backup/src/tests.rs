@@ -265,6 +265,7 @@ async fn what_a_killed_backup_left_is_swept_away_and_a_running_one_is_not() {
     let error = take(
         &directory(root.path()),
         &[],
+        &Default::default(),
         Vec::new(),
         &|_| HostRoles::default(),
         &super::SetEncryption::Open,
