@@ -41,6 +41,26 @@ pub async fn run(
     run: &Arc<RecordedRun>,
     stop: &CancellationToken,
 ) -> Result<OperationReport, OperationStop> {
+    renew_certificates(site, options, run, stop, true).await
+}
+
+/// As [`run`], but a due certificate that can't be renewed is only a note of the plan: the later steps of `apply` don't depend on it.
+pub(crate) async fn run_as_step(
+    site: &ClusterSite,
+    options: &RenewOptions,
+    run: &Arc<RecordedRun>,
+    stop: &CancellationToken,
+) -> Result<OperationReport, OperationStop> {
+    renew_certificates(site, options, run, stop, false).await
+}
+
+async fn renew_certificates(
+    site: &ClusterSite,
+    options: &RenewOptions,
+    run: &Arc<RecordedRun>,
+    stop: &CancellationToken,
+    requires_all: bool,
+) -> Result<OperationReport, OperationStop> {
     let _lock = locks::lock_controller(site, run, options.plan_only)?;
     let roles = site.roles();
     if site
@@ -65,7 +85,7 @@ pub async fn run(
     plan.remaining
         .add_authorities(issuers, &ground.trusted, now);
     let due = plan.remaining.count_due();
-    let unrenewed = (due > 0).then(|| {
+    let unrenewed = (requires_all && due > 0).then(|| {
         format!(
             "{} due for renewal can't be renewed here",
             count_of(due, "certificate")

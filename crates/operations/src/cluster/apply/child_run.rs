@@ -90,7 +90,7 @@ impl ChildOperation {
                 Box::pin(crate::run(remove::run, site, options, run, stop)).await
             }
             Self::Renew(options) => {
-                Box::pin(crate::run(renew::run, site, options, run, stop)).await
+                Box::pin(crate::run(renew::run_as_step, site, options, run, stop)).await
             }
             Self::Upgrade(options) => {
                 Box::pin(crate::run(upgrade::run, site, &**options, run, stop)).await
