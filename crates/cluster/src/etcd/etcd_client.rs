@@ -59,9 +59,13 @@ impl EtcdHost {
         EtcdError::Denied(match certificate {
             Some(IssuedCertificate { subject, .. }) => {
                 let name = subject.split(", ").find(|part| part.starts_with("CN="));
-                format!("{:.200} is no user with the role root", name.unwrap_or(&subject))
+                format!(
+                    "{:.200} is no user with the role root",
+                    name.unwrap_or(&subject)
+                )
             }
-            None => "takes no user from a client certificate: kopsrun needs TLS with client-cert-auth for that".to_owned(),
+            None => "takes no user from a client certificate: that needs TLS with client-cert-auth"
+                .to_owned(),
         })
     }
 }
