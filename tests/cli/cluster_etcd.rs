@@ -253,7 +253,11 @@ async fn a_member_that_forgot_the_others_is_a_split() {
     let mut cluster = LocalCluster::start(3);
     assert_eq!(open_healthy(&cluster).await.describe_split().await, None);
     cluster.kill(0);
-    cluster.nodes[0].changes = vec![("FORCE_NEW_CLUSTER", "true".to_owned())];
+    cluster.nodes[0].changes = vec![
+        ("FORCE_NEW_CLUSTER", "true".to_owned()),
+        // Members that reach it are told that they were removed, and stop.
+        ("LISTEN_PEER_URLS", "https://127.0.0.1:0".to_owned()),
+    ];
     cluster.run(0, &cluster.initial(), "new");
     let begin = Instant::now();
     let split = loop {
