@@ -206,7 +206,10 @@ pub(super) fn plan(
                     issued.issuer
                 ));
             }
-            if is_counted {
+            // Root on a worker could else plant any subject, and have the operator get it signed.
+            let is_foreign =
+                leaf.roles.is_worker() && subjects::reason_to_leave(&leaf, now).is_some();
+            if is_counted && !is_foreign {
                 remaining.add_leaf(&leaf);
                 if is_due && issued.not_after <= soon {
                     remaining.add_due(&leaf, signing_request_hint(&leaf));
