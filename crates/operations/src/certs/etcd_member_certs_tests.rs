@@ -80,16 +80,16 @@ fn an_intermediate_ca_counts_in_the_bundle_and_behind_the_leaf() {
     let middle = TestCertificate::authority("middle", Some(&root));
     let leaf = TestCertificate::leaf("node3", &middle).pem;
     let (chain, bundle) = (leaf.clone() + &middle.pem, root.pem.clone() + &middle.pem);
-    let judge = |pem: &str, bundle: &str, live: &str| {
+    let parse = |pem: &str, bundle: &str, live: &str| {
         let live = IssuedCertificate::read_all(live.as_bytes());
         let files = CertificateFiles::parse(pem.as_bytes(), None, bundle.as_bytes(), Some(&live));
         (files.signed, files.is_foreign)
     };
-    assert_eq!(judge(&leaf, &bundle, &bundle), (true, false));
-    assert_eq!(judge(&chain, &root.pem, &root.pem), (true, false));
-    assert_eq!(judge(&leaf, &root.pem, &root.pem), (false, false));
+    assert_eq!(parse(&leaf, &bundle, &bundle), (true, false));
+    assert_eq!(parse(&chain, &root.pem, &root.pem), (true, false));
+    assert_eq!(parse(&leaf, &root.pem, &root.pem), (false, false));
     let other = TestCertificate::authority("root", None);
-    assert_eq!(judge(&chain, &root.pem, &other.pem), (true, true));
+    assert_eq!(parse(&chain, &root.pem, &other.pem), (true, true));
 }
 
 #[test]
