@@ -104,7 +104,11 @@ pub(super) async fn issue(
         .collect();
     let required = etcd_member_certs::required_names(&wanted);
     let shares = files_to_copy(&files, &adoption, &others, &required).map_err(StepFailure::new)?;
-    let is_shared = |path: &String| shares.iter().any(|share| share.path() == path);
+    let is_shared = |path: &String| {
+        shares.iter().any(|share| {
+            share.path() == path || matches!(share, NodeFile::Sibling(new) if new.key == *path)
+        })
+    };
     if let Some(path) = named_paths(&wanted).iter().find(|path| !is_shared(path)) {
         return Err(StepFailure::new(format!(
             "{host} has no file from which {path} can be made"
