@@ -23,6 +23,7 @@ mod group;
 mod helm;
 mod hostname;
 mod http;
+pub mod inspect;
 mod internal_tar;
 mod iptables;
 mod known_hosts;
@@ -98,6 +99,7 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<package::PackageArgs>::ENTRY,
     ModuleOf::<internal_tar::PackArgs>::ENTRY,
     ModuleOf::<internal_tar::UnpackArgs>::ENTRY,
+    ModuleOf::<inspect::InspectArgs>::ENTRY,
     ModuleOf::<archive_files::ArchiveArgs>::ENTRY,
     ModuleOf::<background::AsyncStatus>::ENTRY,
     ModuleOf::<background::BackgroundArgs>::ENTRY,

@@ -1,0 +1,87 @@
+//! The container of a process, from the records of containerd, CRI-O and Docker. Only root writes those.
+
+use super::{InspectedContainer, file_name, list_directory, read_text};
+use crate::ModuleContext;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Below each: NAMESPACE/ID/{init.pid,config.json}.
+const CONTAINERD: [&str; 4] = [
+    "/run/containerd/io.containerd.runtime.v2.task",
+    "/run/containerd/io.containerd.runtime.v1.linux",
+    "/run/k3s/containerd/io.containerd.runtime.v2.task",
+    "/run/docker/containerd/daemon/io.containerd.runtime.v2.task",
+];
+/// Below it: ID/userdata/{pidfile,config.json}.
+const CRI_O: &str = "/run/containers/storage/overlay-containers";
+
+pub(super) struct ContainerIndex<'a> {
+    cx: &'a ModuleContext,
+    /// Bundle directories by the id of their first process.
+    bundles: BTreeMap<u32, PathBuf>,
+    /// By the same id: a container may have many processes, and Docker is asked by a program.
+    known: BTreeMap<u32, Option<InspectedContainer>>,
+}
+
+impl<'a> ContainerIndex<'a> {
+    pub(super) fn new(cx: &'a ModuleContext) -> Self {
+        let namespaces = CONTAINERD.iter().flat_map(list_directory);
+        let containerd = namespaces
+            .flat_map(list_directory)
+            .map(|bundle| (bundle, "init.pid"));
+        let cri_o = list_directory(CRI_O)
+            .into_iter()
+            .map(|id| (id.join("userdata"), "pidfile"));
+        let bundles = containerd.chain(cri_o).filter_map(|(bundle, file)| {
+            Some((read_text(bundle.join(file))?.trim().parse().ok()?, bundle))
+        });
+        Self {
+            cx,
+            bundles: bundles.collect(),
+            known: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn find_container(&mut self, ancestors: &[u32]) -> Option<InspectedContainer> {
+        let (pid, bundle) = ancestors
+            .iter()
+            .find_map(|pid| self.bundles.get_key_value(pid))?;
+        let read = || {
+            if file_name(bundle.parent()?) == "moby" {
+                return ask_docker(self.cx, file_name(bundle));
+            }
+            let config: Value =
+                serde_json::from_str(&read_text(bundle.join("config.json"))?).ok()?;
+            Some(read_labels(&config["annotations"], &config["mounts"], ""))
+        };
+        self.known.entry(*pid).or_insert_with(read).clone()
+    }
+}
+
+fn ask_docker(cx: &ModuleContext, id: &str) -> Option<InspectedContainer> {
+    let inspect = cx
+        .process("timeout")
+        .args(["5", "docker", "inspect", "--", id]);
+    let all: Value = serde_json::from_str(&inspect.run().ok()?.stdout_text()).ok()?;
+    let name = all[0]["Name"].as_str()?.trim_start_matches('/');
+    Some(read_labels(&all[0]["Config"]["Labels"], &Value::Null, name))
+}
+
+fn read_labels(labels: &Value, mounts: &Value, name: &str) -> InspectedContainer {
+    let label = |containerd: &str, others: &str| {
+        let value = labels[format!("io.kubernetes.cri.{containerd}")].as_str();
+        value.or(labels[format!("io.kubernetes.{others}")].as_str())
+    };
+    // containerd before 1.6.9 records no uid. The kubelet gives each container …/pods/UID/etc-hosts.
+    let mut mounts = mounts.as_array().into_iter().flatten();
+    let hosts = mounts.find(|mount| mount["destination"] == "/etc/hosts");
+    let of_mount = hosts.and_then(|mount| mount["source"].as_str()?.rsplit('/').nth(1));
+    let text = |value: Option<&str>| value.unwrap_or_default().to_owned();
+    InspectedContainer {
+        name: text(label("container-name", "container.name").or(Some(name))),
+        pod_name: text(label("sandbox-name", "pod.name")),
+        pod_namespace: text(label("sandbox-namespace", "pod.namespace")),
+        pod_uid: text(label("sandbox-uid", "pod.uid").or(of_mount)),
+    }
+}
