@@ -1,6 +1,7 @@
 ---
 # Provisions a new etcd member. `kopsrun replace-node` runs one tag of this file at a time, limited to one host:
-#   fence    stop any old etcd on the host and move its data aside
+#   fence    stop any old etcd on the host
+#   aside    move its data aside, once its process is gone
 #   prepare  install the user, directories, binary, configuration and service; do not start etcd yet
 #   start    start etcd
 # kopsrun itself adds, promotes and removes members, between these tags.

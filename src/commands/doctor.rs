@@ -59,7 +59,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
 fn draw(findings: &[DoctorFinding], all: bool) -> ReportText {
     let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
-        if all || finding.state > FindingState::Fine {
+        if all || finding.state > FindingState::Fine || finding.what == doctor::LAYOUT {
             let key = (
                 finding.what,
                 finding.about == doctor::CLUSTER,

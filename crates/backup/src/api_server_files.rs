@@ -3,7 +3,6 @@
 //!
 //! Flags and paths are that node's text. Any node can claim to have an API server: ask only for a control-plane node.
 
-use super::api_server_flags::{ApiServerCommand, unit_values};
 use super::api_server_references::{clean_path, paths_in_file, paths_of_flag};
 use super::backup_set::BackupSet;
 use super::encryption::DecryptionKeys;
@@ -11,10 +10,12 @@ use super::error::BackupError;
 use super::node_files::NodeFiles;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use kopsrun_cluster::machine::config::{ComponentConfig, unit_values};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
+const PROGRAM: &str = "kube-apiserver";
 const UNIT: &str = "kube-apiserver.service";
 /// In systemd's order of precedence.
 const UNIT_DIRECTORIES: [&str; 4] = [
@@ -45,7 +46,7 @@ pub struct ApiServerFile {
 /// The API server of one node.
 #[derive(Debug, Clone, Default)]
 pub struct ApiServerFiles {
-    pub command: ApiServerCommand,
+    pub command: ComponentConfig,
     /// A file that several flags name is listed once for each.
     pub files: Vec<ApiServerFile>,
     /// One sentence for each file that is named and is not among `files`.
@@ -95,7 +96,7 @@ impl ApiServerFiles {
         let mut command = None;
         if let Some(pod) = pod {
             let manifest = found.add_setting(node, pod, false).await;
-            command = manifest.and_then(|manifest| ApiServerCommand::from_pod(&manifest));
+            command = manifest.and_then(|manifest| ComponentConfig::from_pod(&manifest, PROGRAM));
         }
         if let (None, Some(unit)) = (&command, unit) {
             command = found.read_unit(node, unit, &present).await;
@@ -115,7 +116,7 @@ impl ApiServerFiles {
         node: &NodeFiles<'_>,
         unit: &str,
         present: &[String],
-    ) -> Option<ApiServerCommand> {
+    ) -> Option<ComponentConfig> {
         // By their names; of two with one name, the one in the directory that has precedence.
         let mut drop_ins = BTreeMap::new();
         for directory in UNIT_DIRECTORIES {
@@ -136,7 +137,7 @@ impl ApiServerFiles {
             let path = file.trim_start_matches('-');
             environment.extend(self.add_setting(node, path, file.starts_with('-')).await);
         }
-        ApiServerCommand::from_unit(&text, &environment)
+        ComponentConfig::from_unit(&text, &environment, PROGRAM)
     }
 
     /// The text of a file that says how the API server is started.
@@ -146,7 +147,7 @@ impl ApiServerFiles {
         path: &str,
         optional: bool,
     ) -> Option<String> {
-        match read_file(node, &ApiServerCommand::default(), "", path).await {
+        match read_file(node, &ComponentConfig::default(), "", path).await {
             Ok(Some(file)) => {
                 let text = String::from_utf8_lossy(file.content.expose()).into_owned();
                 self.files.push(file);
@@ -215,7 +216,7 @@ impl ApiServerFiles {
 
 async fn read_file(
     node: &NodeFiles<'_>,
-    command: &ApiServerCommand,
+    command: &ComponentConfig,
     flag: &str,
     path: &str,
 ) -> Result<Option<ApiServerFile>, String> {

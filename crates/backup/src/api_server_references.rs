@@ -1,6 +1,6 @@
 //! Which flags of an API server name files, and which files those files name.
 
-use super::api_server_flags::parse_yaml;
+use kopsrun_cluster::machine::config::parse_yaml;
 use kopsrun_language::yaml::YamlNode;
 
 /// By the name and not by the value: `--etcd-prefix=/registry` names no file, and a new flag keeps to these endings.

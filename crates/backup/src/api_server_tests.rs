@@ -1,12 +1,12 @@
 //! API servers of all shapes, read from an archive.
 
 use super::api_server_files::ApiServerFiles;
-use super::api_server_flags::ApiServerCommand;
 use super::api_server_references::{clean_path, paths_in_file, paths_of_flag};
 use super::manifest::{NamedFileEntry, NodeArchive, SetGap};
 use super::node_files::NodeFiles;
 use super::restore::{select_entries, select_extra_files};
 use super::secrets_at_rest::{find_gaps, key_of_value, keys_in_file};
+use kopsrun_cluster::machine::config::ComponentConfig;
 use kopsrun_safe_types::foreign::{FileName, HostPath};
 use std::collections::BTreeMap;
 
@@ -177,10 +177,11 @@ fn a_host_names_only_plain_paths_and_not_too_many() {
         &[POD.as_bytes(), ENCRYPTION.as_bytes()],
         |input| {
             let text = String::from_utf8_lossy(input).into_owned();
-            drop(ApiServerCommand::from_pod(&text));
-            drop(ApiServerCommand::from_unit(
+            drop(ComponentConfig::from_pod(&text, "kube-apiserver"));
+            drop(ComponentConfig::from_unit(
                 &text,
                 std::slice::from_ref(&text),
+                "kube-apiserver",
             ));
             drop((
                 paths_in_file("admission-control-config-file", input),

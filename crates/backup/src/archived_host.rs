@@ -2,9 +2,11 @@
 
 use super::archive;
 use super::read_file::PlainFile;
+use crate::{BackupError, BackupSet, DecryptionKeys};
 use futures::future::BoxFuture;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_connection::HostTunnel;
+use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::io;
 
@@ -13,6 +15,21 @@ pub struct ArchivedHost {
     pub node: String,
     /// Its tar.
     pub tar: PlainFile,
+    /// The files that configured its etcd. Empty in older sets.
+    configuration: Vec<HostPath>,
+}
+
+impl ArchivedHost {
+    /// # Errors
+    /// The set has no archive of that node, or it is damaged or can't be decrypted.
+    pub fn open(set: &BackupSet, node: &str, keys: &DecryptionKeys) -> Result<Self, BackupError> {
+        let (tar, archive) = set.read_verified_archive(node, keys)?;
+        Ok(Self {
+            node: node.to_owned(),
+            tar,
+            configuration: archive.etcd_files.configuration.iter().cloned().collect(),
+        })
+    }
 }
 
 impl HostAccess for ArchivedHost {
@@ -27,6 +44,10 @@ impl HostAccess for ArchivedHost {
                 content => content.map(Some),
             }
         })
+    }
+
+    fn list_configuration(&self) -> Vec<String> {
+        self.configuration.iter().map(ToString::to_string).collect()
     }
 
     fn connect_port<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<HostTunnel>> {

@@ -2,7 +2,6 @@
 
 mod added_files;
 mod api_server_files;
-mod api_server_flags;
 mod api_server_references;
 #[cfg(test)]
 mod api_server_tests;
@@ -40,7 +39,6 @@ mod verification;
 
 pub use added_files::AddedFiles;
 pub use api_server_files::{ApiServerFile, ApiServerFiles};
-pub use api_server_flags::ApiServerCommand;
 pub use api_server_references::clean_path;
 pub use archive_certs::{EtcdFilesOfNodes, PATHS, take};
 pub use archived_host::ArchivedHost;
@@ -53,6 +51,7 @@ pub use fingerprint::{ClusterFingerprint, FingerprintMatch};
 pub use full_backup::{FullBackup, SnapshotSource, take as take_complete};
 pub use key_directory::KeyDirectory;
 pub use known_clusters::{KnownCluster, KnownClusters};
+pub use kopsrun_cluster::machine::ComponentConfig;
 pub use read_file::PlainFile;
 pub use restore::{PartialRestore, RestoreOptions, restore, same_authorities, select_entries};
 pub use roles::{ControlPlaneArchive, HostRoles, RolesOfHosts};

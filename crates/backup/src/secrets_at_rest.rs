@@ -1,8 +1,8 @@
 //! Whether a set has the keys with which the API servers encrypted objects in its snapshot.
 
-use super::api_server_flags::{items, parse_yaml, text};
 use super::manifest::SetGap;
 use super::node_files::LARGEST_FILE;
+use kopsrun_cluster::machine::config::{items, parse_yaml, text};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

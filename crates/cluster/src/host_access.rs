@@ -2,8 +2,10 @@
 //! and local files in tests.
 
 use futures::future::BoxFuture;
+use host::ModuleOutcome;
 use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::secret::Secret;
+use serde_json::Value;
 use std::io;
 
 /// A host that can be entered.
@@ -13,6 +15,16 @@ pub trait HostAccess: Send + Sync {
 
     /// The whole of a file, read as root into memory; `None` when it doesn't exist.
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>>;
+
+    /// Runs the module `_inspect` with these arguments. `None` where there are only files, as in an archive.
+    fn inspect(&self, _args: Value) -> BoxFuture<'_, io::Result<Option<ModuleOutcome>>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Where there are only files: those that are known to configure a component.
+    fn list_configuration(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// A stream to `address:port` as the host sees it.
     fn connect_port<'a>(

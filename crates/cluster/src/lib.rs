@@ -7,6 +7,7 @@ pub mod etcd;
 pub mod failover_dialer;
 pub mod host_access;
 pub mod kube;
+pub mod machine;
 pub mod pki;
 mod remote_host;
 

@@ -217,6 +217,13 @@ impl HostAccess for RemoteHost {
         })
     }
 
+    fn inspect(&self, args: Value) -> BoxFuture<'_, io::Result<Option<host::ModuleOutcome>>> {
+        Box::pin(async move {
+            let outcome = self.link.run(self.task("_inspect", args), ()).await;
+            outcome.map(Some).map_err(io::Error::other)
+        })
+    }
+
     fn connect_port<'a>(
         &'a self,
         address: &'a str,

@@ -64,6 +64,16 @@ impl HostAccess for TransportHostAccess {
         })
     }
 
+    fn inspect(&self, args: Json) -> BoxFuture<'_, io::Result<Option<host::ModuleOutcome>>> {
+        Box::pin(async move {
+            let mut task = self.slurp.clone();
+            "_inspect".clone_into(&mut task.module);
+            task.args = args.as_object().cloned().unwrap_or_default();
+            let ran = self.connect.run(&self.at, task, BlobsByName::new()).await;
+            ran.map(Some).map_err(|lost| io::Error::other(lost.message))
+        })
+    }
+
     fn connect_port<'a>(
         &'a self,
         address: &'a str,

@@ -2,18 +2,23 @@
 # kopsrun sets these from a healthy member of the same cluster, so that all members match.
 etcd_user: root
 etcd_data_dir: /var/lib/etcd
-# Where the old member's data is moved. Nothing is deleted.
-etcd_aside: "{{ etcd_data_dir }}.replaced"
+# Empty: the write-ahead log is in the data directory.
+etcd_wal_dir: ""
+# The old member's data gets this behind its name. Nothing is deleted.
+etcd_aside_suffix: replaced
+# Empty: etcd lies in an image.
 etcd_program: /usr/local/bin/etcd
-# An etcd binary on the controller. It is copied to etcd_program if the host has none, or another version.
+# An etcd binary on the controller. It is copied to etcd_program, in place of a healthy member's.
 etcd_binary: ""
-etcd_environment_file: /etc/etcd.env
-# A list of NAME=value lines.
-etcd_environment: []
-# The content of the unit file. If empty, this role's template is used.
-etcd_unit: ""
-etcd_unit_file: /etc/systemd/system/etcd.service
+# Binaries to copy from the controller to the host: a list of src and dest.
+etcd_programs: []
+# The unit, its drop-ins, scripts and settings: a list of dest, content, mode, owner and group.
+etcd_files: []
+# The packages of Docker, if etcd runs in it and the host has none.
+etcd_packages: []
 # The full manifest, if etcd is a static pod; see the role etcd_service.
 etcd_manifest: ""
 etcd_pod: false
+etcd_unit_name: etcd.service
+etcd_container: ""
 etcd_manifests_aside: /etc/kubernetes/kopsrun-restore

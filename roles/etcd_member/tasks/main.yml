@@ -1,7 +1,13 @@
 ---
-- name: Fence the old etcd
-  import_tasks: fence.yml
+- name: Stop and disable the old etcd
+  import_role:
+    name: etcd_service
+    tasks_from: stop
   tags: fence
+
+- name: Move the old data aside
+  import_tasks: aside.yml
+  tags: aside
 
 - name: Prepare the machine
   import_tasks: prepare.yml
@@ -14,6 +20,13 @@
     state: directory
     owner: "{{ etcd_user }}"
     mode: "0700"
+  tags: prepare
+
+- name: Create the directory above the write-ahead log
+  command:
+    argv: ["install", "-d", "-m", "0700", "-o", "{{ etcd_user }}", "--", "{{ etcd_wal_dir | dirname }}"]
+    creates: "{{ etcd_wal_dir | dirname }}"
+  when: etcd_wal_dir | length > 0
   tags: prepare
 
 - name: Prepare the manifest

@@ -29,28 +29,41 @@
     state: directory
     mode: "0755"
 
-- name: Check for the etcd binary
-  stat:
-    path: "{{ etcd_program }}"
-  register: etcd_program_there
+- name: Install Docker
+  package:
+    name: "{{ etcd_packages }}"
+    update_cache: true
+  when: etcd_packages | length > 0
 
-- name: Create the directory for the etcd binary
-  file:
-    path: "{{ etcd_program | dirname }}"
-    state: directory
-    mode: "0755"
-  when: etcd_binary | length > 0
+- name: Start Docker
+  systemd:
+    name: docker.service
+    enabled: true
+    state: started
+  when: etcd_container | length > 0
 
-- name: Copy the etcd binary of a healthy member
+- name: List the binaries
+  set_fact:
+    etcd_copies: "{{ etcd_programs + ([{'src': etcd_binary, 'dest': etcd_program}] if etcd_binary and etcd_program else []) }}"
+
+- name: Create the directories for the binaries and the settings
+  command:
+    argv: ["install", "-d", "-m", "0755", "--", "{{ item }}"]
+    creates: "{{ item }}"
+  loop: "{{ (etcd_copies + etcd_files) | map(attribute='dest') | map('dirname') | unique }}"
+
+- name: Copy the binaries of a healthy member
   copy:
-    src: "{{ etcd_binary }}"
-    dest: "{{ etcd_program }}"
+    src: "{{ item.src }}"
+    dest: "{{ item.dest }}"
     owner: root
     group: root
     mode: "0755"
-  when: etcd_binary | length > 0
+  loop: "{{ etcd_copies }}"
+  loop_control:
+    label: "{{ item.dest }}"
 
-- name: Copy etcdctl and etcdutl
+- name: Copy the etcdctl and etcdutl beside etcd_binary
   copy:
     src: "{{ item }}"
     dest: "{{ etcd_program | dirname }}/"
@@ -58,40 +71,19 @@
     group: root
     mode: "0755"
   loop: "{{ query('fileglob', (etcd_binary | dirname) ~ '/etcd?tl') }}"
-  when: etcd_binary | length > 0
+  when: etcd_binary | length > 0 and etcd_program | length > 0
 
-- name: Fail if the etcd binary is missing
-  fail:
-    msg: "{{ etcd_program }} is missing on {{ inventory_hostname }}; install it, or set etcd_binary to an etcd binary on the controller"
-  when:
-    - etcd_binary | length == 0
-    - not etcd_program_there.stat.exists
-
-- name: Write the etcd environment file
-  template:
-    src: etcd.env.j2
-    dest: "{{ etcd_environment_file }}"
-    owner: root
-    group: root
-    mode: "0640"
-
-- name: Copy the systemd unit of a healthy member
+# By number, so that no content becomes a part of the result.
+- name: Write the unit and the settings
   copy:
-    content: "{{ etcd_unit }}"
-    dest: "{{ etcd_unit_file }}"
-    owner: root
-    group: root
-    mode: "0644"
-  when: etcd_unit | length > 0
-
-- name: Write the default systemd unit
-  template:
-    src: etcd.service.j2
-    dest: "{{ etcd_unit_file }}"
-    owner: root
-    group: root
-    mode: "0644"
-  when: etcd_unit | length == 0
+    content: "{{ etcd_files[item].content }}"
+    dest: "{{ etcd_files[item].dest }}"
+    owner: "{{ etcd_files[item].owner }}"
+    group: "{{ etcd_files[item].group }}"
+    mode: "{{ etcd_files[item].mode }}"
+  loop: "{{ range(etcd_files | length) | list }}"
+  loop_control:
+    label: "{{ etcd_files[item].dest }}"
 
 - name: Reload systemd
   systemd:

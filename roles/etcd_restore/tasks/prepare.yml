@@ -38,6 +38,12 @@
     owner: "{{ etcd_user }}"
     mode: "0700"
 
+- name: Create the directory above the write-ahead log
+  command:
+    argv: ["install", "-d", "-m", "0700", "-o", "{{ etcd_user }}", "--", "{{ etcd_wal_dir | dirname }}"]
+    creates: "{{ etcd_wal_dir | dirname }}"
+  when: etcd_wal_dir | length > 0
+
 - name: Create the directories for the binaries
   file:
     path: "{{ item.dest | dirname }}"

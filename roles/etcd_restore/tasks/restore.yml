@@ -23,18 +23,28 @@
     recurse: true
 
 - name: Configure etcd for the new cluster
-  lineinfile:
-    path: "{{ etcd_environment_file }}"
-    regexp: "^{{ item | regex_replace('=.*', '') }}="
-    line: "{{ item }}"
-  loop: "{{ etcd_environment }}"
-  when: not etcd_pod
+  copy:
+    content: "{{ etcd_files[item].content }}"
+    dest: "{{ etcd_files[item].dest }}"
+    follow: true
+  # By number, so that no content becomes a part of the result.
+  loop: "{{ range(etcd_files | length) | list }}"
+  loop_control:
+    label: "{{ etcd_files[item].dest }}"
 
 - name: Write the manifest for the new cluster
   import_role:
     name: etcd_service
     tasks_from: manifest
   when: etcd_pod
+
+# It may be on another disk, where mv copies. Until the data is in place too, the member counts as not restored.
+- name: Move the write-ahead log into place
+  shell: mv -T -- "$from" "$to" && sync -f "$to"
+  environment:
+    from: "{{ etcd_restoring }}/member/wal"
+    to: "{{ etcd_wal_dir }}"
+  when: etcd_wal_dir | length > 0
 
 - name: Move the data out of the temporary directory
   command:

@@ -2,7 +2,7 @@
 # This task does not wait. kopsrun watches the member list, where a member's name appears once it has started.
 - name: Enable and start etcd
   systemd:
-    name: etcd.service
+    name: "{{ etcd_unit_name }}"
     daemon_reload: true
     enabled: true
     state: started

@@ -2,7 +2,7 @@
 # Stops both the service and the static pod, including leftovers of an earlier installation.
 - name: Check for the etcd service
   command:
-    argv: ["systemctl", "cat", "etcd.service"]
+    argv: ["systemctl", "cat", "--", "{{ etcd_unit_name }}"]
   register: etcd_unit_there
   changed_when: false
   failed_when: false
@@ -10,10 +10,19 @@
 
 - name: Stop and disable etcd
   systemd:
-    name: etcd.service
+    name: "{{ etcd_unit_name }}"
     state: stopped
     enabled: false
   when: etcd_unit_there.rc == 0
+
+# A container outlives a Docker client that was killed. kopsrun checks afterwards that its process is gone.
+- name: Stop the etcd container
+  command:
+    argv: ["docker", "stop", "--", "{{ etcd_container }}"]
+  register: etcd_container_stop
+  changed_when: etcd_container_stop.rc == 0
+  failed_when: false
+  when: etcd_container | length > 0
 
 - name: Check for the etcd manifest
   stat:

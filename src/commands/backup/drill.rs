@@ -78,6 +78,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         .hint("create one: kopsrun backup create"),
     })?;
     let wanted = DrillPrograms {
+        image: None,
         release: None,
         // The programs run in another directory.
         configured: (args.programs.as_deref()).map(|dir| context.directory.join(context.path(dir))),

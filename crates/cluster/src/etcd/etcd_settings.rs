@@ -1,15 +1,12 @@
 //! Who an etcd member is according to its own host: name, URLs, and where its certificates lie.
 
+use super::etcd_instance::EtcdInstances;
 use crate::host_access::HostAccess;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Where kubespray and packages keep etcd's settings, and where kubeadm keeps its manifest.
-const ENVIRONMENT: &[&str] = &["/etc/etcd.env", "/etc/etcd/etcd.env", "/etc/default/etcd"];
-const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
-/// Manifests that are taken from a kubelet while etcd has to stand still.
-pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
+pub use crate::machine::layout::MANIFESTS_ASIDE;
 
 /// The name or address in a URL of a member: `https://[::1]:2380` has `::1`.
 pub fn host_of(url: &str) -> &str {
@@ -19,10 +16,10 @@ pub fn host_of(url: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// etcd's settings on one host, as `ETCD_…` without the prefix. Flags of a manifest are spelled the same way.
+/// etcd's settings on one host, as `ETCD_…` without the prefix, however it is told them. Paths are as the host sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EtcdSettings {
-    /// The file that they came from.
+    /// The file that holds most of them.
     pub file: String,
     pub values: BTreeMap<String, String>,
 }
@@ -41,6 +38,19 @@ impl EtcdSettings {
 
     pub fn data_dir(&self) -> Option<&str> {
         self.get("DATA_DIR")
+    }
+
+    /// Where the write-ahead log is, if not in the data directory.
+    pub fn wal_dir(&self) -> Option<&str> {
+        self.get("WAL_DIR")
+    }
+
+    /// As Go reads a boolean.
+    pub fn is_on(&self, name: &str) -> bool {
+        matches!(
+            self.get(name),
+            Some("1" | "t" | "T" | "true" | "True" | "TRUE")
+        )
     }
 
     pub fn client_urls(&self) -> Vec<String> {
@@ -67,58 +77,13 @@ impl EtcdSettings {
     }
 }
 
-/// An environment file as systemd reads it: `NAME=value`, comments, optional quotes.
-fn parse_environment(text: &str) -> BTreeMap<String, String> {
-    text.lines()
-        .map(str::trim)
-        .filter(|line| !line.starts_with(['#', ';']))
-        .filter_map(|line| line.split_once('='))
-        .filter_map(|(name, value)| {
-            let name = name.trim().strip_prefix("ETCD_")?;
-            let value = value.trim();
-            let bare = ['"', '\'']
-                .iter()
-                .find_map(|q| value.strip_prefix(*q)?.strip_suffix(*q))
-                .unwrap_or(value);
-            Some((name.to_owned(), bare.to_owned()))
-        })
-        .collect()
-}
-
-/// The flags in a static pod manifest: list items of the form `- --name=value`.
-fn parse_manifest(text: &str) -> BTreeMap<String, String> {
-    text.lines()
-        .filter_map(|line| line.trim().strip_prefix("- --"))
-        .filter_map(|flag| flag.split_once('='))
-        .map(|(name, value)| {
-            let name = name.replace('-', "_").to_ascii_uppercase();
-            (name, value.trim_matches(['"', '\'']).to_owned())
-        })
-        .collect()
-}
-
-/// etcd's settings on a host; `None` where no etcd was ever set up.
+/// The settings of the host's etcd member; `None` where no etcd was ever set up.
+///
+/// # Errors
+/// The host can't be read, or an etcd runs there whose settings can't be found.
 pub async fn settings(host_access: &dyn HostAccess) -> io::Result<Option<EtcdSettings>> {
-    let aside = format!("{MANIFESTS_ASIDE}/etcd.yaml");
-    let manifests = [MANIFEST, aside.as_str()];
-    for path in ENVIRONMENT.iter().copied().chain(manifests) {
-        let Some(content) = host_access.read(path).await? else {
-            continue;
-        };
-        let text = String::from_utf8_lossy(content.expose()).into_owned();
-        let values = if manifests.contains(&path) {
-            parse_manifest(&text)
-        } else {
-            parse_environment(&text)
-        };
-        if values.contains_key("NAME") {
-            return Ok(Some(EtcdSettings {
-                file: path.to_owned(),
-                values,
-            }));
-        }
-    }
-    Ok(None)
+    let instances = EtcdInstances::read(host_access).await?;
+    Ok(instances.into_member()?.map(|member| member.settings))
 }
 
 /// What a client needs to speak to etcd, in memory only.
@@ -183,42 +148,4 @@ fn candidates(host: &str, settings: &EtcdSettings) -> Vec<[String; 3]> {
     }
     found.push(pair(format!("{kubespray}/member-{host}")));
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn environment_files_are_read_as_systemd_does() {
-        let values = parse_environment(
-            "# Environment file for etcd v3.5\nETCD_NAME=etcd3\n ETCD_DATA_DIR=\"/var/lib/etcd\"\n\
-             ETCD_INITIAL_CLUSTER=etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380\n; x\nETCDCTL_API=3\n",
-        );
-        let settings = EtcdSettings {
-            file: "/etc/etcd.env".into(),
-            values,
-        };
-        assert_eq!(settings.name(), Some("etcd3"));
-        assert_eq!(settings.data_dir(), Some("/var/lib/etcd"));
-        assert_eq!(
-            settings.initial_cluster(),
-            [
-                ("etcd1".to_owned(), "https://10.0.0.1:2380".to_owned()),
-                ("etcd3".to_owned(), "https://10.0.0.3:2380".to_owned())
-            ]
-        );
-        assert_eq!(settings.get("CTL_API"), None);
-    }
-
-    #[test]
-    fn manifests_of_kubeadm_say_the_same() {
-        let values = parse_manifest(
-            "spec:\n  containers:\n  - command:\n    - etcd\n    - --name=cp1\n    \
-             - --advertise-client-urls=https://10.0.0.1:2379\n    - --cert-file=/etc/kubernetes/pki/etcd/server.crt\n",
-        );
-        assert_eq!(values["NAME"], "cp1");
-        assert_eq!(values["ADVERTISE_CLIENT_URLS"], "https://10.0.0.1:2379");
-        assert_eq!(values["CERT_FILE"], "/etc/kubernetes/pki/etcd/server.crt");
-    }
 }

@@ -5,6 +5,8 @@ pub(crate) mod compare_and_swap;
 pub(crate) mod compare_data;
 pub(crate) mod etcd_client;
 pub(crate) mod etcd_endpoint;
+pub mod etcd_flags;
+pub mod etcd_instance;
 pub mod etcd_settings;
 pub mod fact_store;
 pub(crate) mod foreign_cluster;

@@ -20,6 +20,8 @@ use tokio_util::sync::CancellationToken;
 /// Where etcd is taken from: this machine's operator has put it there. Else a node runs its own.
 #[derive(Debug, Clone, Default)]
 pub struct DrillPrograms {
+    /// An image on the nodes that has them.
+    pub image: Option<String>,
     /// Directories of the controller: the one that was configured, then those of PATH.
     pub configured: Option<PathBuf>,
     pub path: Vec<PathBuf>,

@@ -30,7 +30,14 @@ pub(crate) async fn place(
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
     if wanted.configured.is_none()
-        && let Some(node) = on_node(site, (of, wanted.release), node, sink).await
+        && let Some(node) = on_node(
+            site,
+            (of, wanted.release),
+            wanted.image.as_deref(),
+            node,
+            sink,
+        )
+        .await
     {
         return Ok(TemporaryEtcdHost::Node(node));
     }
@@ -58,6 +65,7 @@ pub(crate) async fn place(
 pub(super) async fn on_node(
     site: &ClusterSite,
     (of, release): (EtcdVersion, Option<EtcdVersion>),
+    image: Option<&str>,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
 ) -> Option<NodeEtcd> {
@@ -72,7 +80,7 @@ pub(super) async fn on_node(
         .flat_map(|release| remotes.iter().map(move |remote| (remote, release)))
         .collect();
     for (remote, release) in tries {
-        match NodeEtcd::prepare(remote, release).await {
+        match NodeEtcd::prepare(remote, release, image).await {
             Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),
             Ok(Some(node)) => node.stop().await,
             Ok(None) => {}

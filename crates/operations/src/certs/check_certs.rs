@@ -58,11 +58,7 @@ pub async fn check(
         Some(remote) => (Box::new(remote), "the node itself".to_owned()),
         None => {
             let set = newest(site, node, set).await?;
-            let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
-            let archived = ArchivedHost {
-                node: node.to_owned(),
-                tar,
-            };
+            let archived = ArchivedHost::open(&set, node, &site.backup_keys)?;
             (Box::new(archived), set.manifest.set.clone())
         }
     };

@@ -5,13 +5,14 @@
 use super::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::etcd_service::{EtcdService, read_instances};
 use futures::future::join_all;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::{HostFile, find_authorities, find_key};
 use kopsrun_backup::manifest::EtcdFileList;
 use kopsrun_backup::{EtcdFilesOfNodes, PATHS, clean_path};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::HostPath;
 use serde_json::json;
@@ -22,18 +23,6 @@ use std::path::Path;
 const MOST_FILES: usize = 100;
 const MOST_NEIGHBOURS: usize = 256;
 const MOST_LINKS: usize = 8;
-
-/// The settings of every etcd on the host.
-async fn read_instances(remote: &RemoteHost) -> Result<Vec<EtcdSettings>, StepFailure> {
-    let settings = etcd_settings::settings(remote).await;
-    let settings = settings.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-    Ok(Vec::from_iter(settings))
-}
-
-/// The files that say how this etcd is started. A complete backup set holds them.
-fn configuration_paths(settings: &EtcdSettings) -> Vec<String> {
-    vec![settings.file.clone()]
-}
 
 /// The certificates, keys and revocation lists that these settings name.
 pub(crate) fn named_paths(settings: &EtcdSettings) -> BTreeSet<String> {
@@ -73,10 +62,21 @@ pub(crate) struct EtcdFiles {
 
 impl EtcdFiles {
     pub(crate) async fn read(site: &ClusterSite, remote: &RemoteHost) -> Result<Self, StepFailure> {
-        match site.roles()(&remote.name).is_worker() {
-            true => Ok(Self::default()),
-            false => Self::read_for(remote, &read_instances(remote).await?).await,
+        if site.roles()(&remote.name).is_worker() {
+            return Ok(Self::default());
         }
+        let instances = read_instances(remote).await?;
+        let all = instances.member.iter().chain(&instances.others);
+        let settings: Vec<EtcdSettings> = all.map(|one| one.settings.clone()).collect();
+        let files = instances
+            .member
+            .into_iter()
+            .flat_map(|member| EtcdService::new(member).files());
+        let configuration = files.map(|(path, _)| path).collect();
+        Ok(Self {
+            configuration,
+            ..Self::read_for(remote, &settings).await?
+        })
     }
 
     pub(crate) async fn read_for(
@@ -92,7 +92,6 @@ impl EtcdFiles {
         }
         let mut found = Self {
             named: named.iter().filter_map(|path| validate(path)).collect(),
-            configuration: instances.iter().flat_map(configuration_paths).collect(),
             ..Self::default()
         };
         let mut pending = found.named.clone();

@@ -19,20 +19,12 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../roles/etcd_member/tasks/main.yml"),
     ),
     (
-        "roles/etcd_member/tasks/fence.yml",
-        include_str!("../../../../roles/etcd_member/tasks/fence.yml"),
-    ),
-    (
         "roles/etcd_member/tasks/prepare.yml",
         include_str!("../../../../roles/etcd_member/tasks/prepare.yml"),
     ),
     (
-        "roles/etcd_member/templates/etcd.env.j2",
-        include_str!("../../../../roles/etcd_member/templates/etcd.env.j2"),
-    ),
-    (
-        "roles/etcd_member/templates/etcd.service.j2",
-        include_str!("../../../../roles/etcd_member/templates/etcd.service.j2"),
+        "roles/etcd_member/tasks/aside.yml",
+        include_str!("../../../../roles/etcd_member/tasks/aside.yml"),
     ),
     (
         "roles/etcd_service/defaults/main.yml",

@@ -1,146 +1,201 @@
-//! How etcd is run on a host: by systemd as a service, or by a kubelet as a static pod, as kubeadm has it. All that differs is
-//! here and in the role `etcd_service`.
+//! What operations need to stop, start and copy a member, whatever supervises it. The role `etcd_service` has the other half.
 
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
 use indexmap::IndexMap;
-use kopsrun_cluster::etcd::etcd_settings::{EtcdSettings, MANIFESTS_ASIDE};
+use kopsrun_cluster::etcd::etcd_instance::{EtcdInstance, EtcdInstances, EtcdObstacle};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS_ASIDE};
+use kopsrun_cluster::quote;
 use kopsrun_language::value::Value;
 use serde_json::json;
 
-pub(crate) const UNIT: &str = "/etc/systemd/system/etcd.service";
-const KUBERNETES: &str = "/etc/kubernetes/";
-/// Repeats the address of the member; kubeadm reads it.
-const ADVERTISED: &str = "kubeadm.kubernetes.io/etcd.advertise-client-urls:";
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EtcdService {
     /// A kubelet runs it.
     pub(crate) pod: bool,
-    /// The manifest, or the unit file; empty: there is none.
-    pub(crate) text: String,
+    pub(crate) instance: EtcdInstance,
+}
+
+pub(crate) async fn read_instances(
+    host_access: &dyn HostAccess,
+) -> Result<EtcdInstances, StepFailure> {
+    let instances = EtcdInstances::read(host_access).await;
+    instances.map_err(|error| StepFailure::from_host_io(host_access.host(), error))
 }
 
 impl EtcdService {
-    /// What runs the member that has these settings.
-    pub(crate) async fn read(
-        host_access: &dyn HostAccess,
-        settings: &EtcdSettings,
-    ) -> Result<Self, StepFailure> {
-        let pod = settings.file.starts_with(KUBERNETES);
-        let file = if pod { settings.file.as_str() } else { UNIT };
-        let content = host_access.read(file).await;
-        let content =
-            content.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
-        let text = content.map(|text| String::from_utf8_lossy(text.expose()).into_owned());
-        Ok(Self {
-            pod,
-            text: text.unwrap_or_default(),
+    pub(crate) fn new(instance: EtcdInstance) -> Self {
+        Self {
+            pod: instance.state.is_pod(),
+            instance,
+        }
+    }
+
+    /// None: no etcd was set up there.
+    pub(crate) async fn read(host_access: &dyn HostAccess) -> Result<Option<Self>, StepFailure> {
+        let member = read_instances(host_access).await?.into_member();
+        let member =
+            member.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
+        Ok(member.map(Self::new))
+    }
+
+    pub(crate) fn unit(&self) -> &str {
+        self.instance.state.supervisor.unit().unwrap_or(ETCD_UNIT)
+    }
+
+    pub(crate) fn image(&self) -> Option<&str> {
+        self.instance.state.config.image.as_deref()
+    }
+
+    /// A unit runs it with `docker run`.
+    pub(crate) fn is_in_docker(&self) -> bool {
+        !self.pod && self.image().is_some()
+    }
+
+    /// The etcd binary on the host. None: it lies in an image.
+    pub(crate) fn binary(&self) -> Option<String> {
+        self.instance
+            .state
+            .program_on_host()
+            .filter(|_| self.image().is_none())
+    }
+
+    /// What a unit starts in the end: the binary, or the script that calls Docker. `etcdctl` and `etcdutl` lie beside it.
+    pub(crate) fn program(&self) -> String {
+        let script = || self.instance.state.script.clone();
+        let usual = || (!self.pod).then(|| "/usr/local/bin/etcd".to_owned());
+        self.binary()
+            .or_else(script)
+            .or_else(usual)
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn data_dir(&self) -> &str {
+        self.instance.settings.data_dir().unwrap_or(ETCD_DATA)
+    }
+
+    /// None: the write-ahead log is at its usual place in the data directory.
+    pub(crate) fn own_wal_dir(&self) -> Option<&str> {
+        let usual = format!("{}/member/wal", self.data_dir());
+        self.instance
+            .settings
+            .wal_dir()
+            .filter(|path| *path != usual)
+    }
+
+    pub(crate) fn wal_dir(&self) -> String {
+        let usual = || format!("{}/member/wal", self.data_dir());
+        self.own_wal_dir().map_or_else(usual, str::to_owned)
+    }
+
+    /// What its image is called after.
+    pub(crate) fn version(&self) -> Option<EtcdVersion> {
+        let name = self.image()?.split('@').next()?;
+        EtcdVersion::parse(name.rsplit_once(':')?.1)
+    }
+
+    /// The files that start and configure it, without those that hold for all services or only until a reboot.
+    pub(crate) fn files(&self) -> Vec<(String, String)> {
+        let files = self.instance.state.files.iter();
+        files
+            .filter(|(path, _)| !path.starts_with("/run/") && !path.contains("/service.d/"))
+            .cloned()
+            .collect()
+    }
+
+    /// `files` with these settings, named as variables (`ETCD_NAME`), and without those that were meant for one start.
+    pub(crate) fn edit_files<'a>(
+        &self,
+        host: &str,
+        files: Vec<(String, String)>,
+        settings: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Result<Vec<(String, String)>, StepFailure> {
+        let set = settings.into_iter().map(|(name, value)| {
+            (
+                name.trim_start_matches("ETCD_").to_owned(),
+                Some(value.to_owned()),
+            )
+        });
+        let removed = self
+            .instance
+            .one_start_settings()
+            .map(|name| (name.clone(), None));
+        let wanted: Vec<_> = set.chain(removed).collect();
+        self.instance.edit_files(files, &wanted).map_err(|flag| {
+            StepFailure::new(format!(
+                "{host}: kopsrun can't change etcd's setting {flag} where it is set"
+            ))
+            .hint(format!(
+                "write it as a plain value on a line of its own in {}",
+                self.instance.configured.file
+            ))
         })
     }
 
-    /// The last value of a key in the unit file.
-    fn unit(&self, key: &str) -> Option<&str> {
-        let mut values = self.text.lines().filter_map(|line| {
-            let rest = line.trim().strip_prefix(key)?.trim_start();
-            Some(rest.strip_prefix('=')?.trim())
-        });
-        values.next_back()
+    /// Refuses by name what would go wrong when this member stops and starts.
+    pub(crate) fn check_restart(&self, host: &str) -> Result<(), StepFailure> {
+        refuse_obstacles(host, self.instance.obstacles())
     }
 
-    /// The program that the unit file names; that of a pod lies in its image.
-    pub(crate) fn program(&self) -> Option<&str> {
-        let word = self.unit("ExecStart")?.split_whitespace().next()?;
-        let word = word.trim_start_matches(['-', '@', ':', '+', '!']);
-        word.starts_with('/').then_some(word)
-    }
-
-    /// Who owns the data.
-    pub(crate) fn user(&self) -> &str {
-        self.unit("User").unwrap_or("root")
-    }
-
-    /// What the image of the pod is called after.
-    pub(crate) fn version(&self) -> Option<EtcdVersion> {
-        let mut lines = self
-            .text
-            .lines()
-            .map(|line| line.trim_start_matches([' ', '-']));
-        let image = lines.find_map(|line| line.strip_prefix("image:"))?;
-        let (_, tag) = image.trim().trim_matches(['"', '\'']).rsplit_once(':')?;
-        EtcdVersion::parse(tag)
-    }
-
-    /// The manifest with other values of these settings, named as in an environment file (`ETCD_NAME`).
-    pub(crate) fn manifest<'a>(
-        &self,
-        settings: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> String {
-        let mut left: IndexMap<String, &str> = settings
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.strip_prefix("ETCD_")?, value)))
-            .map(|(name, value)| (name.to_ascii_lowercase().replace('_', "-"), value))
-            .collect();
-        let advertised = left.get("advertise-client-urls").copied();
-        let mut lines: Vec<String> = Vec::new();
-        let mut end = None;
-        for line in self.text.lines() {
-            let indent = &line[..line.len() - line.trim_start().len()];
-            let flag = line
-                .trim()
-                .strip_prefix("- --")
-                .and_then(|f| f.split_once('='));
-            let line = match flag.and_then(|(name, _)| left.shift_remove_entry(name)) {
-                Some((name, value)) => format!("{indent}- --{name}={value}"),
-                None => match advertised {
-                    Some(url) if line.trim().starts_with(ADVERTISED) => {
-                        format!("{indent}{ADVERTISED} {url}")
-                    }
-                    _ => line.to_owned(),
-                },
-            };
-            lines.push(line);
-            if flag.is_some() {
-                end = Some((lines.len(), indent.to_owned()));
-            }
-        }
-        if let Some((at, indent)) = end {
-            let more = left.iter().filter(|(_, value)| !value.is_empty());
-            let more = more.map(|(name, value)| format!("{indent}- --{name}={value}"));
-            lines.splice(at..at, more.collect::<Vec<_>>());
-        }
-        lines.join("\n") + "\n"
+    /// The same for making a new member like this one.
+    pub(crate) fn check_copy(&self, host: &str) -> Result<(), StepFailure> {
+        let all = self.instance.obstacles().into_iter();
+        refuse_obstacles(host, all.filter(|one| one.spoils_copy).collect())
     }
 
     /// What the role `etcd_service` is told.
     pub(crate) fn vars(&self) -> IndexMap<String, Value> {
+        let container = self.instance.state.config.container.as_deref();
         vars([
             ("etcd_pod", json!(self.pod)),
+            ("etcd_unit_name", json!(self.unit())),
+            (
+                "etcd_container",
+                json!(container.filter(|_| !self.pod).unwrap_or_default()),
+            ),
+            ("etcd_user", json!(self.instance.state.user)),
+            ("etcd_data_dir", json!(self.data_dir())),
+            (
+                "etcd_wal_dir",
+                json!(self.own_wal_dir().unwrap_or_default()),
+            ),
             ("etcd_manifests_aside", json!(MANIFESTS_ASIDE)),
         ])
     }
 
     /// A script that prints the end of what etcd has said.
-    pub(crate) fn log(&self) -> &'static str {
-        match self.pod {
-            true => {
-                "f=$(ls -td /var/log/pods/kube-system_etcd-*/etcd/*.log 2>/dev/null | head -n 1); \
-                 [ -z \"$f\" ] || tail -n 5 \"$f\"; exit 0"
-            }
-            false => "journalctl -u etcd.service -n 5 -o cat --no-pager 2>/dev/null; exit 0",
+    pub(crate) fn log(&self) -> String {
+        if self.pod {
+            return "f=$(ls -td /var/log/pods/kube-system_etcd-*/etcd/*.log 2>/dev/null | head -n 1); \
+                    [ -z \"$f\" ] || tail -n 5 \"$f\"; exit 0"
+                .to_owned();
         }
+        format!(
+            "journalctl -u {} -n 5 -o cat --no-pager 2>/dev/null; exit 0",
+            quote(self.unit())
+        )
     }
 
     /// Where a person looks when it doesn't start or end.
-    pub(crate) fn advice(&self) -> &'static str {
-        match self.pod {
-            true => {
-                "etcd is a static pod, so check the kubelet and the container: journalctl -u kubelet; crictl ps -a --name etcd; crictl logs ID"
-            }
-            false => "read the etcd log on the hosts: journalctl -u etcd",
+    pub(crate) fn advice(&self) -> String {
+        if self.pod {
+            return "etcd is a static pod, so check the kubelet and the container: journalctl -u kubelet; crictl ps -a --name etcd; crictl logs ID".to_owned();
         }
+        format!(
+            "read the etcd log on the hosts: journalctl -u {}",
+            self.unit().trim_end_matches(".service")
+        )
+    }
+
+    /// For a host that lacks what would run this etcd.
+    pub(crate) fn refuse_missing_runtime(&self, host: &str) -> StepFailure {
+        if self.is_in_docker() {
+            return StepFailure::new(format!("{host} has no Docker to run etcd"))
+                .hint("install Docker as the member had it, then run this command again");
+        }
+        no_kubelet(host)
     }
 }
 
@@ -152,47 +207,24 @@ pub(crate) fn no_kubelet(host: &str) -> StepFailure {
     .hint("install the container runtime and the kubelet as on the other control-plane nodes, then run this command again")
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn units_say_what_runs_and_as_whom() {
-        let unit = |text: &str| EtcdService {
-            pod: false,
-            text: text.to_owned(),
-        };
-        let service = unit(
-            "[Service]\nType=notify\nUser=etcd\nExecStart=-/usr/local/bin/etcd --x\nRestart=always\n",
-        );
-        assert_eq!(service.program(), Some("/usr/local/bin/etcd"));
-        assert_eq!(service.user(), "etcd");
-        let bare = unit("ExecStart=etcd\n");
-        assert_eq!((bare.program(), bare.user()), (None, "root"));
+fn refuse_obstacles(host: &str, obstacles: Vec<EtcdObstacle>) -> Result<(), StepFailure> {
+    if obstacles.is_empty() {
+        return Ok(());
     }
+    let reasons: Vec<&str> = obstacles.iter().map(|one| one.reason.as_str()).collect();
+    Err(StepFailure {
+        message: format!("{host}: {}", reasons.join("; ")),
+        hints: obstacles.into_iter().map(|one| one.hint).collect(),
+    })
+}
 
-    #[test]
-    fn a_manifest_gets_other_values_and_keeps_the_rest() {
-        let service = EtcdService {
-            pod: true,
-            text: "metadata:\n  annotations:\n    kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.1:2379\n\
-                   spec:\n  containers:\n  - command:\n    - etcd\n    - --advertise-client-urls=https://10.0.0.1:2379\n    \
-                   - --name=cp1\n    - --snapshot-count=10000\n    image: registry.k8s.io/etcd:3.5.16-0\n    name: etcd\n"
-                .to_owned(),
-        };
-        assert_eq!(service.version(), EtcdVersion::parse("3.5.16"));
-        let made = service.manifest([
-            ("ETCD_NAME", "cp3"),
-            ("ETCD_ADVERTISE_CLIENT_URLS", "https://10.0.0.3:2379"),
-            ("ETCD_INITIAL_CLUSTER_STATE", "existing"),
-            ("ETCD_DISCOVERY", ""),
-        ]);
-        assert_eq!(
-            made,
-            "metadata:\n  annotations:\n    kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.3:2379\n\
-             spec:\n  containers:\n  - command:\n    - etcd\n    - --advertise-client-urls=https://10.0.0.3:2379\n    \
-             - --name=cp3\n    - --snapshot-count=10000\n    - --initial-cluster-state=existing\n    \
-             image: registry.k8s.io/etcd:3.5.16-0\n    name: etcd\n"
-        );
-    }
+/// A sentence for each etcd of the host that belongs to another cluster.
+pub(crate) fn describe_other_instances(instances: &EtcdInstances) -> Vec<String> {
+    let describe = |other: &EtcdInstance| {
+        format!(
+            "{} is an etcd of another cluster: kopsrun doesn't back up, restore, upgrade or replace it",
+            other.state.supervisor
+        )
+    };
+    instances.others.iter().map(describe).collect()
 }

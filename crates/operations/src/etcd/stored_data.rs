@@ -16,12 +16,10 @@ use kopsrun_cluster::{ObservedMember, RemoteHost};
 
 /// The host, when etcd is set up there.
 pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
-    let failed = |error| StepFailure::from_host_io(&remote.name, error);
-    let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
+    let Some(service) = EtcdService::read(remote).await? else {
         return Ok(None);
     };
-    let service = EtcdService::read(remote, &settings).await?;
-    let host = member_host::read_member_host(remote, settings, service, false).await?;
+    let host = member_host::read_member_host(remote, service, false).await?;
     Ok(Some(host))
 }
 

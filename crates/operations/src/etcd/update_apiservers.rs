@@ -13,6 +13,7 @@ use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,10 +28,6 @@ const PLACES: &[&str] = &[
     "/usr/lib/systemd/system/kube-apiserver.service",
     "/etc/default/kube-apiserver",
 ];
-/// The arguments with which API servers run now, a line each. Those of other clusters have a network of their own.
-const RUNNING: &str = "own=$(readlink /proc/1/ns/net); for c in /proc/[0-9]*/comm; do \
-                       read -r n 2>/dev/null <\"$c\" && [ \"$n\" = kube-apiserver ] \
-                       && [ \"$(readlink \"${c%comm}ns/net\")\" = \"$own\" ] && tr '\\0' ' ' <\"${c%comm}cmdline\" && echo; done 2>/dev/null; exit 0";
 const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -58,6 +55,17 @@ fn rewrite_etcd_servers(text: &str, members: &BTreeSet<String>) -> Option<String
     }
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
     Some([&text[..at], &list.join(","), &text[at + length..]].concat())
+}
+
+/// The arguments with which API servers run now, a line each.
+async fn read_arguments(remote: &RemoteHost) -> Result<String, StepFailure> {
+    let machine = node::control_plane::read_machine(remote).await?;
+    let running = machine
+        .instances(ComponentKind::ApiServer)
+        .filter_map(|one| one.process.as_ref());
+    Ok(running
+        .map(|process| process.argv.join(" ") + "\n")
+        .collect())
 }
 
 /// An API server runs that was started when the members were others.
@@ -103,7 +111,7 @@ impl UpdateApiServers {
         let remote = self.site.host(host).await?;
         let files = list_certs::files(&remote, PLACES).await?;
         // A run that was killed may have written the file and not seen the new one start.
-        let old = is_behind(&remote.script(RUNNING).await?, members);
+        let old = is_behind(&read_arguments(&remote).await?, members);
         Ok(files.into_iter().find_map(|(path, content)| {
             let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
             let text = match rewrite_etcd_servers(&text, members) {
@@ -159,7 +167,7 @@ impl UpdateApiServers {
         members: &BTreeSet<String>,
     ) -> Result<(), StepFailure> {
         let look = async || {
-            let running = remote.script(RUNNING).await?;
+            let running = read_arguments(remote).await?;
             let new = !running.trim().is_empty() && !is_behind(&running, members);
             Ok(new.then_some(()).ok_or(running))
         };

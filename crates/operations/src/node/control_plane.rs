@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, pki::port_certificate, quote};
 use kopsrun_health::api_server;
@@ -27,49 +28,33 @@ pub(crate) struct ControlPlane {
     pub(crate) api: Option<(String, u16)>,
 }
 
-/// The kernel keeps 15 letters of a process's name, so a part is known by those. Control planes of other clusters, in pods, have a network
-/// of their own.
-const LOOK: &str = r#"own=$(readlink /proc/1/ns/net)
-running=$(for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"
-case $n in kube-*) [ "$(readlink "${c%comm}ns/net")" = "$own" ] || continue;; *) continue;; esac
-case $n in
-kube-apiserver) echo "$n"; tr '\0' '\n' <"${c%comm}cmdline" 2>/dev/null | sed -n 's/^--secure-port=/port /p; s/^--bind-address=/address /p';;
-kube-controller|kube-scheduler) echo "$n";;
-esac; done)
-echo "$running" | grep -E '^(port|address) '
-echo "$running" | grep -q '^kube-apiserver$' && echo api
-kubelet=$(systemctl cat kubelet.service >/dev/null 2>&1 && echo yes)
-for u in kube-apiserver kube-controller-manager kube-scheduler; do
-n=$(printf %.15s "$u")
-! echo "$running" | grep -qx "$n" || continue
-if [ -e "/etc/kubernetes/manifests/$u.yaml" ]; then [ -z "$kubelet" ] || echo "ended $n"
-else case $(systemctl is-enabled "$u" 2>/dev/null) in enabled*) echo "ended $n $u.service";; esac; fi; done
-exit 0"#;
+pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
+    let machine = MachineModel::read(remote).await;
+    machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
+}
 
 impl ControlPlane {
     pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        Ok(Self::read(&remote.script(LOOK).await?))
-    }
-
-    fn read(text: &str) -> Self {
+        let machine = read_machine(remote).await?;
         let mut found = Self::default();
-        let (mut address, mut port, mut runs) = (LOCAL.to_owned(), PORT, false);
-        for line in text.lines().map(str::trim) {
-            match line.split(' ').collect::<Vec<_>>()[..] {
-                ["ended", name] => found.ended.push((name.to_owned(), None)),
-                ["ended", name, unit] => {
-                    found.ended.push((name.to_owned(), Some(unit.to_owned())));
-                }
-                ["port", told] => port = told.parse().unwrap_or(PORT),
-                ["address", told] if !["0.0.0.0", "::"].contains(&told) => {
-                    told.clone_into(&mut address);
-                }
-                ["api"] => runs = true,
-                _ => {}
+        for kind in ComponentKind::CONTROL_PLANE {
+            if machine.instances(kind).all(|one| one.process.is_none()) {
+                let mut all = machine.instances(kind);
+                let ended =
+                    all.find(|one| one.is_enabled && (!one.is_pod() || machine.has_kubelet()));
+                found.ended.extend(ended.map(|one| {
+                    (
+                        kind.program().to_owned(),
+                        one.supervisor.unit().map(str::to_owned),
+                    )
+                }));
             }
         }
-        found.api = runs.then_some((address, port));
-        found
+        let running = machine
+            .instances(ComponentKind::ApiServer)
+            .find_map(ComponentState::running_config);
+        found.api = running.as_ref().map(listen_address);
+        Ok(found)
     }
 
     /// Start what systemd runs; static pods are the kubelet's.
@@ -103,6 +88,16 @@ impl ControlPlane {
         let (address, port) = self.api.as_ref()?;
         IssuedCertificate::der(&port_certificate::server_certificate(remote, address, *port).await?)
     }
+}
+
+fn listen_address(api_server: &ComponentConfig) -> (String, u16) {
+    let address = api_server
+        .flag("bind-address")
+        .filter(|address| !["0.0.0.0", "::"].contains(address));
+    let port = api_server
+        .flag("secure-port")
+        .and_then(|port| port.parse().ok());
+    (address.unwrap_or(LOCAL).to_owned(), port.unwrap_or(PORT))
 }
 
 async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
@@ -171,23 +166,15 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_and_what_should_is_read() {
-        let found = ControlPlane::read(
-            "port 8443\naddress 10.0.0.1\napi\nended kube-controller kube-controller-manager.service\nended kube-scheduler\n",
-        );
-        let unit = "kube-controller-manager.service".to_owned();
+    fn an_api_server_is_asked_where_it_listens() {
+        let at = |flags: &str| {
+            let unit = format!("ExecStart=/bin/kube-apiserver {flags}");
+            listen_address(&ComponentConfig::from_unit(&unit, &[], API_SERVER).expect("a command"))
+        };
         assert_eq!(
-            found,
-            ControlPlane {
-                ended: vec![
-                    ("kube-controller".to_owned(), Some(unit)),
-                    ("kube-scheduler".to_owned(), None)
-                ],
-                api: Some(("10.0.0.1".to_owned(), 8443)),
-            }
+            at("--secure-port 8443 --bind-address=10.0.0.1"),
+            ("10.0.0.1".to_owned(), 8443)
         );
-        assert_eq!(ControlPlane::read("\n"), ControlPlane::default());
-        let everywhere = ControlPlane::read("address 0.0.0.0\napi\n");
-        assert_eq!(everywhere.api, Some((LOCAL.to_owned(), PORT)));
+        assert_eq!(at("--bind-address=0.0.0.0"), (LOCAL.to_owned(), PORT));
     }
 }

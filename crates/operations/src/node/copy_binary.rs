@@ -5,7 +5,9 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion, FIND_PROGRAMS};
+use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion};
+use kopsrun_cluster::machine::programs::{UNPACKED_PROGRAMS, find_programs_script};
+use kopsrun_cluster::quote;
 use kopsrun_journal::{RecordedRun, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value, json};
@@ -79,8 +81,9 @@ impl EtcdPrograms {
         release: &str,
         into: &Path,
     ) -> Result<Option<Self>, StepFailure> {
+        let find = find_programs_script(remote, release, None).await?;
         let script = format!(
-            "release='{release}'; {FIND_PROGRAMS} r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
+            "{find} keep=yes; r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
              $found/etcd --version | sed -n 1p; \
              ETCDCTL_API=3 $found/$r snapshot restore --help 2>&1 | grep -c bump-revision; exit 0"
         );
@@ -92,9 +95,19 @@ impl EtcdPrograms {
         if !["etcdutl", "etcdctl"].contains(&restorer) {
             return Ok(None);
         }
-        for name in ["etcd", restorer] {
-            download_binary(remote, &format!("{dir}/{name}"), &into.entry(name)).await?;
+        let download = async {
+            for name in ["etcd", restorer] {
+                download_binary(remote, &format!("{dir}/{name}"), &into.entry(name)).await?;
+            }
+            Ok::<_, StepFailure>(())
+        };
+        let downloaded = download.await;
+        if dir.starts_with(UNPACKED_PROGRAMS) {
+            remote
+                .script(&format!("rm -rf --one-file-system {}", quote(dir)))
+                .await?;
         }
+        downloaded?;
         let told = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
         let path = into.join(TOLD);
         fs::write(&path, told.to_string())

@@ -79,7 +79,7 @@ impl HostSubstitution {
 }
 
 /// Replaces `old` where it doesn't go on before or behind: `10.0.0.1` isn't in `10.0.0.11`, nor `node1` in `node10`.
-fn replace_whole_word(text: &str, old: &str, new: &str) -> String {
+pub fn replace_whole_word(text: &str, old: &str, new: &str) -> String {
     if old.is_empty() || new.is_empty() {
         return text.to_owned();
     }

@@ -6,7 +6,7 @@
 mod node;
 mod root_user;
 
-pub use node::{FIND_PROGRAMS, NodeEtcd};
+pub use node::NodeEtcd;
 
 use crate::error::EtcdError;
 use crate::remote_host::RemoteHostError;

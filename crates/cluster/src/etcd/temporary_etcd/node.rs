@@ -5,6 +5,8 @@
 
 use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{EtcdVersion, PEER, QUOTA, SOCKET};
+use crate::machine::layout::TEMPORARY_ETCD;
+use crate::machine::programs::find_programs_script;
 use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
@@ -14,17 +16,6 @@ use tokio::io::AsyncWriteExt;
 /// Restored data take as much room as the snapshot, while it is still there; and etcd writes a log of its own.
 const ROOM: u64 = 3;
 const LOG: u64 = 512 << 20;
-
-/// Those of the etcd that runs, which may be in a container; those of the host; those of images that containerd or CRI-O has unpacked.
-/// `$release`, if set, is a pattern of their version. Since 3.6 `etcdctl` can't restore.
-pub const FIND_PROGRAMS: &str = "for c in /proc/[0-9]*; do n=; read -r n 2>/dev/null <$c/comm; \
-    if [ \"$n\" = etcd ]; then e=$(readlink $c/exe); r=$c/root${e%/*}; break; fi; done; \
-    found=; for d in $r /usr/local/bin /usr/bin /opt/bin \
-    /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/usr/local/bin \
-    /var/lib/containers/storage/overlay/*/diff/usr/local/bin; do \
-    [ -x $d/etcd ] || continue; [ -z \"$release\" ] || $d/etcd --version | grep -q \"Version: $release$\" || continue; \
-    [ -x $d/etcdutl ] || ETCDCTL_API=3 $d/etcdctl snapshot restore --help 2>&1 | grep -q data-dir || continue; found=$d; break; done; \
-    [ -n \"$found\" ] || exit 0; ";
 
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
 pub struct NodeEtcd {
@@ -40,19 +31,21 @@ fn prefix() -> String {
     let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
     let sum = Sha256::digest([b"kopsrun-etcd ", machine.as_slice()].concat());
     let sum: String = hex::encode(&sum[..6]);
-    format!("/var/lib/kopsrun-etcd.{sum}")
+    format!("{TEMPORARY_ETCD}{sum}")
 }
 
 impl NodeEtcd {
-    /// None where the node has no etcd of this `release` (a pattern for grep) that can restore.
+    /// None where the node has no etcd of this `release` (a pattern for grep) that can restore. `image` may have one.
     pub async fn prepare(
         remote: &RemoteHost,
         release: &str,
+        image: Option<&str>,
     ) -> Result<Option<Self>, RemoteHostError> {
         let (prefix, me) = (prefix(), std::process::id());
         Self::clean_up_killed(remote, &prefix).await?;
+        let find = find_programs_script(remote, release, image).await?;
         let script = format!(
-            "release='{release}'; {FIND_PROGRAMS} [ -x $found/etcdctl ] || exit 0; umask 077; \
+            "{find} [ -x $found/etcdctl ] || exit 0; umask 077; \
              t=$(mktemp -d {prefix}.{me}.XXXXXXXX) || exit 1; \
              for p in etcd etcdctl etcdutl; do [ ! -x $found/$p ] || cp -L $found/$p $t/ || {{ rm -rf $t; exit 1; }}; done; \
              echo $t; df -Pk $t | awk 'NR == 2 {{ print $4 }}'; $t/etcd --version | sed -n 1p"
@@ -122,16 +115,23 @@ impl NodeEtcd {
             .map(drop)
     }
 
-    /// Start etcd as the only member of a copy of the data in this directory of the node.
-    pub async fn start_from_data_dir(&mut self, data_dir: &str) -> Result<(), RemoteHostError> {
-        let from = quote(&format!("{data_dir}/member"));
+    /// Start etcd as the only member of a copy of the data and the write-ahead log in these directories of the node.
+    pub async fn start_from_data_dir(
+        &mut self,
+        data_dir: &str,
+        wal_dir: &str,
+    ) -> Result<(), RemoteHostError> {
+        let [snap, wal] =
+            [format!("{data_dir}/member/snap/."), format!("{wal_dir}/.")].map(|path| quote(&path));
         let size = self
-            .run_in_directory(&format!("du -sk {from} | cut -f1"))
+            .run_in_directory(&format!("du -skc {snap} {wal} | tail -n 1 | cut -f1"))
             .await?;
         let size = size.trim().parse::<u64>().unwrap_or(u64::MAX / 1024);
         self.has_room(size.saturating_mul(1024 * 2))?;
-        self.run_in_directory(&format!("mkdir data && cp -a {from} data/"))
-            .await?;
+        self.run_in_directory(&format!(
+            "mkdir -p data/member && cp -a {snap} data/member/snap && cp -a {wal} data/member/wal"
+        ))
+        .await?;
         self.launch("--force-new-cluster").await
     }
 

@@ -1,19 +1,12 @@
 //! A kube-apiserver of the set's version. A node's program runs only on that node.
 
 use crate::backup::drill::DrillPrograms;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::PROGRAM_DIRECTORIES;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::{RemoteHost, quote};
 use std::process::Stdio;
 use tokio::process::Command;
-
-/// The one that runs, which may be in a container; those of the host; those of images that containerd or CRI-O has unpacked.
-/// A line each: path, then version. Only root's processes on the host's network count: any pod can call its program so.
-const LIST_PROGRAMS: &str = "own=$(readlink /proc/1/ns/net); r=; for c in /proc/[0-9]*; do n=; read -r n 2>/dev/null <$c/comm; \
-    [ \"$n\" != kube-apiserver ] || [ ! -O $c ] || [ \"$(readlink $c/ns/net)\" != \"$own\" ] || { r=$c/exe; break; }; done; \
-    for p in $r /usr/local/bin/kube-apiserver /usr/bin/kube-apiserver /opt/bin/kube-apiserver \
-    /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/*/fs/usr/local/bin/kube-apiserver \
-    /var/lib/containers/storage/overlay/*/diff/usr/local/bin/kube-apiserver; do \
-    [ ! -x $p ] || echo $p $($p --version 2>/dev/null); done";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ApiServerProgram {
@@ -45,7 +38,18 @@ impl ApiServerProgram {
         remote: &RemoteHost,
         of_set: Option<EtcdVersion>,
     ) -> Option<Self> {
-        let listed = remote.script(LIST_PROGRAMS).await.ok()?;
+        // The one that a supervisor has, which may be in a container, then those that root has installed.
+        let machine = MachineModel::read(remote).await.ok()?;
+        let own = machine
+            .instances(ComponentKind::ApiServer)
+            .filter_map(ComponentState::program_on_host);
+        let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
+        let paths: Vec<String> = own.chain(installed).map(|path| quote(&path)).collect();
+        let script = format!(
+            r#"for p in {}; do [ ! -x "$p" ] || echo "$p" $("$p" --version 2>/dev/null); done"#,
+            paths.join(" ")
+        );
+        let listed = remote.script(&script).await.ok()?;
         let found = listed.lines().filter_map(|line| {
             let (path, version) = line.split_once(' ')?;
             Some(Self {

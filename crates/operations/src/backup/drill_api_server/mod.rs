@@ -128,7 +128,8 @@ impl ApiServerDrill<'_> {
             return Ok(None);
         };
         let of = EtcdVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
-        let Some(node) = drill_host::on_node(self.site, (of, None), Some(remote), self.sink).await
+        let Some(node) =
+            drill_host::on_node(self.site, (of, None), None, Some(remote), self.sink).await
         else {
             return Ok(None);
         };

@@ -2,7 +2,7 @@
 //! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
 
 use crate::engine::StepFailure;
-use crate::node::control_plane::{API_SERVER, ControlPlane};
+use crate::node::control_plane::{self, API_SERVER, ControlPlane};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::quote;
 use std::time::Duration;
@@ -13,9 +13,8 @@ const BLUR: i64 = 2;
 /// Which part reads this file; none for those that people and programs of their own use.
 pub(super) fn reader(path: &str) -> Option<&'static str> {
     let name = path.rsplit('/').next().unwrap_or_default();
-    // The kernel keeps 15 letters of a name.
     if name.starts_with("controller-manager") || name.starts_with("kube-controller-manager") {
-        Some("kube-controller")
+        Some("kube-controller-manager")
     } else if name.starts_with("scheduler") || name.starts_with("kube-scheduler") {
         Some("kube-scheduler")
     } else if name.contains("apiserver") || name.starts_with("front-proxy") {
@@ -46,8 +45,6 @@ impl StaleProcess {
 }
 
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
-///
-/// A pod may lie in the cgroup of its container runtime. So a unit owns only its main process, or the child of its wrapper script.
 pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     paths: &[&str],
@@ -61,42 +58,36 @@ pub(super) async fn find_stale_processes(
     }
     let files: Vec<String> = read.iter().map(|(path, _)| quote(path)).collect();
     let script = format!(
-        r#"own=$(readlink /proc/1/ns/net); now=$(date +%s); up=$(cut -d. -f1 /proc/uptime); hz=$(getconf CLK_TCK 2>/dev/null || echo 100)
-for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in
-kube-apiserver|kube-controller|kube-scheduler) p=${{c%/comm}}; p=${{p#/proc/}}
-s=$(sed 's/.*) //' "/proc/$p/stat" 2>/dev/null | cut -d' ' -f20)
-[ "$(readlink "/proc/$p/ns/net")" = "$own" ] || continue
-u=$(sed -n 's#.*/\([^/]*[.]service\)$#\1#p' "/proc/$p/cgroup" 2>/dev/null | head -n 1)
-m=$p; parent=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$p/status" 2>/dev/null)
-case $(readlink "/proc/$parent/exe" | sed 's/ (deleted)$//') in */sh|*/bash|*/dash) m=$parent;; esac
-[ -z "$u" ] || case $(systemctl show -p MainPID --value -- "$u" 2>/dev/null) in "$p"|"$m") ;; *) u=;; esac
-[ -n "$s" ] && echo "process $n $p $((now - up + s / hz)) $u";;
-esac; done
-for f in {}; do [ -e "$f" ] && echo "file $(stat -c %Y "$f") $f"; done
-exit 0"#,
+        r#"for f in {}; do [ -e "$f" ] && echo "$(stat -c %Y "$f") $f"; done; exit 0"#,
         files.join(" ")
     );
-    let text = remote.script(&script).await?;
-    Ok(stale_processes(&text, &read))
+    let times = remote.script(&script).await?;
+    let machine = control_plane::read_machine(remote).await?;
+    let processes = machine.components.iter().filter_map(|one| {
+        let process = one.process.as_ref()?;
+        let unit = one.supervisor.unit().map(str::to_owned);
+        Some((
+            StaleProcess {
+                name: one.kind.program().to_owned(),
+                pid: process.pid,
+                unit,
+            },
+            process.started,
+        ))
+    });
+    Ok(stale_processes(processes.collect(), &times, &read))
 }
 
-fn stale_processes(text: &str, read: &[(&str, &str)]) -> Vec<StaleProcess> {
-    let (mut files, mut processes) = (Vec::new(), Vec::new());
-    for line in text.lines().map(str::trim) {
-        match line.split(' ').collect::<Vec<_>>()[..] {
-            ["process", name, pid, started, ref unit @ ..] => {
-                if let (Ok(pid), Ok(started)) = (pid.parse(), started.parse::<i64>()) {
-                    processes.push((name, pid, started, unit.first().copied()));
-                }
-            }
-            ["file", at, path] => {
-                if let Ok(at) = at.parse::<i64>() {
-                    files.push((path, at));
-                }
-            }
-            _ => {}
-        }
-    }
+/// `processes` have the second of their start, and `times` is a line for each file: the second of its last change, and its path.
+fn stale_processes(
+    processes: Vec<(StaleProcess, i64)>,
+    times: &str,
+    read: &[(&str, &str)],
+) -> Vec<StaleProcess> {
+    let files = times.lines().filter_map(|line| line.split_once(' '));
+    let files: Vec<(&str, i64)> = files
+        .filter_map(|(at, path)| Some((path, at.parse().ok()?)))
+        .collect();
     let newest = |name: &str| {
         let of = |path: &str| read.iter().any(|(p, n)| *p == path && *n == name);
         files
@@ -107,12 +98,8 @@ fn stale_processes(text: &str, read: &[(&str, &str)]) -> Vec<StaleProcess> {
     };
     processes
         .into_iter()
-        .filter(|(name, _, started, _)| newest(name).is_some_and(|at| *started <= at + BLUR))
-        .map(|(name, pid, _, unit)| StaleProcess {
-            name: name.to_owned(),
-            pid,
-            unit: unit.map(str::to_owned),
-        })
+        .filter(|(process, started)| newest(&process.name).is_some_and(|at| *started <= at + BLUR))
+        .map(|(process, _)| process)
         .collect()
 }
 
@@ -139,15 +126,23 @@ mod tests {
             ("/etc/kubernetes/ssl/apiserver.crt", API_SERVER),
             ("/etc/kubernetes/scheduler.conf", "kube-scheduler"),
         ];
-        let text = "process kube-apiserver 10 1000 api.service\nprocess kube-scheduler 11 1000 \nprocess kube-controller 12 1000\n\
-                    file 1100 /etc/kubernetes/ssl/apiserver.crt\nfile 900 /etc/kubernetes/scheduler.conf\n";
-        let old = stale_processes(text, &read);
+        let processes = |unit: Option<&str>| {
+            let names = [API_SERVER, "kube-scheduler", "kube-controller-manager"];
+            let process = |name: &str| StaleProcess {
+                name: name.to_owned(),
+                pid: 10,
+                unit: unit.map(str::to_owned),
+            };
+            Vec::from(names.map(|name| (process(name), 1000)))
+        };
+        let text = "1100 /etc/kubernetes/ssl/apiserver.crt\n900 /etc/kubernetes/scheduler.conf\n";
+        let old = stale_processes(processes(Some("api.service")), text, &read);
         assert_eq!(old.len(), 1);
         assert_eq!(old[0].name, API_SERVER);
         assert_eq!(old[0].restart(), "systemctl restart -- 'api.service'");
-        let pod = stale_processes(&text.replace("api.service", ""), &read);
+        let pod = stale_processes(processes(None), text, &read);
         assert!(pod[0].restart().starts_with("kill 10 "));
-        assert!(stale_processes("file 1100 /etc/kubernetes/ssl/apiserver.crt", &read).is_empty());
+        assert!(stale_processes(Vec::new(), text, &read).is_empty());
     }
 
     #[test]
@@ -167,7 +162,7 @@ mod tests {
             ),
             (
                 "/etc/kubernetes/controller-manager.conf",
-                Some("kube-controller"),
+                Some("kube-controller-manager"),
             ),
             ("/etc/kubernetes/scheduler.conf", Some("kube-scheduler")),
             ("/etc/kubernetes/admin.conf", None),

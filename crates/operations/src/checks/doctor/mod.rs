@@ -2,7 +2,9 @@
 //! Changes nothing and needs no lock.
 
 mod cluster;
+mod layout;
 mod machine;
+
 mod stored_learner;
 
 use crate::checks::cluster_status;
@@ -14,6 +16,7 @@ use crate::node::{self, api};
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
 use kopsrun_connection::LinkError;
+pub use layout::LAYOUT;
 use machine::MachineReadings;
 use serde::Serialize;
 use serde_json::json;
@@ -97,7 +100,8 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let (mut findings, mut seen) = (Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(machines) {
         match result {
-            Ok(machine) => {
+            Ok((machine, layout)) => {
+                findings.extend(layout.into_iter().filter(|_| machine.root));
                 findings.extend(machine::check_machine(host, &machine));
                 seen.push((host.to_string(), machine));
             }
@@ -205,7 +209,10 @@ async fn check_route(
     )
 }
 
-async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, DoctorFinding> {
+async fn machine(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<(MachineReadings, Vec<DoctorFinding>), DoctorFinding> {
     let remote = match site.host(host).await {
         Ok(remote) => remote,
         Err(LinkFailure::Config(why)) => {
@@ -222,5 +229,6 @@ async fn machine(site: &ClusterSite, host: &str) -> Result<MachineReadings, Doct
         return Err(DoctorFinding::from_failure(host, what, why.into()));
     }
     let seen = MachineReadings::read_machine(&remote).await;
-    seen.map_err(|why| DoctorFinding::from_failure(host, "ssh", why))
+    let seen = seen.map_err(|why| DoctorFinding::from_failure(host, "ssh", why))?;
+    Ok((seen, layout::check_layout(&remote).await))
 }

@@ -1,7 +1,7 @@
 //! kubeadm's configuration for the new machines: what the old cluster had, without what belonged to its machines.
 
 use crate::cluster::spec::ClusterSpec;
-use kopsrun_backup::ApiServerCommand;
+use kopsrun_backup::ComponentConfig;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -61,7 +61,7 @@ pub(super) struct RecordedCluster {
     pub(super) configuration: Json,
     pub(super) kubelet: Option<Json>,
     pub(super) proxy: Option<Json>,
-    pub(super) command: ApiServerCommand,
+    pub(super) command: ComponentConfig,
     pub(super) api_server: StaticPod,
     pub(super) other_pods: Vec<StaticPod>,
 }

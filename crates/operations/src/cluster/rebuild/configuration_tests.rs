@@ -14,7 +14,7 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
             { "name": "enc", "hostPath": { "path": "/srv/enc", "type": "Directory" } },
         ],
     } });
-    let mut command = ApiServerCommand::default();
+    let mut command = ComponentConfig::default();
     command.flags = Vec::from_iter(
         [
             ("advertise-address", "10.0.0.1"),

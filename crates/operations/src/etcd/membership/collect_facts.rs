@@ -5,18 +5,19 @@ use super::facts::{
 };
 use super::inspect_machine;
 use super::issue_certificates;
-use super::member_settings::address;
+use super::member_urls;
 use super::membership_context::TemplateMember;
 use super::plan::quorum_lost;
+use super::steps::prepare::find_docker_packages;
+use crate::certs::etcd_files::named_paths;
 use crate::certs::etcd_member_certs::{self, LiveAuthorities};
 use crate::checks::cluster_identity;
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::etcd_service::EtcdService;
 use crate::etcd::{GROUP, is_member, stored_data};
 use crate::node;
-use crate::node::api_route::url_host;
 use crate::node::host_key::{self, KeyConsent, UnconfirmedKey};
 use crate::node::{add, add::credentials, replace};
 use futures::future::{join, join_all};
@@ -28,7 +29,6 @@ use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -152,6 +152,7 @@ impl ClusterAccess {
     /// A healthy member's settings, from a host that isn't `excluded`.
     async fn template_member(
         &self,
+        site: &ClusterSite,
         view: &ClusterView,
         excluded: &[String],
     ) -> Result<TemplateMember, StepFailure> {
@@ -176,20 +177,23 @@ impl ClusterAccess {
             .get(&host)
             .cloned()
             .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))?;
-        let service = EtcdService::read(gate.host_access.as_ref(), &gate.settings).await?;
-        let program = match service.pod {
-            true => "",
-            false => service.program().unwrap_or("/usr/bin/etcd"),
-        }
-        .to_owned();
-        let data_dir = gate.settings.data_dir().unwrap_or("/var/lib/etcd");
-        let look = inspect_machine::inspect_machine(&remote, data_dir, &program).await?;
+        let service = EtcdService::read(&remote).await?;
+        let service =
+            service.ok_or_else(|| StepFailure::new(format!("{host} no longer has an etcd")))?;
+        service.check_copy(&host)?;
+        let look = inspect_machine::inspect_machine(&remote, &service).await?;
+        let [old, new] =
+            [&host, &self.home].map(|host| member_urls::inventory_addresses(site, host));
         Ok(TemplateMember {
             host,
             remote,
-            settings: gate.settings.clone(),
+            settings: service.instance.configured.clone(),
             service,
-            program,
+            address_pairs: old
+                .into_iter()
+                .zip(new)
+                .filter_map(|(old, new)| old.zip(new))
+                .collect(),
             version: look.program,
         })
     }
@@ -217,60 +221,21 @@ impl ClusterAccess {
         }
         let name = own.and_then(|gate| gate.settings.name()).map(str::to_owned);
         let name = name.or_else(|| (site.variable)(host, "etcd_member_name"));
-        let inventory = [
-            "etcd_access_address",
-            "etcd_address",
-            "access_ip",
-            "ip",
-            "ansible_host",
-        ]
-        .iter()
-        .filter_map(|variable| (site.variable)(host, variable))
-        .chain([host.to_owned()])
-        .find(|a| a.parse::<IpAddr>().is_ok());
-        let told = self.etcd.gates().flat_map(|g| g.settings.initial_cluster());
-        let listed = members
-            .iter()
-            .flat_map(|m| m.peer_urls.iter().map(|u| (m.name.clone(), u.clone())));
-        let known = listed.chain(told).find(|(member, url)| match &inventory {
-            Some(ip) => address(url).as_deref() == Some(ip),
-            None => member == name.as_deref().unwrap_or(host),
+        let gates = self.etcd.gates();
+        let peers = gates.map(|gate| {
+            let name = gate.host_access.host();
+            (
+                name,
+                member_urls::inventory_addresses(site, name),
+                &gate.settings,
+            )
         });
-        let pattern = self.etcd.gates().find_map(|g| {
-            Some((
-                g.settings.peer_urls().first()?.clone(),
-                g.settings.client_urls().first()?.clone(),
-            ))
-        });
-        let (peer, client) = pattern.ok_or_else(|| {
-            StepFailure::new("no host has etcd settings with a peer URL and a client URL")
-        })?;
-        let (member, peer_url) = match (known, inventory) {
-            (Some((member, url)), _) if !member.is_empty() => (member, url),
-            (Some((_, url)), _) => (name.unwrap_or_else(|| host.to_owned()), url),
-            (None, Some(ip)) => (
-                name.unwrap_or_else(|| host.to_owned()),
-                with_host(&peer, &ip),
-            ),
-            (None, None) => {
-                return Err(
-                    StepFailure::new(format!("the etcd address of {host} is unknown")).hint(
-                        format!(
-                            "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
-                        ),
-                    ),
-                );
-            }
-        };
-        let client_url = address(&peer_url)
-            .map(|ip| with_host(&client, &ip))
-            .unwrap_or_default();
-        Ok(MemberHost {
-            host: host.to_owned(),
-            member,
-            peer_url,
-            client_url,
-        })
+        let addresses = member_urls::inventory_addresses(site, host);
+        member_urls::choose_urls(
+            (host, &addresses, name),
+            members,
+            &peers.collect::<Vec<_>>(),
+        )
     }
 
     /// The inventory's hosts of these members, by the members' ids.
@@ -283,34 +248,40 @@ impl ClusterAccess {
         HostsByMember(known.collect())
     }
 
-    async fn machine(&self, site: &ClusterSite, template_member: &TemplateMember) -> MachineState {
+    async fn machine(
+        &self,
+        site: &ClusterSite,
+        template_member: &TemplateMember,
+    ) -> Result<MachineState, StepFailure> {
         if self.new_key.is_some() {
-            return MachineState::NewKey;
+            return Ok(MachineState::NewKey);
         }
         let Some(remote) = self.remotes.get(&self.home) else {
             let why = self.closed.get(&self.home).cloned();
-            return MachineState::Unreachable(
+            return Ok(MachineState::Unreachable(
                 why.unwrap_or_else(|| StepFailure::new("not connected")),
-            );
+            ));
         };
-        match inspect_machine::inspect_machine(
-            remote,
-            template_member.data_dir(),
-            &template_member.program,
-        )
-        .await
-        {
-            // Where Kubernetes is there, the machine becomes a node of it first.
-            Ok(look)
-                if template_member.service.pod
-                    && !look.kubelet
-                    && !matches!(node::open_if_there(site).await, Ok(Some(_))) =>
-            {
-                MachineState::Unreachable(no_kubelet(&self.home))
-            }
-            Ok(look) => look.machine(),
-            Err(error) => MachineState::Unreachable(error.into()),
+        let service = &template_member.service;
+        let look = match inspect_machine::inspect_machine(remote, service).await {
+            Ok(look) => look,
+            Err(why) => return Ok(MachineState::Unreachable(why)),
+        };
+        if let Some(own) = &look.member {
+            check_own_etcd(&self.home, own, template_member)?;
         }
+        // Where Kubernetes is there, the machine becomes a node of it first. Docker comes as a package.
+        let gets_runtime = look.has_runtime
+            || service.pod && matches!(node::open_if_there(site).await, Ok(Some(_)))
+            || !service.pod
+                && !find_docker_packages(&template_member.remote)
+                    .await?
+                    .is_empty();
+        Ok(if gets_runtime {
+            look.machine()
+        } else {
+            MachineState::Unreachable(service.refuse_missing_runtime(&self.home))
+        })
     }
 
     /// Where usable certificates of the new member are.
@@ -321,6 +292,9 @@ impl ClusterAccess {
         template_member: &TemplateMember,
         was_begun: bool,
     ) -> Result<(CertificateSource, Option<BackupSet>), StepFailure> {
+        if named_paths(&template_member.settings).is_empty() {
+            return Ok((CertificateSource::OnMachine, None));
+        }
         let ca_path = template_member
             .settings
             .get("TRUSTED_CA_FILE")
@@ -383,6 +357,52 @@ impl ClusterAccess {
     }
 }
 
+/// The machine's own etcd is replaced by files of the template member. What those don't overwrite would live on.
+fn check_own_etcd(
+    host: &str,
+    own: &EtcdService,
+    template_member: &TemplateMember,
+) -> Result<(), StepFailure> {
+    let (wanted, peer) = (&template_member.service, &template_member.host);
+    if own.pod != wanted.pod {
+        return Ok(());
+    }
+    let is_left =
+        |path: &String| path.contains(".service.d/") && wanted.instance.state.file(path).is_none();
+    let drop_in = own.files().into_iter().find(|(path, text)| {
+        is_left(path) && (text.contains("ETCD_") || text.contains("ExecStart"))
+    });
+    if let Some(path) = own
+        .instance
+        .state
+        .copies
+        .first()
+        .or(drop_in.as_ref().map(|(path, _)| path))
+    {
+        return Err(StepFailure::new(format!(
+            "{host}: {path} would still start or configure etcd beside the new member's files"
+        ))
+        .hint(format!("move {path} away, then run this command again")));
+    }
+    let places = |service: &EtcdService| {
+        [
+            service.unit().to_owned(),
+            service.data_dir().to_owned(),
+            service.wal_dir(),
+        ]
+    };
+    let mut all = ["unit", "data-dir", "wal-dir"]
+        .into_iter()
+        .zip(places(own).into_iter().zip(places(wanted)));
+    match all.find(|(_, (here, there))| here != there) {
+        Some((what, (here, there))) => Err(StepFailure::new(format!(
+            "etcd's {what} is {here} on {host} but {there} on {peer}, whose settings the new member would get"
+        ))
+        .hint(format!("to get {there}: stop etcd on {host}, move its unit or manifest away, then run this command again"))),
+        None => Ok(()),
+    }
+}
+
 /// What the certificates of the new member have to be good for.
 struct MemberAddresses {
     settings: EtcdSettings,
@@ -422,12 +442,6 @@ impl MemberAddresses {
     }
 }
 
-/// The same URL with another host.
-fn with_host(url: &str, host: &str) -> String {
-    let old = address(url).unwrap_or_default();
-    url.replacen(&url_host(&old), &url_host(host), 1)
-}
-
 async fn information(
     remote: &RemoteHost,
     path: &str,
@@ -451,9 +465,8 @@ async fn from_backup(
             set.manifest.set
         )));
     }
-    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
-    let node = node.to_owned();
-    Ok((set, ArchivedHost { node, tar }))
+    let archived = ArchivedHost::open(&set, node, &site.backup_keys)?;
+    Ok((set, archived))
 }
 
 fn missing_certificates(
@@ -522,14 +535,14 @@ pub(super) async fn facts(
         vec![node.host.clone(), home.host.clone()],
         earlier.is_some(),
     );
-    let mut template_member = ground.template_member(&view, &tried).await?;
+    let mut template_member = ground.template_member(site, &view, &tried).await?;
     let (mut certificates, mut set) = ground
         .certificates(site, &home, &template_member, was_begun)
         .await?;
     // Any one of the members may be the only one with the CA's key.
     tried.push(template_member.host.clone());
     while matches!(certificates, CertificateSource::Missing(_))
-        && let Ok(other) = ground.template_member(&view, &tried).await
+        && let Ok(other) = ground.template_member(site, &view, &tried).await
     {
         tried.push(other.host.clone());
         let found = ground.certificates(site, &home, &other, was_begun).await;
@@ -537,7 +550,7 @@ pub(super) async fn facts(
             ((certificates, set), template_member) = (found, other);
         }
     }
-    let machine = ground.machine(site, &template_member).await;
+    let machine = ground.machine(site, &template_member).await?;
     let hosts = ground.hosts(site, &members);
     let facts = MembershipFacts {
         static_pod: template_member.service.pod,

@@ -1,20 +1,24 @@
 //! The machine of a member: what runs and lies there now.
 
 use super::facts::{DataDirState, MachineState};
+use crate::engine::StepFailure;
+use crate::etcd::etcd_service::{EtcdService, read_instances};
 use base64::Engine as _;
-use kopsrun_cluster::{RemoteHost, RemoteHostError, etcd::wal, quote};
+use kopsrun_cluster::{RemoteHost, etcd::wal, quote};
 
 /// What one look at a machine gives.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineInspection {
     pub running: bool,
     pub data: Option<DataDirState>,
-    /// First line of `etcd --version`, when the program is there; without a path, that of the etcd that runs.
+    /// First line of `etcd --version`, when the program is there; of a container, while it runs.
     pub program: Option<String>,
     /// The service's unit file is there.
     pub unit: bool,
-    /// A kubelet is there, which runs static pods.
-    pub kubelet: bool,
+    /// A kubelet is there for a static pod, or Docker for a container.
+    pub has_runtime: bool,
+    /// The host's own etcd.
+    pub(crate) member: Option<EtcdService>,
     /// The data directory is there, empty or not.
     pub directory: bool,
 }
@@ -32,41 +36,50 @@ impl MachineInspection {
     }
 }
 
-/// Looks and changes nothing.
-pub async fn inspect_machine(
+/// Looks at the places that `service` has, which may be another host's. Changes nothing.
+pub(crate) async fn inspect_machine(
     remote: &RemoteHost,
-    data_dir: &str,
-    program: &str,
-) -> Result<MachineInspection, RemoteHostError> {
+    service: &EtcdService,
+) -> Result<MachineInspection, StepFailure> {
+    let instances = read_instances(remote).await?;
+    let own = instances.member.as_ref().map(|member| &member.state);
+    let in_container = own.filter(|own| own.config.image.is_some());
+    let program = match in_container {
+        Some(own) => own.program_on_host(),
+        None => service.binary(),
+    };
     let script = format!(
-        r#"d={}; p={}
-case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading|deactivating) echo running;; esac
-for c in /proc/[0-9]*; do n=; read -r n 2>/dev/null <"$c/comm"
-  if [ "$n" = etcd ]; then echo running; [ -n "$p" ] || p=$c/root$(readlink "$c/exe"); break; fi
-done
-systemctl cat etcd.service >/dev/null 2>&1 && echo unit
-systemctl cat kubelet.service >/dev/null 2>&1 && echo kubelet
+        r#"d={}; w={}; p={}
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
 [ -d "$d" ] && echo directory
-if [ -d "$d" ] && [ -n "$(ls -A "$d" | grep -vxE 'lost\+found|(member\.before|\.?restoring)-.*')" ]; then
-  w=$(ls "$d"/member/wal/*.wal 2>/dev/null | head -n 1)
-  if [ -n "$w" ]; then echo "log $(head -c {} "$w" | base64 | tr -d '\n')"; else echo other; fi
+if [ -n "$(ls -A "$d/" 2>/dev/null | grep -vxE 'lost\+found|(member\.before|\.?restoring)-.*')$(ls -A "$w/" 2>/dev/null)" ]; then
+  w=$(ls "$w"/*.wal 2>/dev/null | head -n 1)
+  if [ -n "$w" ] && [ -d "$d/member" ]; then echo "log $(head -c {} "$w" | base64 | tr -d '\n')"; else echo other; fi
 else echo empty; fi
 exit 0"#,
-        quote(data_dir),
-        quote(program),
+        quote(service.data_dir()),
+        quote(&service.wal_dir()),
+        quote(&program.unwrap_or_default()),
         wal::ENOUGH
     );
-    remote.script(&script).await.map(|text| read(&text))
+    let machine = &instances.machine;
+    Ok(MachineInspection {
+        running: instances.may_run(),
+        unit: own.is_some_and(|own| own.supervisor.unit() == Some(service.unit())),
+        has_runtime: if service.pod {
+            machine.has_kubelet()
+        } else {
+            machine.has_docker || !service.is_in_docker()
+        },
+        member: instances.member.clone().map(EtcdService::new),
+        ..read(&remote.script(&script).await?)
+    })
 }
 
 fn read(text: &str) -> MachineInspection {
     let mut look = MachineInspection::default();
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
-            ("running", _) => look.running = true,
-            ("unit", _) => look.unit = true,
-            ("kubelet", _) => look.kubelet = true,
             ("directory", _) => look.directory = true,
             ("program", version) => look.program = Some(version.to_owned()),
             ("empty", _) => look.data = Some(DataDirState::None),
@@ -90,8 +103,7 @@ mod tests {
 
     #[test]
     fn looks_are_read() {
-        let look = read("running\nunit\nprogram etcd Version: 3.4.23\nempty\n");
-        assert!(look.running && look.unit);
+        let look = read("program etcd Version: 3.4.23\nempty\n");
         assert_eq!(look.program.as_deref(), Some("etcd Version: 3.4.23"));
         assert_eq!(look.data(), DataDirState::None);
         assert_eq!(read("other\n").data(), DataDirState::Unreadable);

@@ -1,7 +1,7 @@
 //! Certificates for a member whose host never had any, or of which no backup has them: siblings of those of a healthy member.
 
 use super::facts::MemberHost;
-use super::member_settings::{self, address};
+use super::member_settings::address;
 use super::membership_context::TemplateMember;
 use crate::certs::etcd_files::{EtcdFiles, directory_of, is_in_usual_directory, named_paths};
 use crate::certs::{etcd_member_certs, list_certs};
@@ -19,8 +19,7 @@ pub(super) fn new_member_settings(
     home: &MemberHost,
 ) -> EtcdSettings {
     let mut settings = template_member.settings.clone();
-    let values =
-        member_settings::environment(&settings, &template_member.host, home, "").into_iter();
+    let values = template_member.environment_for(home, "").into_iter();
     let values = values.map(|(name, value)| (name.trim_start_matches("ETCD_").to_owned(), value));
     settings.values = values.collect();
     settings

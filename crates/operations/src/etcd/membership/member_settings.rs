@@ -1,7 +1,7 @@
 //! The settings of the new member: those of a healthy one, with its own names and addresses.
 
 use super::facts::MemberHost;
-use crate::node::rewrite_settings::certificate;
+use crate::node::rewrite_settings::{HostSubstitution, NodeNames, certificate, replace_whole_word};
 use indexmap::IndexMap;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
@@ -12,12 +12,11 @@ use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 /// certificates become those of the new member.
 pub fn environment(
     template_member: &EtcdSettings,
-    template_host: &str,
+    (template_host, address_pairs): (&str, &[(String, String)]),
     home: &MemberHost,
     initial_cluster: &str,
 ) -> IndexMap<String, String> {
-    let old = template_member.peer_urls().first().and_then(|u| address(u));
-    let new = address(&home.peer_url);
+    let pairs = host_pairs(template_member, home, address_pairs);
     let mut made: IndexMap<String, String> = template_member
         .values
         .iter()
@@ -26,10 +25,13 @@ pub fn environment(
                 "NAME" => home.member.clone(),
                 "INITIAL_CLUSTER" => initial_cluster.to_owned(),
                 "INITIAL_CLUSTER_STATE" => "existing".to_owned(),
-                name if name.ends_with("_URLS") => match (&old, &new) {
-                    (Some(old), Some(new)) => urls(value, old, new),
-                    _ => value.clone(),
-                },
+                name if name.ends_with("_URLS") => {
+                    let moved = |url: &str| {
+                        let mut all = pairs.iter().map(|(old, new)| urls(url, old, new));
+                        all.find(|new| new != url).unwrap_or_else(|| url.to_owned())
+                    };
+                    value.split(',').map(moved).collect::<Vec<_>>().join(",")
+                }
                 name if name.ends_with("_FILE") => certificate(value, template_host, &home.host),
                 _ => value.clone(),
             };
@@ -44,8 +46,55 @@ pub fn environment(
         "ETCD_INITIAL_ADVERTISE_PEER_URLS".into(),
         home.peer_url.clone(),
     );
-    made.insert("ETCD_ADVERTISE_CLIENT_URLS".into(), home.client_url.clone());
+    let advertised = made.entry("ETCD_ADVERTISE_CLIENT_URLS".into()).or_default();
+    if !advertised.split(',').any(|url| url == home.client_url) {
+        advertised.clone_from(&home.client_url);
+    }
     made
+}
+
+/// Names and addresses of the template member's host, each with that of `home`: those in the members' URLs, then the inventory's.
+pub fn host_pairs(
+    template_member: &EtcdSettings,
+    home: &MemberHost,
+    of_inventory: &[(String, String)],
+) -> Vec<(String, String)> {
+    let of_urls = [
+        (template_member.peer_urls(), &home.peer_url),
+        (template_member.client_urls(), &home.client_url),
+    ];
+    let of_urls = of_urls
+        .iter()
+        .filter_map(|(old, new)| address(old.first()?).zip(address(new)));
+    of_urls.chain(of_inventory.iter().cloned()).collect()
+}
+
+/// A file of the template member with the new member's names and addresses. The settings themselves are checked afterwards; this is
+/// for what stands around them, such as the name of a container, a probe, or the variables of etcdctl.
+pub fn rewrite_file(
+    text: &str,
+    hosts: [&str; 2],
+    names: &[[&str; 2]],
+    pairs: &[(String, String)],
+) -> String {
+    let mut text = text.to_owned();
+    for (old, new) in pairs {
+        let node = |name: &str, address: &str| NodeNames {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            second_address: String::new(),
+        };
+        text = HostSubstitution {
+            from: node(hosts[0], old),
+            to: node(hosts[1], new),
+        }
+        .settings(&text);
+    }
+    // Without a number, a name may be a word like any other: etcd, default, master.
+    let names = names
+        .iter()
+        .filter(|[old, _]| old.ends_with(|letter: char| letter.is_ascii_digit()));
+    names.fold(text, |text, [old, new]| replace_whole_word(&text, old, new))
 }
 
 /// `name=url` of every member that stays, and of the new one.
@@ -123,7 +172,7 @@ mod tests {
         };
         let made = environment(
             &template_member,
-            "node1",
+            ("node1", &[]),
             &home(),
             "etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380",
         );

@@ -8,7 +8,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::{ClusterLock, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
 use std::sync::Arc;
@@ -19,17 +19,30 @@ pub(super) struct TemplateMember {
     pub(super) host: String,
     pub(super) remote: RemoteHost,
     pub(super) settings: EtcdSettings,
-    /// What runs it. Without a unit file, the step file brings its own.
     pub(super) service: EtcdService,
-    /// Path of the program; empty where etcd is a static pod, whose image has it.
-    pub(super) program: String,
+    /// Its host's addresses in the inventory, each with that of the new member's host.
+    pub(super) address_pairs: Vec<(String, String)>,
     /// First line of `etcd --version` there.
     pub(super) version: Option<String>,
 }
 
 impl TemplateMember {
-    pub(super) fn data_dir(&self) -> &str {
-        self.settings.data_dir().unwrap_or("/var/lib/etcd")
+    /// `ETCD_…` settings of a member at `home`.
+    pub(super) fn environment_for(
+        &self,
+        home: &MemberHost,
+        initial_cluster: &str,
+    ) -> IndexMap<String, String> {
+        let mut made = member_settings::environment(
+            &self.settings,
+            (&self.host, &self.address_pairs),
+            home,
+            initial_cluster,
+        );
+        for name in self.service.instance.one_start_settings() {
+            made.shift_remove(&format!("ETCD_{name}"));
+        }
+        made
     }
 }
 
@@ -69,12 +82,7 @@ impl MembershipContext {
     }
 
     pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
-        Ok(inspect_machine::inspect_machine(
-            &self.remote,
-            self.template_member.data_dir(),
-            &self.template_member.program,
-        )
-        .await?)
+        inspect_machine::inspect_machine(&self.remote, &self.template_member.service).await
     }
 
     /// Before anything that can't be taken back: nobody else works on this cluster.
@@ -108,18 +116,13 @@ impl MembershipContext {
         };
         let staying = members.iter().filter(|m| !leaves(m));
         let initial = member_settings::initial_cluster(staying, &self.home);
-        Ok(member_settings::environment(
-            &self.template_member.settings,
-            &self.template_member.host,
-            &self.home,
-            &initial,
-        ))
+        Ok(self.template_member.environment_for(&self.home, &initial))
     }
 
-    /// It has no program, or one of another version. The image of a static pod is the kubelet's matter.
+    /// It has no program, or one of another version. An image is its runtime's matter.
     pub(super) fn lacks_program(&self, look: &MachineInspection) -> bool {
         let version = &self.template_member.version;
-        !self.template_member.service.pod
+        self.template_member.service.image().is_none()
             && (look.program.is_none() || (version.is_some() && look.program != *version))
     }
 
@@ -132,6 +135,9 @@ impl MembershipContext {
         if !self.template_member.service.pod && !look.unit {
             return Ok(Some("the service"));
         }
+        if self.template_member.service.is_in_docker() && !look.has_runtime {
+            return Ok(Some("Docker"));
+        }
         if !look.directory {
             return Ok(Some("the data directory"));
         }
@@ -140,13 +146,15 @@ impl MembershipContext {
         if is_new(look.data(), self.new_member().await?.as_ref()) {
             wanted.shift_remove("ETCD_INITIAL_CLUSTER");
         }
-        let there = etcd_settings::settings(&self.remote)
-            .await
-            .map_err(|e| StepFailure::new(e.to_string()))?;
-        let same = there.is_some_and(|s| {
-            wanted.iter().all(|(name, value)| {
-                name.strip_prefix("ETCD_").and_then(|n| s.values.get(n)) == Some(value)
-            })
+        let same = look.member.is_some_and(|own| {
+            let there = &own.instance.configured;
+            let has_value = |(name, value): (&String, &String)| {
+                there
+                    .get(name.trim_start_matches("ETCD_"))
+                    .unwrap_or_default()
+                    == value
+            };
+            wanted.iter().all(has_value) && !there.is_on("FORCE_NEW_CLUSTER")
         });
         Ok((!same).then_some("the settings"))
     }

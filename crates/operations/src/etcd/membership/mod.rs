@@ -8,6 +8,7 @@ mod facts;
 pub(crate) mod inspect_machine;
 mod issue_certificates;
 mod member_settings;
+mod member_urls;
 mod membership_context;
 mod plan;
 #[cfg(test)]
@@ -26,11 +27,13 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::etcd_service::describe_other_instances;
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::{self, replace};
 use facts::{CertificateSource, MachineState, MembershipFacts, MembershipOrder};
 use futures::future::BoxFuture;
 use kopsrun_cluster::ClusterLock;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::{PlannedStep, RecordedRun, RunEnd};
 use membership_context::MembershipContext;
@@ -172,6 +175,24 @@ async fn run_locked(
     let next = next_steps(options, &facts);
     super::status::require_no_split(&ground.etcd).await?;
     let mut plan = plan::plan(&facts, overrides)?;
+    let (peer_url, peer) = (&facts.home.peer_url, &template_member.host);
+    if let Some(old) = plan
+        .old
+        .as_ref()
+        .filter(|old| options.with.is_none() && !old.peer_urls.contains(peer_url))
+    {
+        plan.notes.push(format!(
+            "the peer URL changes from {} to {peer_url}",
+            old.peer_urls.join(", ")
+        ));
+    }
+    let instances =
+        EtcdInstances::from_machine((*template_member.service.instance.machine).clone());
+    plan.notes.extend(
+        describe_other_instances(&instances)
+            .iter()
+            .map(|text| format!("on {peer}, {text}")),
+    );
     super::corruption::require_equal_data(&ground.etcd, &facts.view).await?;
     // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
     if (options.adds || plan.branch != MembershipOrder::RemoveFirst)

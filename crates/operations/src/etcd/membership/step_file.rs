@@ -1,14 +1,23 @@
 //! The parts of the step file: checked before anything is changed, run one at a time on one host.
 
+use super::member_settings::{host_pairs, rewrite_file};
 use super::membership_context::MembershipContext;
 use crate::engine::StepFailure;
+use crate::engine::poll::poll_until;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::etcd::etcd_service::{EtcdService, read_instances};
 use indexmap::IndexMap;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// The name of the step file.
 const STEP_FILE: &str = "replace-node.yml";
+
+/// A kubelet needs some time to stop a pod.
+const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(120));
 
 impl MembershipContext {
     fn parts(&self) -> StepFileRun<'_> {
@@ -24,7 +33,7 @@ impl MembershipContext {
         &self,
         host: &str,
         part: &str,
-        more: &[(&str, String)],
+        more: &[(&str, Json)],
     ) -> Result<(), StepFailure> {
         let vars = self.vars(more).await?;
         self.parts().run(host, part, vars).await
@@ -32,47 +41,87 @@ impl MembershipContext {
 
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
-        for part in ["fence", "prepare", "start"] {
+        for part in ["fence", "aside", "prepare", "start"] {
             let vars = self.vars(&[]).await?;
             self.parts().check(&self.home.host, part, vars)?;
         }
         Ok(())
     }
 
-    /// What the parts are told. Text from hosts: data, never templated.
-    async fn vars(&self, more: &[(&str, String)]) -> Result<IndexMap<String, Value>, StepFailure> {
+    /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
+    pub(super) async fn fence_host(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
+        let mut all = self.vars(&[]).await?;
+        // Its own unit and container may be called otherwise than the template member's.
+        let own = read_instances(remote).await?.member.map(EtcdService::new);
+        let names = own
+            .iter()
+            .filter(|own| !own.pod)
+            .flat_map(EtcdService::vars);
+        all.extend(names.filter(|(name, _)| name == "etcd_unit_name" || name == "etcd_container"));
+        self.parts().run(&remote.name, "fence", all.clone()).await?;
+        let has_ended = async || {
+            Ok(if read_instances(remote).await?.may_run() {
+                Err(String::new())
+            } else {
+                Ok(())
+            })
+        };
+        let late = |_| {
+            StepFailure::new(format!(
+                "etcd is still running on {} two minutes after the stop request",
+                remote.name
+            ))
+            .hint(self.template_member.service.advice())
+        };
+        // This is also how a start is undone, so Ctrl-C doesn't end the wait.
+        poll_until(has_ended, ENDING, &CancellationToken::new(), late).await?;
+        self.parts().run(&remote.name, "aside", all).await
+    }
+
+    /// The template member's unit, drop-ins and settings, or its manifest, as the new member gets them.
+    pub(super) async fn member_files(&self) -> Result<Vec<(String, String)>, StepFailure> {
+        let template = &self.template_member;
+        let pairs = host_pairs(&template.settings, &self.home, &template.address_pairs);
+        let hosts = [template.host.as_str(), self.home.host.as_str()];
+        let names = [
+            [
+                template.settings.name().unwrap_or_default(),
+                &self.home.member,
+            ],
+            hosts,
+        ];
+        let names = if template.service.pod {
+            &[][..]
+        } else {
+            &names
+        };
+        let files = template.service.files().into_iter();
+        let files = files
+            .map(|(path, text)| (path, rewrite_file(&text, hosts, names, &pairs)))
+            .collect();
         let environment = self.environment().await?;
-        let pairs = environment
+        let settings = environment
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
+        template.service.edit_files(&template.host, files, settings)
+    }
+
+    /// What the parts are told. Text from hosts: data, never templated.
+    async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
         let service = &self.template_member.service;
-        let unit = if service.pod {
-            ""
-        } else {
-            service.text.as_str()
-        };
-        let lines: Vec<String> = environment
-            .iter()
-            .map(|(name, value)| format!("{name}={value}"))
-            .collect();
+        let files = self.member_files().await?;
+        let manifest = files
+            .first()
+            .filter(|_| service.pod)
+            .map_or("", |(_, text)| text);
         let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
-        let data_dir = self.template_member.data_dir();
-        let known: [(&str, Json); 8] = [
-            ("etcd_environment", json!(lines)),
-            (
-                "etcd_environment_file",
-                json!(self.template_member.settings.file),
-            ),
-            ("etcd_data_dir", json!(data_dir)),
-            ("etcd_aside", json!(format!("{data_dir}.replaced-{stamp}"))),
-            ("etcd_program", json!(self.template_member.program)),
-            ("etcd_user", json!(service.user())),
-            ("etcd_unit", json!(unit)),
-            ("etcd_manifest", json!(service.manifest(pairs))),
+        let known = [
+            ("etcd_aside_suffix", json!(format!("replaced-{stamp}"))),
+            ("etcd_program", json!(service.binary().unwrap_or_default())),
+            ("etcd_manifest", json!(manifest)),
         ];
-        let more = more.iter().map(|(name, value)| (*name, json!(value)));
-        let mut all = vars(known.into_iter().chain(more));
-        all.extend(service.vars());
+        let mut all = service.vars();
+        all.extend(vars(known.into_iter().chain(more.iter().cloned())));
         Ok(all)
     }
 }

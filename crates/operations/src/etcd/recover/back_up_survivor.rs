@@ -43,6 +43,7 @@ pub(super) async fn rescue(
         )
     })?;
     let wanted = drill::DrillPrograms {
+        image: None,
         release: None,
         configured: options.programs.clone(),
         path: options.path.clone(),
@@ -84,7 +85,10 @@ pub(super) async fn rescue(
             TrialResult::Here(Box::new(etcd.map_err(|error| failed(&error))?))
         }
         TemporaryEtcdHost::Node(mut node) => {
-            match node.start_from_data_dir(&survivor.host.data_dir).await {
+            match node
+                .start_from_data_dir(&survivor.host.data_dir, &survivor.host.service.wal_dir())
+                .await
+            {
                 Ok(()) => TrialResult::Node(node),
                 Err(error) => {
                     node.stop().await;
@@ -171,7 +175,9 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
         .map_err(io)?;
     let mut file = tokio::fs::File::from_std(file);
     let below = format!("{}/member", survivor.host.data_dir);
-    let task = remote.task("_archive", json!({ "paths": [below] }));
+    let wal = survivor.host.service.own_wal_dir().map(str::to_owned);
+    let paths: Vec<&String> = [&below].into_iter().chain(&wal).collect();
+    let task = remote.task("_archive", json!({ "paths": paths }));
     let outcome = remote
         .link
         .fetch(task, &mut file)
@@ -189,8 +195,16 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
         for entry in archive.entries()? {
             let mut entry = entry?;
             let path = entry.path()?.into_owned();
-            let Ok(rest) = path.strip_prefix(&prefix) else {
-                continue;
+            let in_wal = wal
+                .as_ref()
+                .and_then(|wal| path.strip_prefix(wal.trim_start_matches('/')).ok());
+            let (base, rest) = match (in_wal, path.strip_prefix(&prefix)) {
+                (Some(rest), _) => (data.join("member/wal"), rest),
+                // A log that was left at the usual place is not the member's.
+                (None, Ok(rest)) if wal.is_none() || !rest.starts_with("wal") => {
+                    (data.join("member"), rest)
+                }
+                _ => continue,
             };
             if HostPath::new(&format!("/{}", path.display())).is_none() {
                 return Err(std::io::Error::other(format!(
@@ -200,7 +214,7 @@ async fn copy(survivor: &SurvivingData, dir: &Path) -> Result<(), StepFailure> {
             let kind = entry.header().entry_type();
             let to = rest
                 .iter()
-                .fold(data.join("member"), |dir, name| dir.entry(name.display()));
+                .fold(base, |dir, name| dir.entry(name.display()));
             if kind.is_dir() {
                 std::fs::create_dir_all(&to)?;
             } else if kind.is_file() {

@@ -62,6 +62,7 @@ pub(super) async fn select_survivor(
     let mut found = Vec::new();
     for remote in &remotes {
         if let Some((host, identity)) = stored_data::member_with_data(remote).await? {
+            host.service.check_restart(&remote.name)?;
             let position = position(&host).await?;
             found.push((host, identity, position));
         }
@@ -263,8 +264,8 @@ async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
 /// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
 pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
     let script = format!(
-        "ls {}/member/wal/*.wal 2>/dev/null | tail -n 2; exit 0",
-        quote(&host.data_dir)
+        "ls {}/*.wal 2>/dev/null | tail -n 2; exit 0",
+        quote(&host.service.wal_dir())
     );
     let names = host.remote.script(&script).await?;
     let names: Vec<&str> = names.lines().map(str::trim).collect();

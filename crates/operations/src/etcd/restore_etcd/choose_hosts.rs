@@ -4,15 +4,13 @@ use super::RestoreEtcdOptions;
 use super::member_host::{self, RestoreHost};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd::etcd_service::{EtcdService, no_kubelet};
+use crate::etcd::etcd_service::EtcdService;
 use crate::etcd::stored_data;
 use crate::node::copy_binary::{self, EtcdPrograms};
 use futures::future::join_all;
 use kopsrun_backup::{ArchivedHost, BackupSet};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::RecordedRun;
 use std::path::PathBuf;
 
@@ -37,13 +35,15 @@ pub(super) async fn choose_hosts(
         let name = &remote.name;
         let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
         let lack = match read_host(site, set, remote).await {
-            Ok(host) if !host.machine.can_run => no_kubelet(name),
+            Ok(host) if !host.machine.can_run => host.service.refuse_missing_runtime(name),
             Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
                 stored_data::refuse_moved_host(name)
             }
             Err(why) if !in_set => why,
             host => {
-                hosts.push(host?);
+                let host = host?;
+                host.service.check_restart(name)?;
+                hosts.push(host);
                 continue;
             }
         };
@@ -94,21 +94,15 @@ async fn read_host(
     set: Option<&BackupSet>,
     remote: &RemoteHost,
 ) -> Result<RestoreHost, StepFailure> {
-    let failed = |error| StepFailure::from_host_io(&remote.name, error);
-    let there = settings_of::settings(remote).await.map_err(failed)?;
-    let archived = match (&there, set) {
+    let mut service = EtcdService::read(remote).await?;
+    let archived = match (&service, set) {
         (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
         _ => None,
     };
-    let (settings, from) = match (there, &archived) {
-        (Some(settings), _) => (Some(settings), remote as &dyn HostAccess),
-        (None, Some(host_access)) => (
-            settings_of::settings(host_access).await.map_err(failed)?,
-            host_access as &dyn HostAccess,
-        ),
-        (None, None) => (None, remote as &dyn HostAccess),
-    };
-    let settings = settings.ok_or_else(|| {
+    if let Some(archived) = &archived {
+        service = EtcdService::read(archived).await?;
+    }
+    let service = service.ok_or_else(|| {
         let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
         StepFailure::new(format!(
             "{} has no etcd settings, and {set} has none for it",
@@ -116,8 +110,7 @@ async fn read_host(
         ))
         .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
     })?;
-    let service = EtcdService::read(from, &settings).await?;
-    member_host::read_member_host(remote, settings, service, archived.is_some()).await
+    member_host::read_member_host(remote, service, archived.is_some()).await
 }
 
 pub(super) fn open_node_archive(
@@ -128,11 +121,7 @@ pub(super) fn open_node_archive(
     if set.manifest.member_archive(node).is_none() {
         return Ok(None);
     }
-    let (tar, _) = set.read_verified_archive(node, &site.backup_keys)?;
-    Ok(Some(ArchivedHost {
-        node: node.to_owned(),
-        tar,
-    }))
+    Ok(Some(ArchivedHost::open(set, node, &site.backup_keys)?))
 }
 
 /// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
@@ -201,7 +190,7 @@ impl RestoreHost {
         let name = programs.restorer.file_name().unwrap_or_default();
         self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
-        let keeps_own = self.service.pod
+        let keeps_own = self.service.image().is_some()
             || self
                 .version
                 .is_some_and(|own| own.can_start_from(programs.version));

@@ -3,6 +3,7 @@
 use super::facts::AnsweringMajority;
 use crate::etcd::status;
 use futures::future::join_all;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::{
     ClusterView, EtcdCluster, EtcdError, MemberHealth, ObservedMember, RemoteHost,
 };
@@ -105,8 +106,6 @@ fn count_starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> u
 
 /// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
 pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
-    let script = r#"case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading) echo runs; exit 0;; esac
-for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; [ "$n" != etcd ] || { echo runs; exit 0; }; done; exit 0"#;
-    let said = remote.script(script).await;
-    said.map_or(true, |text| text.trim() == "runs")
+    let instances = EtcdInstances::read(remote).await;
+    instances.map_or(true, |instances| instances.may_run())
 }

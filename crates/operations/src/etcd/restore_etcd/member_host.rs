@@ -2,13 +2,14 @@
 
 use super::facts::{FutureMember, RestoreMachine};
 use crate::engine::{StepCheck, StepFailure};
-use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::etcd_service::{EtcdService, read_instances};
 use crate::etcd::membership::DataDirState;
 use crate::etcd::membership::inspect_machine;
 use crate::node::control_plane;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,7 @@ pub(crate) struct RestoreHost {
     pub(crate) bare: bool,
     pub(crate) data_dir: String,
     pub(crate) service: EtcdService,
-    /// The program on the host; empty where etcd is a static pod, whose image has it.
+    /// What its unit starts in the end; empty where etcd is a static pod, whose image has it.
     pub(crate) program: String,
     /// Of the etcd that lies or runs there.
     pub(crate) version: Option<EtcdVersion>,
@@ -47,44 +48,37 @@ pub(crate) struct RunningProcesses {
 }
 
 impl RunningProcesses {
-    /// The processes themselves, whatever systemd says.
     pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let script = r#"for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in
-etcd) echo etcd;;
-kube-apiserver|kube-controller|kube-scheduler) echo "part $n";;
-esac; done
-case $(systemctl is-active etcd.service 2>/dev/null) in active|activating|reloading|deactivating) echo etcd;; esac
-for m in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-  [ ! -e /etc/kubernetes/manifests/$m.yaml ] || echo "manifest $m"
-done
-exit 0"#;
-        let text = remote.script(script).await?;
-        let mut running = Self::default();
-        for line in text.lines().map(str::trim) {
-            match line.split_once(' ').unwrap_or((line, "")) {
-                ("etcd", _) => running.etcd = true,
-                ("part", name) => running.control_plane.push(name.to_owned()),
-                ("manifest", name) => running.manifests.push(name.to_owned()),
-                _ => {}
-            }
-        }
-        Ok(running)
+        let instances = read_instances(remote).await?;
+        let components = instances.machine.components.iter();
+        let control_plane =
+            components.filter(|one| ComponentKind::CONTROL_PLANE.contains(&one.kind));
+        let member = instances.member.iter().map(|member| &member.state);
+        let with_manifest = member
+            .chain(control_plane.clone())
+            .filter(|one| one.is_pod() && (one.is_enabled || !one.copies.is_empty()));
+        let running = control_plane
+            .filter_map(|one| one.process.as_ref())
+            .chain(&instances.machine.unsupervised);
+        let running = running.map(|process| process.program.clone());
+        Ok(Self {
+            etcd: instances.may_run(),
+            control_plane: running.filter(|name| name.starts_with("kube-")).collect(),
+            manifests: with_manifest
+                .map(|one| one.kind.program().to_owned())
+                .collect(),
+        })
     }
 }
 
 pub(crate) async fn read_member_host(
     remote: &RemoteHost,
-    settings: EtcdSettings,
     service: EtcdService,
     bare: bool,
 ) -> Result<RestoreHost, StepFailure> {
-    let program = match service.pod {
-        true => "",
-        false => service.program().unwrap_or("/usr/local/bin/etcd"),
-    }
-    .to_owned();
-    let data_dir = settings.data_dir().unwrap_or("/var/lib/etcd").to_owned();
-    let there = inspect_machine::inspect_machine(remote, &data_dir, &program).await?;
+    let (settings, program) = (service.instance.settings.clone(), service.program());
+    let data_dir = service.data_dir().to_owned();
+    let there = inspect_machine::inspect_machine(remote, &service).await?;
     // What a pod's image has can't be used while the pod stands still: it is brought, as on a host that lacks it.
     let beside = match service.pod {
         true => MANIFESTS_ASIDE,
@@ -111,7 +105,7 @@ pub(crate) async fn read_member_host(
             },
             version: version.filter(|_| !tools.restorer.is_empty()),
             bumps: tools.bumps,
-            can_run: !service.pod || there.kubelet,
+            can_run: there.has_runtime,
             free: tools.free,
             data: there.data,
         },
@@ -175,8 +169,7 @@ fn read_tools(text: &str) -> RestoreTools {
 impl RestoreHost {
     /// Whose data lie there now.
     pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
-        let look =
-            inspect_machine::inspect_machine(&self.remote, &self.data_dir, &self.program).await?;
+        let look = inspect_machine::inspect_machine(&self.remote, &self.service).await?;
         Ok(look.data())
     }
 

@@ -102,6 +102,7 @@ pub async fn run(
         left: plan.left,
         known: ground.known,
         programs: drill::DrillPrograms {
+            image: None,
             release: None,
             configured: options.programs.clone(),
             path: options.path.clone(),

@@ -49,6 +49,9 @@ impl RestoreContext {
         let Some(host) = self.hosts.first() else {
             return Ok(());
         };
+        for host in &self.hosts {
+            self.vars(host)?;
+        }
         for part in [
             "stop",
             "prepare",
@@ -58,7 +61,7 @@ impl RestoreContext {
             "control-plane",
         ] {
             self.parts()
-                .check(&host.remote.name, part, self.vars(host))?;
+                .check(&host.remote.name, part, self.vars(host)?)?;
         }
         Ok(())
     }
@@ -77,7 +80,7 @@ impl RestoreContext {
         part: &str,
     ) -> Result<(), StepFailure> {
         self.parts()
-            .run(&host.remote.name, part, self.vars(host))
+            .run(&host.remote.name, part, self.vars(host)?)
             .await
     }
 
@@ -110,7 +113,7 @@ impl RestoreContext {
     }
 
     /// What the parts are told. Text from hosts: data, never templated.
-    pub(super) fn vars(&self, host: &RestoreHost) -> IndexMap<String, Value> {
+    pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
         let place = host.place();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
         let mut command = vec![
@@ -136,13 +139,22 @@ impl RestoreContext {
             .iter()
             .map(|(src, dest)| json!({ "src": src, "dest": dest }))
             .collect();
-        // A unit has its settings in a file beside it, a pod in its manifest.
-        let environment = self.environment();
+        let (environment, before) = (self.environment(), host.service.files());
         let pairs = environment.iter().filter_map(|line| line.split_once('='));
+        let files = host
+            .service
+            .edit_files(&host.remote.name, before.clone(), pairs)?;
+        let manifest = files
+            .first()
+            .filter(|_| host.service.pod)
+            .map_or("", |(_, text)| text);
+        let changed = files
+            .iter()
+            .filter(|file| !host.service.pod && !before.contains(file));
+        let changed: Vec<Json> = changed
+            .map(|(path, text)| json!({ "dest": path, "content": text }))
+            .collect();
         let known = [
-            ("etcd_user", json!(host.service.user())),
-            ("etcd_data_dir", json!(host.data_dir)),
-            ("etcd_environment_file", json!(host.settings.file)),
             ("etcd_programs", json!(programs)),
             (
                 "etcd_aside",
@@ -151,12 +163,12 @@ impl RestoreContext {
             ("etcd_snapshot", json!(self.snapshot.path())),
             ("etcd_restoring", json!(restoring)),
             ("etcd_restore_command", json!(command)),
-            ("etcd_environment", json!(environment)),
-            ("etcd_manifest", json!(host.service.manifest(pairs))),
+            ("etcd_files", json!(changed)),
+            ("etcd_manifest", json!(manifest)),
         ];
         let mut all = vars(known);
         all.extend(host.service.vars());
-        all
+        Ok(all)
     }
 
     /// Settings that name the new cluster. etcd reads them only with an empty directory; people read them always.
@@ -225,9 +237,9 @@ impl RestoreContext {
     }
 
     /// Where a person looks when etcd doesn't start or end.
-    pub(super) fn advice(&self) -> &'static str {
+    pub(super) fn advice(&self) -> String {
         let host = self.hosts.first();
-        host.map_or("", |host| host.service.advice())
+        host.map(|host| host.service.advice()).unwrap_or_default()
     }
 
     pub(super) async fn must_be_stopped(&self) -> Result<(), StepFailure> {

@@ -3,7 +3,6 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd;
-use crate::etcd::etcd_service::no_kubelet;
 use crate::etcd::membership::DataDirState;
 use crate::etcd::recover::select_survivor;
 use crate::etcd::restore_etcd::detect_quorum;
@@ -38,8 +37,13 @@ pub(super) async fn hosts_with_data(
             continue;
         }
         match host.data {
-            Some(DataDirState::Of(_)) if !host.machine.can_run => return Err(no_kubelet(name)),
-            Some(DataDirState::Of(identity)) => hosts.push((host, identity)),
+            Some(DataDirState::Of(_)) if !host.machine.can_run => {
+                return Err(host.service.refuse_missing_runtime(name));
+            }
+            Some(DataDirState::Of(identity)) => {
+                host.service.check_restart(name)?;
+                hosts.push((host, identity));
+            }
             _ => notes.push(format!(
                 "{name} has no etcd data and is left out, because it would start a new cluster"
             )),

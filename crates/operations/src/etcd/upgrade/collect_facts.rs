@@ -159,6 +159,7 @@ pub(super) async fn check_hosts(
     let (mut changes, mut problems) = (BTreeSet::new(), Vec::new());
     for member @ UpgradedMember { host, running, .. } in &work.members {
         let (name, file) = (&host.remote.name, &host.settings.file);
+        host.service.check_restart(name)?;
         if goal.minor >= 6 && running.is_some_and(|now| now.minor < 6) {
             let stored = stored_members::read(work, member).await?.differences;
             changes.extend((!stored.is_empty()).then(|| {
@@ -186,14 +187,29 @@ pub(super) async fn check_hosts(
                 "{name}: {why}: move the clients to the v3 API, then remove the setting from {file}"
             )),
         }
-        if !host.service.pod {
-            untranslated += &host.remote.script("systemctl cat etcd.service").await?;
+        let state = &host.service.instance.state;
+        let others = state.files.iter().filter(|(path, _)| path != file);
+        untranslated.extend(others.map(|(_, text)| format!("\n{text}")));
+        // Nothing translates a configuration file, whose keys are the flags.
+        let keys = host
+            .settings
+            .values
+            .keys()
+            .filter(|_| state.config_file.is_some());
+        untranslated.extend(keys.map(|name| format!("\nETCD_{name}")));
+        if host.service.is_in_docker() && state.script.as_ref().is_none_or(|script| script == file)
+        {
+            problems.push(format!(
+                "{name}: kopsrun changes etcd's image only in a script of its own: move `docker run` into a script, and the settings into its --env-file"
+            ));
+        }
+        if host.service.image().is_none() {
             let foreign = host
                 .remote
                 .script(&format!("p={}; {FOREIGN}", quote(&host.program)))
                 .await?;
             problems.extend(foreign.lines().map(|why| {
-                format!("{name}: {why}: copy the etcd binary to /usr/local/bin and make etcd.service start that copy")
+                format!("{name}: {why}: copy the etcd binary to /usr/local/bin and make {} start that copy", host.service.unit())
             }));
         }
         problems.extend(

@@ -41,7 +41,7 @@ pub struct EtcdUpgradeOptions {
     pub to: Option<String>,
     /// Directories of this machine, each with the programs of one release.
     pub programs: Vec<PathBuf>,
-    /// The same for static pods; the tag says the release.
+    /// The same for static pods and Docker; the tag says the release.
     pub images: Vec<String>,
     /// How long a member may take until it is healthy again.
     pub ready_timeout: readiness::ReadyTimeout,
@@ -88,10 +88,12 @@ impl EtcdUpgrade {
         let (etcd, _) = status::open(site).await?;
         let members = collect_facts::members(site, &etcd).await?;
         releases.retain(|_, release| {
-            members.iter().all(|member| match member.host.service.pod {
-                true => release.image.is_some(),
-                false => release.programs.is_some(),
-            })
+            members
+                .iter()
+                .all(|member| match member.host.service.image().is_some() {
+                    true => release.image.is_some(),
+                    false => release.programs.is_some(),
+                })
         });
         Ok(Arc::new(Self {
             site: site.clone(),

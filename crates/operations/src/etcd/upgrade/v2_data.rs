@@ -2,7 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
-use kopsrun_cluster::etcd::temporary_etcd::FIND_PROGRAMS;
+use kopsrun_cluster::machine::programs::find_programs_script;
 use kopsrun_cluster::quote;
 
 pub(super) const ADVICE: &str =
@@ -24,8 +24,10 @@ pub(super) async fn find(host: &RestoreHost) -> Result<V2Data, StepFailure> {
         Some(dir) => (dir.to_string(), format!("--wal-dir {dir}")),
         None => (format!("{data}/member/wal"), String::new()),
     };
+    let find = find_programs_script(&host.remote, "", None).await?;
     let script = format!(
-        r#"export LC_ALL=C; tool=$({FIND_PROGRAMS} echo $found/etcdutl)
+        r#"export LC_ALL=C; tool=$(
+{find} [ -n "$unpacked" ] || echo $found/etcdutl)
 if "$tool" check v2store --help 2>&1 | grep -q wal-dir; then
   said=$("$tool" check v2store --data-dir {data} {wal_flag} 2>&1) && exit 0
   case $said in *"detected custom"*) echo present ;; *) echo "$said" >&2; exit 1 ;; esac

@@ -4,11 +4,15 @@ use super::{ETCD_DATA, RebuildContext};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::raised_revision;
-use kopsrun_cluster::etcd::temporary_etcd::{EtcdVersion, FIND_PROGRAMS};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::programs::find_programs_script;
 use kopsrun_cluster::quote;
 
 /// The snapshot, the data made of it, and etcd's log.
 const ROOM: (u64, u64) = (2, 256 << 20);
+
+/// The machine was empty, and no kubelet has run there: it has only the images that this rebuild has brought.
+const LIST_IMAGES: &str = "ctr -n k8s.io images list -q";
 
 /// The data appears whole or not at all, and `mv -T` replaces none that is there.
 const RESTORE: &str = r#"set -e; umask 077; cd "$staging"; export ETCDCTL_API=3
@@ -68,10 +72,12 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;
     let version = EtcdVersion::parse(&snapshot.etcd_version).unwrap_or_default();
+    let images = remote.script(LIST_IMAGES).await?;
+    let image = images.lines().find(|image| image.contains("/etcd:"));
     for release in version.fitting_releases() {
+        let find = find_programs_script(&remote, &release, image).await?;
         let script = format!(
-            "release={}; staging={}; name={}; url={}; token={}; bump='--bump-revision={bump} --mark-compacted'\n{FIND_PROGRAMS}\n{RESTORE}",
-            quote(&release),
+            "staging={}; name={}; url={}; token={}; bump='--bump-revision={bump} --mark-compacted'\n{find}\n{RESTORE}",
             quote(&staging),
             quote(&host.to_lowercase()),
             quote(&format!("https://{}:2380", work.init_address()?)),

@@ -36,5 +36,5 @@ pub(super) async fn check(work: &MembershipContext) -> Result<StepCheck, StepFai
 }
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.run_playbook_tag(&work.home.host, "fence", &[]).await
+    work.fence_host(&work.remote).await
 }

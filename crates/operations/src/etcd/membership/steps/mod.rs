@@ -4,7 +4,7 @@ mod add_learner;
 mod catch_up;
 mod certificates;
 mod fence;
-mod prepare;
+pub(super) mod prepare;
 mod promote;
 pub(crate) mod remove_member;
 mod retire;

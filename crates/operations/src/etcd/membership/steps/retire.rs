@@ -29,12 +29,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
             work.node.host
         )));
     };
-    let look = inspect_machine::inspect_machine(
-        remote,
-        work.template_member.data_dir(),
-        &work.template_member.program,
-    )
-    .await?;
+    let look = inspect_machine::inspect_machine(remote, &work.template_member.service).await?;
     Ok(match look.data() {
         DataDirState::None if !look.running => {
             StepCheck::Done("no etcd process, no data".to_owned())
@@ -61,5 +56,8 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         work.branch == MembershipOrder::LearnerFirst,
         "only a member elsewhere is retired"
     );
-    work.run_playbook_tag(&work.node.host, "fence", &[]).await
+    match &work.old_remote {
+        Some(remote) => work.fence_host(remote).await,
+        None => Ok(()),
+    }
 }

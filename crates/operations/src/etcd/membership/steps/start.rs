@@ -62,7 +62,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     }
     work.run_playbook_tag(&work.home.host, "start", &[]).await?;
     let (begin, mut said) = (Instant::now(), 0);
-    let limit = if work.template_member.service.pod {
+    let limit = if work.template_member.service.image().is_some() {
         START_POD
     } else {
         START
@@ -93,13 +93,13 @@ async fn undo(work: &MembershipContext) -> Result<String, StepFailure> {
     if !work.template_member.service.pod && !look.running && look.data() == DataDirState::None {
         return Ok("etcd is not running".to_owned());
     }
-    work.run_playbook_tag(&work.home.host, "fence", &[]).await?;
+    work.fence_host(&work.remote).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
 async fn didnt_start(work: &MembershipContext, limit: Duration) -> StepFailure {
     let service = &work.template_member.service;
-    let log = work.remote.script(service.log()).await.unwrap_or_default();
+    let log = work.remote.script(&service.log()).await.unwrap_or_default();
     let mut failure = StepFailure::new(format!(
         "etcd on {} didn't join within {} s",
         work.home.host,

@@ -22,7 +22,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     Ok(
         match left.iter().find(|(_, data)| *data != DataDirState::None) {
             Some(_) => StepCheck::Needed,
-            None => StepCheck::Done("no old data left to move".to_owned()),
+            None => StepCheck::Done("no old data is in the way".to_owned()),
         },
     )
 }
@@ -49,7 +49,7 @@ async fn undo(work: &RestoreContext) -> Result<String, StepFailure> {
 async fn put_back(work: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let data = host.data_now().await?;
     let is_restored = work.intent.is_restored_member(host.place(), data);
-    let mut all = work.vars(host);
+    let mut all = work.vars(host)?;
     all.extend(vars([("etcd_is_restored", is_restored.into())]));
     work.parts().run(&host.remote.name, "back", all).await
 }

@@ -3,7 +3,6 @@
 use crate::certs::etcd_files::named_paths;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::etcd::etcd_service::UNIT;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
 use crate::node::copy_binary::SHA256;
@@ -68,13 +67,12 @@ async fn hosts_to_prepare(work: &RestoreContext) -> Result<Vec<&RestoreHost>, St
 
 async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
     use crate::etcd::membership::inspect_machine;
-    let look =
-        inspect_machine::inspect_machine(&host.remote, &host.data_dir, &host.program).await?;
+    let look = inspect_machine::inspect_machine(&host.remote, &host.service).await?;
     if !look.directory {
         return Ok(Some("the data directory"));
     }
     // The manifest of a pod is written with the new data, its image has the program.
-    if !host.service.pod && look.program.is_none() {
+    if host.service.image().is_none() && look.program.is_none() {
         return Ok(Some("etcd"));
     }
     if !host.service.pod && !look.unit {
@@ -143,15 +141,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
     only.extend(named_paths(&host.settings));
     // The kubelet would start a pod at once.
     if host.bare && !host.service.pod {
-        only.push(host.settings.file.clone());
-        only.push(UNIT.to_owned());
-        only.extend(
-            archive
-                .etcd_files
-                .configuration
-                .iter()
-                .map(ToString::to_string),
-        );
+        only.extend(host.service.files().into_iter().map(|(path, _)| path));
     }
     let options = RestoreOptions {
         check: false,

@@ -67,6 +67,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     };
     let set = backup::create(site, &create, work.run.as_ref()).await?;
     let programs = drill::DrillPrograms {
+        image: work.releases[&of.version].image.clone(),
         configured: work.releases[&of.version].programs.clone(),
         path: Vec::new(),
         release: Some(of.version),

@@ -91,9 +91,10 @@ impl ReleaseStep {
             r#"{COPY_WHOLE}
 set -e; cd {KEPT}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
 for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
-systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.service"#,
+u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl restart --no-block "$u""#,
             quote(&host.beside),
-            quote(&host.program)
+            quote(&host.program),
+            quote(host.service.unit())
         );
         if !host.service.pod {
             host.remote.script(&script).await?;
@@ -125,7 +126,7 @@ systemctl reset-failed etcd.service || true; systemctl restart --no-block etcd.s
         };
         let log = host
             .remote
-            .script(host.service.log())
+            .script(&host.service.log())
             .await
             .unwrap_or_default();
         Err(log
@@ -165,7 +166,13 @@ pub(super) fn forward(
     steps.extend(
         work.releases
             .get(&goal)
-            .filter(|release| release.image.is_some())
+            .filter(|release| {
+                release.image.is_some()
+                    && !work
+                        .members
+                        .iter()
+                        .any(|member| member.host.service.is_in_docker())
+            })
             .map(|_| kubeadm_config::step(&with(goal, 0))),
     );
     steps.push(verify::step(&with(goal, 0)));

@@ -38,6 +38,35 @@ async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
         remote
             .script(&format!("i={}; {pull}", quote(image)))
             .await?;
+    } else if let Some((new, old)) = release.image.as_ref().zip(host.service.image()) {
+        // The script that calls Docker takes the place of the binary, so that it is installed, kept and put back like one.
+        let dir = format!("{KEPT}/{}", of.version);
+        let unpack = r#"set -e; mkdir -p $d; docker image inspect "$i" >/dev/null 2>&1 || docker pull -q "$i"; c=$(docker create "$i" etcd)
+for p in etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" $d/ || true; done; docker rm "$c""#;
+        remote
+            .script(&format!("d={dir}; i={}; {unpack}", quote(new)))
+            .await?;
+        let script = host
+            .service
+            .instance
+            .state
+            .file(&host.program)
+            .filter(|text| text.contains(old));
+        let script = script.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{}: {} doesn't name the image {old} in one piece",
+                remote.name, host.program
+            ))
+        })?;
+        let script = script.replace(old, new);
+        remote
+            .write(
+                &format!("{dir}/etcd"),
+                script.as_bytes(),
+                ["0755", "0", "0"],
+                false,
+            )
+            .await?;
     } else if let Some(programs) = &release.programs {
         let dir = format!("{KEPT}/{}", of.version);
         remote.script(&format!("mkdir -p {dir}")).await?;

@@ -1,36 +1,38 @@
-//! The flags of an API server, out of its static pod or its systemd unit. All of it is a host's text.
+//! How a component is started, out of its static pod or its systemd unit. All of it is a host's text. Pure.
 
 use kopsrun_language::yaml::{self, YamlNode};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-const PROGRAM: &str = "kube-apiserver";
-
-/// How an API server is started.
+/// How a component is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ApiServerCommand {
-    /// Of a static pod.
+pub struct ComponentConfig {
+    /// Of a container.
     pub image: Option<String>,
-    /// Of a service: the program's path.
+    /// The program's path, as the component sees it. None: the command doesn't start that program as a server.
     pub program: Option<String>,
     /// Names without the leading dashes, in their order. A flag without a value has `true`.
     pub flags: Vec<(String, String)>,
+    /// The variables that it gets.
+    pub environment: BTreeMap<String, String>,
+    /// The name of its container, in its pod or in Docker.
+    pub container: Option<String>,
     /// Relative paths start from it.
-    pub(crate) directory: String,
-    /// Of a static pod: where volumes are in the container, and where on the host if they are a `hostPath`.
-    pub(crate) mounts: Option<Vec<(String, Option<String>)>>,
+    pub directory: String,
+    /// Of a container: where volumes are in the container, and where on the host if they are a `hostPath`.
+    pub mounts: Option<Vec<(String, Option<String>)>>,
 }
 
-impl ApiServerCommand {
+impl ComponentConfig {
     /// The value that counts: the last one.
     pub fn flag(&self, name: &str) -> Option<&str> {
         let found = self.flags.iter().rfind(|(flag, _)| flag == name);
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Where the host has a file that the API server sees at `path`.
-    pub(crate) fn host_path(&self, path: &str) -> Option<String> {
+    /// Where the host has a file that the component sees at `path`.
+    pub fn host_path(&self, path: &str) -> Option<String> {
         let Some(mounts) = &self.mounts else {
             return Some(path.to_owned());
         };
@@ -45,16 +47,13 @@ impl ApiServerCommand {
         })
     }
 
-    /// None: it is no pod with an API server.
-    pub(crate) fn from_pod(manifest: &str) -> Option<Self> {
+    /// The container that is called like `program`, else the first. None: it is no pod.
+    pub fn from_pod(manifest: &str, program: &str) -> Option<Self> {
         let pod = parse_yaml(manifest)?;
         let spec = pod.get("spec")?;
         let containers = items(spec, "containers");
-        let is_api_server = |container: &&YamlNode| text(container, "name") == Some(PROGRAM);
-        let container = containers
-            .iter()
-            .find(is_api_server)
-            .or(containers.first())?;
+        let is_named = |container: &&YamlNode| text(container, "name") == Some(program);
+        let container = containers.iter().find(is_named).or(containers.first())?;
         let variables: Vec<(&str, &str)> = items(container, "env")
             .iter()
             .filter_map(|entry| Some((text(entry, "name")?, text(entry, "value")?)))
@@ -85,71 +84,121 @@ impl ApiServerCommand {
         });
         Some(Self {
             image: text(container, "image").map(str::to_owned),
-            program: None,
+            program: find_program(&words, program),
             flags: parse_flags(&words),
+            environment: variables
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
+            container: text(container, "name").map(str::to_owned),
             directory: text(container, "workingDir").unwrap_or("/").to_owned(),
             mounts: Some(mounts.collect()),
         })
     }
 
     /// `unit` is the unit followed by its drop-ins; `environment` are the contents of its environment files.
-    pub(crate) fn from_unit(unit: &str, environment: &[String]) -> Option<Self> {
-        let inline = unit_values(unit, "Environment");
-        let inline = inline.iter().flat_map(|line| split_words(line));
-        let of_files = environment.iter().flat_map(|text| assignments(text));
-        let variables: BTreeMap<String, String> = inline
-            .chain(of_files)
-            .filter_map(|pair| {
-                let (name, value) = pair.split_once('=')?;
-                Some((name.trim().to_owned(), value.to_owned()))
-            })
-            .collect();
-        let lookup = |name: &str| Some(variables.get(name).map_or("", String::as_str));
-        let mut words = Vec::new();
-        for word in split_words(unit_values(unit, "ExecStart").last()?) {
-            match word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
-                Some(name) => words.extend(split_words(lookup(name)?)),
-                None if !word.starts_with('-') && word.contains(" --") => {
-                    words.extend(split_words(&expand(&word, ("${", '}'), lookup)));
-                }
-                None => words.push(expand(&word, ("${", '}'), lookup)),
-            }
-            if words.iter().map(String::len).sum::<usize>() > LONGEST_COMMAND {
-                return None;
-            }
-        }
-        let directory = unit_values(unit, "WorkingDirectory").pop();
-        Some(Self {
-            image: None,
-            program: words.iter().find(|word| word.ends_with(PROGRAM)).cloned(),
-            flags: parse_flags(&words),
-            directory: directory.unwrap_or_else(|| "/".to_owned()),
-            mounts: None,
-        })
+    pub fn from_unit(unit: &str, environment: &[String], program: &str) -> Option<Self> {
+        let (words, variables) = expand_unit(unit, environment)?;
+        Some(Self::from_words(&words, variables, unit, program))
     }
+
+    pub(super) fn from_words(
+        words: &[String],
+        environment: BTreeMap<String, String>,
+        unit: &str,
+        program: &str,
+    ) -> Self {
+        let directory = unit_values(unit, "WorkingDirectory").pop();
+        Self {
+            program: find_program(words, program),
+            flags: parse_flags(words),
+            environment,
+            directory: directory.unwrap_or_else(|| "/".to_owned()),
+            ..Self::default()
+        }
+    }
+}
+
+/// The word that starts `program`. With a subcommand, as in `etcd gateway`, it is another thing.
+pub(super) fn find_program(words: &[String], program: &str) -> Option<String> {
+    let before_flags = words.iter().take_while(|word| !word.starts_with("--"));
+    let mut before_flags =
+        before_flags.map(|word| word.trim_start_matches(['-', '@', ':', '+', '!']));
+    let found = before_flags.find(|word| word.rsplit('/').next() == Some(program))?;
+    let has_subcommand = before_flags.any(|word| matches!(word, "gateway" | "grpc-proxy"));
+    (!has_subcommand).then(|| found.to_owned())
+}
+
+/// The words of a unit's `ExecStart`, and its variables.
+pub(super) fn expand_unit(
+    unit: &str,
+    environment: &[String],
+) -> Option<(Vec<String>, BTreeMap<String, String>)> {
+    let inline = unit_values(unit, "Environment");
+    let inline = inline.iter().flat_map(|line| split_words(line));
+    let of_files = environment.iter().flat_map(|text| assignments(text));
+    let variables = collect_variables(inline.chain(of_files));
+    let words = expand_command(unit_values(unit, "ExecStart").last()?, &variables)?;
+    Some((words, variables))
+}
+
+/// Of `NAME=value`, the last of each name.
+pub(super) fn collect_variables(
+    pairs: impl IntoIterator<Item = String>,
+) -> BTreeMap<String, String> {
+    let split = |pair: String| {
+        let (name, value) = pair.split_once('=')?;
+        Some((
+            name.trim().trim_start_matches("export ").to_owned(),
+            value.to_owned(),
+        ))
+    };
+    pairs.into_iter().filter_map(split).collect()
+}
+
+/// `${ONE}` stays one word and `$MANY` is split, as systemd has it. None: it grows too long.
+pub(super) fn expand_command(
+    line: &str,
+    variables: &BTreeMap<String, String>,
+) -> Option<Vec<String>> {
+    let lookup = |name: &str| Some(variables.get(name).map_or("", String::as_str));
+    let mut words = Vec::new();
+    for word in split_words(line) {
+        match word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
+            Some(name) => words.extend(split_words(lookup(name)?)),
+            None if !word.starts_with('-') && word.contains(" --") => {
+                words.extend(split_words(&expand(&word, ("${", '}'), lookup)));
+            }
+            None => words.push(expand(&word, ("${", '}'), lookup)),
+        }
+        if words.iter().map(String::len).sum::<usize>() > LONGEST_COMMAND {
+            return None;
+        }
+    }
+    Some(words)
 }
 
 /// Variables could multiply a host's text.
 const LONGEST_COMMAND: usize = 64 << 10;
 
 /// The first document. An error isn't kept, because it would quote a file with keys.
-pub(crate) fn parse_yaml(text: &str) -> Option<YamlNode> {
+pub fn parse_yaml(text: &str) -> Option<YamlNode> {
     let documents = yaml::parse(text, &Arc::from(Path::new("a file of a host")));
     documents.ok()?.into_iter().next()
 }
 
 /// The list under a key; empty where there is none.
-pub(crate) fn items<'a>(node: &'a YamlNode, key: &str) -> &'a [YamlNode] {
+pub fn items<'a>(node: &'a YamlNode, key: &str) -> &'a [YamlNode] {
     let all = node.get(key).and_then(YamlNode::as_seq).unwrap_or_default();
     // Aliases make a short text into long lists.
     &all[..all.len().min(512)]
 }
 
-pub(crate) fn text<'a>(node: &'a YamlNode, key: &str) -> Option<&'a str> {
+pub fn text<'a>(node: &'a YamlNode, key: &str) -> Option<&'a str> {
     node.get(key)?.as_str()
 }
 
-fn split_words(line: &str) -> Vec<String> {
+pub(super) fn split_words(line: &str) -> Vec<String> {
     host::words::split(&line.replace("\\\n", " ")).unwrap_or_default()
 }
 
@@ -171,7 +220,7 @@ fn expand<'a>(
 }
 
 /// The values of a setting, as systemd collects them: an empty one drops those before it.
-pub(crate) fn unit_values(unit: &str, name: &str) -> Vec<String> {
+pub fn unit_values(unit: &str, name: &str) -> Vec<String> {
     let mut values = Vec::new();
     for line in logical_lines(unit).lines() {
         match line.split_once('=').filter(|(key, _)| key.trim() == name) {
@@ -184,14 +233,14 @@ pub(crate) fn unit_values(unit: &str, name: &str) -> Vec<String> {
 }
 
 /// Without comments, and with continued lines joined.
-fn logical_lines(text: &str) -> String {
+pub(super) fn logical_lines(text: &str) -> String {
     let lines = text.lines().map(str::trim);
     let lines: Vec<&str> = lines.filter(|line| !line.starts_with(['#', ';'])).collect();
     lines.join("\n").replace("\\\n", " ")
 }
 
 /// `NAME=value` of an environment file. A quoted value may span lines.
-fn assignments(file: &str) -> Vec<String> {
+pub(super) fn assignments(file: &str) -> Vec<String> {
     let file = logical_lines(file);
     let (mut rest, mut found) = (file.as_str(), Vec::new());
     while let Some((before, after)) = rest.split_once('=') {
@@ -207,10 +256,16 @@ fn assignments(file: &str) -> Vec<String> {
     found
 }
 
-fn parse_flags(words: &[String]) -> Vec<(String, String)> {
+pub(super) fn parse_flags(words: &[String]) -> Vec<(String, String)> {
     let (mut words, mut flags) = (words.iter().peekable(), Vec::new());
     while let Some(word) = words.next() {
-        let Some(flag) = word.strip_prefix("--").filter(|flag| !flag.is_empty()) else {
+        // Go takes one dash as well. A single letter is an option of a shell or of `nice`.
+        let one_dash = || word.strip_prefix('-').filter(|flag| flag.len() > 2);
+        let Some(flag) = word
+            .strip_prefix("--")
+            .or_else(one_dash)
+            .filter(|flag| !flag.is_empty())
+        else {
             continue;
         };
         let (name, value) = flag.split_once('=').unwrap_or_else(|| {

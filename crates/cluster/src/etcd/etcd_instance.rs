@@ -1,0 +1,451 @@
+//! The etcd of a machine: which one is the cluster's member, its settings in etcd's own precedence, and what stands in the way of
+//! starting it again.
+
+use super::etcd_flags::{EtcdFlagClass, classify_flag, flag_of_setting, setting_of_flag};
+use super::etcd_settings::EtcdSettings;
+use crate::host_access::HostAccess;
+use crate::machine::config::parse_yaml;
+use crate::machine::layout::ETCD_UNIT;
+use crate::machine::{
+    ComponentConfig, ComponentKind, ComponentState, ComponentSupervisor, MachineModel, edit,
+};
+use kopsrun_language::yaml::YamlNode;
+use kopsrun_safe_types::foreign::HostPath;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+/// After a restart with another value of one of these, it is another member or has other data.
+const IDENTITY: [&str; 5] = [
+    "NAME",
+    "DATA_DIR",
+    "WAL_DIR",
+    "INITIAL_ADVERTISE_PEER_URLS",
+    "ADVERTISE_CLIENT_URLS",
+];
+
+/// One etcd on one host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EtcdInstance {
+    pub state: ComponentState,
+    /// Those of its process; without one, those that it would get.
+    pub settings: EtcdSettings,
+    /// Those of its next start.
+    pub configured: EtcdSettings,
+    pub machine: Arc<MachineModel>,
+    /// Another etcd of the host that may just as well be the cluster's member.
+    rival: Option<ComponentSupervisor>,
+}
+
+/// Every etcd of one host.
+#[derive(Debug, Clone)]
+pub struct EtcdInstances {
+    pub member: Option<EtcdInstance>,
+    /// Those of other clusters that are in use, such as kubespray's etcd for events.
+    pub others: Vec<EtcdInstance>,
+    pub machine: Arc<MachineModel>,
+}
+
+/// Why operations don't stop, start or copy a member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EtcdObstacle {
+    /// A sentence about the host's etcd, which names the setting or the file.
+    pub reason: String,
+    pub hint: String,
+    /// A new member can't be made from this one either.
+    pub spoils_copy: bool,
+}
+
+impl EtcdInstances {
+    /// # Errors
+    /// The host can't be read.
+    pub async fn read(host_access: &dyn HostAccess) -> io::Result<Self> {
+        Ok(Self::from_machine(MachineModel::read(host_access).await?))
+    }
+
+    pub fn from_machine(machine: MachineModel) -> Self {
+        let machine = Arc::new(machine);
+        let all = machine
+            .instances(ComponentKind::Etcd)
+            .map(|state| EtcdInstance::new(state, &machine));
+        // A package leaves a unit without settings, also where nobody wants its etcd.
+        let mut all: Vec<EtcdInstance> = all
+            .filter(|one| one.state.is_active || !one.settings.client_urls().is_empty())
+            .collect();
+        all.sort_by_key(|one| {
+            let is_aside = one.state.is_pod() && !one.state.is_enabled;
+            (
+                one.is_for_events(),
+                !one.has_usual_name(),
+                !one.state.is_active,
+                !one.state.is_enabled,
+                !is_aside,
+            )
+        });
+        let mut all = all.into_iter().peekable();
+        let mut member = all.next_if(|one| !one.is_for_events());
+        let others: Vec<EtcdInstance> = all.filter(EtcdInstance::is_in_use).collect();
+        if let Some(member) = member
+            .as_mut()
+            .filter(|one| !(one.has_usual_name() && one.is_in_use()))
+        {
+            let rival = others.iter().find(|other| !other.is_for_events());
+            member.rival = rival.map(|other| other.state.supervisor.clone());
+        }
+        Self {
+            member,
+            others,
+            machine,
+        }
+    }
+
+    /// The member runs or is about to, or an etcd runs that no supervisor has.
+    pub fn may_run(&self) -> bool {
+        self.member
+            .as_ref()
+            .is_some_and(|member| member.state.is_active || member.rival.is_some())
+            || self.unsupervised_pid().is_some()
+    }
+
+    fn unsupervised_pid(&self) -> Option<u32> {
+        let mut all = self.machine.unsupervised.iter();
+        all.find(|process| process.program == "etcd")
+            .map(|process| process.pid)
+    }
+
+    /// None: no etcd was set up there.
+    ///
+    /// # Errors
+    /// An etcd runs there that nothing known has started. It is not gone, only not understood.
+    pub fn into_member(self) -> io::Result<Option<EtcdInstance>> {
+        match (self.unsupervised_pid(), self.member) {
+            (Some(pid), None) => Err(io::Error::other(format!(
+                "etcd runs as process {pid}, but no systemd unit, static pod or Docker container of a unit starts it, so its settings are unknown"
+            ))),
+            (_, member) => Ok(member),
+        }
+    }
+}
+
+impl EtcdInstance {
+    fn new(state: &ComponentState, machine: &Arc<MachineModel>) -> Self {
+        let configured = read_settings(state, &state.config);
+        let running = state
+            .running_config()
+            .map(|config| read_settings(state, &config));
+        Self {
+            state: state.clone(),
+            settings: running.unwrap_or_else(|| configured.clone()),
+            configured,
+            machine: Arc::clone(machine),
+            rival: None,
+        }
+    }
+
+    fn source(&self) -> &str {
+        match &self.state.supervisor {
+            ComponentSupervisor::StaticPod(path) => path.rsplit('/').next().unwrap_or(path),
+            ComponentSupervisor::Unit(unit) | ComponentSupervisor::ContainerOf(unit) => unit,
+        }
+    }
+
+    fn is_for_events(&self) -> bool {
+        self.source().contains("events")
+    }
+
+    fn has_usual_name(&self) -> bool {
+        [ETCD_UNIT, "etcd.yaml"].contains(&self.source())
+    }
+
+    fn is_in_use(&self) -> bool {
+        self.state.is_active || self.state.is_enabled
+    }
+
+    pub fn obstacles(&self) -> Vec<EtcdObstacle> {
+        let (file, state) = (&self.configured.file, &self.state);
+        let mut found = Vec::new();
+        let mut add = |reason: String, hint: String, spoils_copy| {
+            found.push(EtcdObstacle {
+                reason,
+                hint,
+                spoils_copy,
+            })
+        };
+        if self.configured.is_on("FORCE_NEW_CLUSTER") {
+            let reason =
+                "etcd has force-new-cluster set: its next start splits it from the other members";
+            let place = state
+                .files
+                .iter()
+                .rfind(|(_, text)| flag_of_setting(text).contains("force-new-cluster"));
+            add(
+                reason.to_owned(),
+                format!(
+                    "remove the setting from {}",
+                    place.map_or(file, |(path, _)| path)
+                ),
+                false,
+            );
+        }
+        for copy in &state.copies {
+            add(
+                format!("the kubelet also reads {copy}, and would run etcd from it"),
+                format!("move {copy} out of that directory"),
+                false,
+            );
+        }
+        if state.is_pod() && self.source() != "etcd.yaml" {
+            add(
+                format!(
+                    "etcd's manifest is {}, and kopsrun moves only etcd.yaml",
+                    self.source()
+                ),
+                "rename it to etcd.yaml".to_owned(),
+                true,
+            );
+        }
+        if let Some(rival) = &self.rival {
+            let reason = format!(
+                "both {} and {rival} are an etcd, and either may be the cluster's member",
+                state.supervisor
+            );
+            add(
+                reason,
+                "remove the one that is no longer needed, or enable the member".to_owned(),
+                true,
+            );
+        }
+        if self
+            .configured
+            .get("PROXY")
+            .is_some_and(|mode| mode != "off")
+        {
+            add(
+                "etcd has proxy set, so it is no member".to_owned(),
+                "take the host out of the group 'etcd'".to_owned(),
+                true,
+            );
+        }
+        if let Some((flag, _)) = state
+            .config
+            .flags
+            .iter()
+            .find(|(flag, _)| classify_flag(flag).is_none())
+        {
+            add(
+                format!("etcd has the flag --{flag:.80}, which kopsrun doesn't know"),
+                format!("remove it from {file}, or use a newer kopsrun"),
+                true,
+            );
+        }
+        if let Some(name) = IDENTITY
+            .iter()
+            .find(|name| self.settings.get(name) != self.configured.get(name))
+        {
+            let [now, next] = [&self.settings, &self.configured]
+                .map(|settings| settings.get(name).unwrap_or("unset"));
+            let reason = format!(
+                "etcd runs with {} {now:.200}, but its files give it {next:.200}",
+                flag_of_setting(name)
+            );
+            add(
+                reason,
+                format!(
+                    "write the value that it runs with into {file}, without a variable or a command"
+                ),
+                true,
+            );
+        }
+        for name in ["DATA_DIR", "WAL_DIR"] {
+            if self
+                .settings
+                .get(name)
+                .is_some_and(|path| !is_plain_directory(path))
+            {
+                let reason = format!(
+                    "etcd's {} is no plain directory of the host",
+                    flag_of_setting(name)
+                );
+                add(
+                    reason,
+                    "give etcd an absolute path, and a container a volume of the host for it"
+                        .to_owned(),
+                    true,
+                );
+            }
+        }
+        found
+    }
+
+    /// This member's `files`, which the caller may have changed, with other values of some settings. `None` removes one.
+    ///
+    /// # Errors
+    /// The flag of a setting that doesn't have its value afterwards.
+    pub fn edit_files(
+        &self,
+        mut files: Vec<(String, String)>,
+        wanted: &[(String, Option<String>)],
+    ) -> Result<Vec<(String, String)>, String> {
+        let read = |files: &[(String, String)]| {
+            let machine = self.machine.with_files(files);
+            let state = machine
+                .instances(ComponentKind::Etcd)
+                .find(|one| one.supervisor == self.state.supervisor);
+            state
+                .map(|state| read_settings(state, &state.config))
+                .unwrap_or_default()
+        };
+        let differs = |settings: &EtcdSettings, (name, value): &(String, Option<String>)| {
+            settings.get(name) != value.as_deref().filter(|value| !value.is_empty())
+        };
+        let before = read(&files);
+        for (name, value) in wanted.iter().filter(|setting| differs(&before, setting)) {
+            self.edit_setting(&mut files, name, value.as_deref());
+        }
+        let after = read(&files);
+        match wanted.iter().find(|setting| differs(&after, setting)) {
+            Some((name, _)) => Err(flag_of_setting(name)),
+            None => Ok(files),
+        }
+    }
+
+    fn edit_setting(&self, files: &mut [(String, String)], name: &str, value: Option<&str>) {
+        let (flag, variable) = (flag_of_setting(name), format!("ETCD_{name}"));
+        let mut is_found = false;
+        for (_, text) in files
+            .iter_mut()
+            .filter(|_| self.state.config_file.is_none())
+        {
+            // `docker run` has a --name of its own.
+            let is_dockers = name == "NAME" && self.state.config.flag("name").is_none();
+            let flags = (!is_dockers).then(|| format!("--{flag}"));
+            for prefix in flags.iter().chain([&variable]) {
+                if let Some(edited) = edit::replace_assignment(text, prefix, value) {
+                    is_found = true;
+                    *text = edited;
+                }
+            }
+        }
+        let Some((path, text)) = files
+            .iter_mut()
+            .find(|(path, _)| *path == self.configured.file)
+        else {
+            return;
+        };
+        *text = match value {
+            _ if self.state.config_file.is_some() => edit::set_yaml_key(text, &flag, value),
+            Some(_) if is_found => return,
+            None => return,
+            Some(value) if self.state.is_pod() => {
+                edit::append_pod_flag(text, &flag, value).unwrap_or_else(|| text.clone())
+            }
+            Some(value) if text.contains("[Service]\n") => text.replacen(
+                "[Service]\n",
+                &format!("[Service]\nEnvironment={variable}={value}\n"),
+                1,
+            ),
+            Some(value) if self.state.script.as_ref() == Some(path) => {
+                text.replacen('\n', &format!("\nexport {variable}={value}\n"), 1)
+            }
+            Some(value) => format!("{}\n{variable}={value}\n", text.trim_end()),
+        };
+    }
+
+    /// Names of its settings that are meant for one start.
+    pub fn one_start_settings(&self) -> impl Iterator<Item = &String> {
+        let names = self.configured.values.keys();
+        names.filter(|name| classify_flag(&flag_of_setting(name)) == Some(EtcdFlagClass::OneStart))
+    }
+}
+
+/// Stands for a directory of a container that the host doesn't have.
+const UNMOUNTED: &str = "(in the container)";
+
+fn is_plain_directory(path: &str) -> bool {
+    HostPath::new(path).is_some() && !path.trim_matches('/').is_empty()
+}
+
+/// With a configuration file, etcd ignores flags and variables. Without one, a flag wins.
+fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettings {
+    let mut values = BTreeMap::new();
+    match &state.config_file {
+        Some(path) => values.extend(parse_config_file(state.file(path).unwrap_or_default())),
+        None => {
+            let variables = config.environment.iter();
+            values.extend(variables.filter_map(|(name, value)| {
+                Some((name.strip_prefix("ETCD_")?.to_owned(), value.clone()))
+            }));
+            values.extend(
+                config
+                    .flags
+                    .iter()
+                    .map(|(flag, value)| (setting_of_flag(flag), value.clone())),
+            );
+        }
+    }
+    if values.get("DATA_DIR").is_none_or(String::is_empty) {
+        let name = values.get("NAME").map_or("default", String::as_str);
+        values.insert("DATA_DIR".to_owned(), format!("{name}.etcd"));
+    }
+    for (name, value) in values.iter_mut().filter(|(_, value)| !value.is_empty()) {
+        if name.ends_with("_FILE") || name.ends_with("_DIR") {
+            if !value.starts_with('/') {
+                *value = format!(
+                    "{}/{}",
+                    config.directory.trim_end_matches('/'),
+                    value.trim_start_matches("./")
+                );
+            }
+            let unmounted = if name.ends_with("_DIR") {
+                UNMOUNTED
+            } else {
+                value.as_str()
+            };
+            *value = config
+                .host_path(value.trim_end_matches('/'))
+                .unwrap_or_else(|| unmounted.to_owned());
+        }
+    }
+    let count = |text: &str| text.matches("ETCD_").count() + text.matches(" --").count();
+    let most = state.files.iter().max_by_key(|(_, text)| count(text));
+    let file = state
+        .config_file
+        .clone()
+        .or(most.map(|(path, _)| path.clone()));
+    EtcdSettings {
+        file: file.unwrap_or_default(),
+        values,
+    }
+}
+
+/// By the names of the flags, as in etcd's `etcd.conf.yml.sample`.
+fn parse_config_file(text: &str) -> Vec<(String, String)> {
+    let Some(document) = parse_yaml(text) else {
+        return Vec::new();
+    };
+    let sections = [
+        (Some(&document), ""),
+        (document.get("client-transport-security"), ""),
+        (document.get("peer-transport-security"), "PEER_"),
+    ];
+    let mut values = Vec::new();
+    for (section, prefix) in sections {
+        for (key, value) in section
+            .and_then(|section| section.as_map())
+            .unwrap_or_default()
+            .iter()
+            .take(512)
+        {
+            if let Some((key, value)) = key.as_str().zip(scalar_text(value)) {
+                values.push((format!("{prefix}{}", setting_of_flag(key)), value));
+            }
+        }
+    }
+    values
+}
+
+fn scalar_text(node: &YamlNode) -> Option<String> {
+    let text = node.as_str().map(str::to_owned);
+    let text = text.or(node.as_int().map(|number| number.to_string()));
+    text.or(node.as_bool().map(|value| value.to_string()))
+}

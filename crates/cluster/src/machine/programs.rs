@@ -1,0 +1,69 @@
+//! etcd's programs on a host. They are run as root, so only those count that root has put there.
+
+use super::layout::PROGRAM_DIRECTORIES;
+use crate::etcd::etcd_instance::EtcdInstances;
+use crate::{RemoteHost, RemoteHostError, quote};
+
+/// What `$unpacked` begins with.
+pub const UNPACKED_PROGRAMS: &str = "/var/lib/kopsrun-programs.";
+
+/// Since 3.6 `etcdctl` can't restore. Of an image, the programs are copied out; it is never started.
+const FIND: &str = r#"found=; unpacked=
+fits() { [ -x "$1/etcd" ] && { [ -z "$release" ] || "$1/etcd" --version | grep -q "Version: $release$"; } &&
+  { [ -x "$1/etcdutl" ] || ETCDCTL_API=3 "$1/etcdctl" snapshot restore --help 2>&1 | grep -q data-dir; } && found=$1; }
+take() { cp "$1"/usr/local/bin/etcd "$1"/usr/local/bin/etcd?tl "$unpacked/"; }
+unpack() {
+  rm -f "$unpacked"/etcd*
+  if mkdir -p "$unpacked/image" && ctr -n k8s.io images mount "$1" "$unpacked/image"; then
+    take "$unpacked/image"; ctr -n k8s.io images unmount --rm "$unpacked/image" || ctr -n k8s.io images unmount "$unpacked/image"
+  elif docker image inspect "$1" && c=$(docker create "$1" etcd); then
+    for p in etcd etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" "$unpacked/"; done; docker rm "$c"
+  elif m=$(podman image mount "$1"); then take "$m"; podman image unmount "$1"; fi
+} >/dev/null 2>&1
+for d; do ! fits "$d" || break; done
+if [ -z "$found" ] && [ -n "$images" ]; then
+  unpacked=$(mktemp -d "$prefix"XXXXXXXX) || exit 1
+  trap '[ -n "$keep" ] || rm -rf --one-file-system "$unpacked"' EXIT
+  others=$(ctr -n k8s.io images list -q 2>/dev/null | awk -v r="${images%%[ ]*}" 'BEGIN { sub(/:[^:\/]*$/, ":", r) } index($0, r) == 1')
+  for i in $images $others; do unpack "$i"; ! fits "$unpacked" || break; done
+fi
+[ -n "$found" ] || exit 0
+"#;
+
+/// The beginning of a script. It sets `$found` to a directory with an etcd and what restores its snapshots, or ends the script
+/// without output. If they came out of an image, `$unpacked` is that directory too, and goes at the end unless `$keep` is set.
+///
+/// `release` is a pattern of their version for grep, or empty. They are looked for beside the member's program, in root's
+/// directories, in `image`, in the member's image, and in other tags of the first of these images.
+///
+/// # Errors
+/// The host can't be read.
+pub async fn find_programs_script(
+    remote: &RemoteHost,
+    release: &str,
+    image: Option<&str>,
+) -> Result<String, RemoteHostError> {
+    let member = EtcdInstances::read(remote).await?.member;
+    let state = member.as_ref().map(|member| &member.state);
+    let program = state.and_then(|state| state.program_on_host());
+    let own = program
+        .as_ref()
+        .and_then(|path| Some(path.rsplit_once('/')?.0));
+    // A script that is called etcd would start a container, or a second member.
+    let script = state.and_then(|state| state.script.as_ref()?.strip_suffix("/etcd"));
+    let directories = own
+        .into_iter()
+        .chain(PROGRAM_DIRECTORIES)
+        .filter(|directory| Some(*directory) != script);
+    let directories: Vec<String> = directories.map(quote).collect();
+    let images = image
+        .into_iter()
+        .chain(state.and_then(|state| state.config.image.as_deref()));
+    let images: Vec<&str> = images.filter(|image| !image.starts_with('-')).collect();
+    Ok(format!(
+        "prefix={UNPACKED_PROGRAMS}; release={}; images={}; set -- {}\n{FIND}",
+        quote(release),
+        quote(&images.join(" ")),
+        directories.join(" ")
+    ))
+}

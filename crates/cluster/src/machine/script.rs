@@ -1,0 +1,126 @@
+//! Start scripts and `docker run`. Nothing is executed: what a script computes stays unknown, and shows as a difference from its process.
+
+use super::config::{self, ComponentConfig, assignments, collect_variables, logical_lines};
+use super::recognise::FileCollector;
+use std::collections::BTreeMap;
+
+/// Options of `docker run` that take no value.
+const SWITCHES: [&str; 12] = [
+    "--rm",
+    "-d",
+    "--detach",
+    "-i",
+    "--interactive",
+    "-t",
+    "--tty",
+    "-it",
+    "--init",
+    "--privileged",
+    "--read-only",
+    "--oom-kill-disable",
+];
+
+/// The words of the line that starts `program` or a container. `variables` get what the script sets or sources before it.
+pub(super) fn follow_script(
+    script: &str,
+    arguments: &[String],
+    variables: &mut BTreeMap<String, String>,
+    program: &str,
+    files: &mut FileCollector<'_>,
+) -> Option<Vec<String>> {
+    for line in logical_lines(script).lines().take(1000) {
+        let mut words = config::expand_command(line, variables)?;
+        match &words[..] {
+            [command, path] if command == "." || command == "source" => {
+                variables.extend(collect_variables(assignments(
+                    &files.use_file(path).unwrap_or_default(),
+                )));
+                continue;
+            }
+            [pair] if pair.contains('=') => {
+                variables.extend(collect_variables(words));
+                continue;
+            }
+            [command, ..] if command == "export" => {
+                variables.extend(collect_variables(words));
+                continue;
+            }
+            [command, ..] if command == "exec" => drop(words.remove(0)),
+            _ => {}
+        }
+        let starts_program =
+            config::find_program(words.get(..1).unwrap_or_default(), program).is_some();
+        if starts_program || is_docker_run(&words) {
+            words.extend(arguments.iter().filter(|_| line.contains("$@")).cloned());
+            return Some(words);
+        }
+    }
+    None
+}
+
+fn is_docker_run(words: &[String]) -> bool {
+    matches!(words, [docker, run, ..] if run == "run" && docker.rsplit('/').next() == Some("docker"))
+}
+
+/// None: these words are no `docker run`.
+pub(super) fn parse_docker_run(
+    words: &[String],
+    variables: &BTreeMap<String, String>,
+    program: &str,
+    files: &mut FileCollector<'_>,
+) -> Option<ComponentConfig> {
+    let mut rest = words.iter().skip(2).filter(|_| is_docker_run(words));
+    let mut config = ComponentConfig {
+        directory: "/".to_owned(),
+        ..ComponentConfig::default()
+    };
+    let (mut mounts, mut command) = (Vec::new(), Vec::new());
+    let image = loop {
+        let word = rest.next()?;
+        if !word.starts_with('-') {
+            break word;
+        }
+        if SWITCHES.contains(&word.as_str()) {
+            continue;
+        }
+        let (option, value) = match word.split_once('=') {
+            Some(pair) => pair,
+            None => (word.as_str(), rest.next()?.as_str()),
+        };
+        match option {
+            "--name" => config.container = Some(value.to_owned()),
+            "--entrypoint" => command.push(value.to_owned()),
+            "--env-file" => {
+                let text = files.use_file(value).unwrap_or_default();
+                config
+                    .environment
+                    .extend(collect_variables(assignments(&text)));
+            }
+            "-e" | "--env" => {
+                let inherited = variables.get(value).map(|own| format!("{value}={own}"));
+                config.environment.extend(collect_variables([
+                    inherited.unwrap_or_else(|| value.to_owned())
+                ]));
+            }
+            "-v" | "--volume" => {
+                let mut parts = value.split(':');
+                let (outside, inside) = (parts.next()?, parts.next().unwrap_or(value));
+                // A named volume has no path that is ours to use.
+                let is_path = outside.starts_with('/') && value.contains(':');
+                mounts.push((inside.to_owned(), is_path.then(|| outside.to_owned())));
+            }
+            _ => {}
+        }
+    };
+    command.extend(rest.cloned());
+    let repository = image.rsplit('/').next()?.split([':', '@']).next();
+    let has_own_command = command.first().is_none_or(|word| word.starts_with('-'));
+    let of_image = (repository == Some(program) && has_own_command).then(|| program.to_owned());
+    Some(ComponentConfig {
+        program: config::find_program(&command, program).or(of_image),
+        flags: config::parse_flags(&command),
+        image: Some(image.clone()),
+        mounts: Some(mounts),
+        ..config
+    })
+}

@@ -1,0 +1,258 @@
+use super::recognise::recognise;
+use crate::etcd::etcd_instance::{EtcdInstance, EtcdInstances};
+use host::modules::inspect::{HostInspection, InspectedContainer, InspectedProcess, InspectedUnit};
+
+const UNIT: &str = "/etc/systemd/system/etcd.service";
+const URLS: &str = "ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379\n";
+const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
+const POD: &str = "metadata: {name: etcd, namespace: kube-system}
+spec:
+  containers:
+  - name: etcd
+    image: registry.k8s.io/etcd:3.5.16-0
+    command:
+    - etcd
+    - --name=cp1
+    - --advertise-client-urls=https://10.0.0.1:2379
+    - --data-dir=/var/lib/etcd
+    volumeMounts: [{name: data, mountPath: /var/lib/etcd}]
+  volumes: [{name: data, hostPath: {path: /var/lib/etcd-from-backup}}]
+";
+
+/// A host with these files, whose units are enabled.
+fn read_host(files: &[(&str, &str)], processes: Vec<InspectedProcess>) -> EtcdInstances {
+    let mut found = HostInspection {
+        processes,
+        ..HostInspection::default()
+    };
+    for (path, text) in files {
+        found
+            .files
+            .insert((*path).to_owned(), Some((*text).to_owned()));
+        found
+            .manifests
+            .extend(path.contains("/manifests/").then(|| (*path).to_owned()));
+        let own = files
+            .iter()
+            .map(|(other, _)| *other)
+            .filter(|other| other.starts_with(path));
+        found
+            .units
+            .extend(path.ends_with(".service").then(|| InspectedUnit {
+                name: path.rsplit('/').next().unwrap_or_default().to_owned(),
+                paths: own.map(str::to_owned).collect(),
+                is_enabled: true,
+                ..InspectedUnit::default()
+            }));
+    }
+    EtcdInstances::from_machine(recognise(found).0)
+}
+
+fn read_member(files: &[(&str, &str)]) -> EtcdInstance {
+    read_host(files, Vec::new()).member.expect("a member")
+}
+
+fn etcd_process(pid: u32, arguments: &[&str]) -> InspectedProcess {
+    InspectedProcess {
+        program: "etcd".to_owned(),
+        pid,
+        executable: "/app/etcd".to_owned(),
+        argv: ["etcd"]
+            .iter()
+            .chain(arguments)
+            .map(|word| (*word).to_owned())
+            .collect(),
+        has_host_network: true,
+        ..InspectedProcess::default()
+    }
+}
+
+fn in_pod(pid: u32, namespace: &str, uid: &str) -> InspectedProcess {
+    let container = InspectedContainer {
+        name: "etcd".to_owned(),
+        pod_name: "etcd-cp1".to_owned(),
+        pod_namespace: namespace.to_owned(),
+        pod_uid: uid.to_owned(),
+    };
+    InspectedProcess {
+        container: Some(container),
+        ..etcd_process(pid, &[])
+    }
+}
+
+#[test]
+fn settings_are_read_and_changed_however_etcd_is_told() {
+    let environment = format!("{URLS}ETCD_NAME=\"a\"\nETCD_DATA_DIR=/data\n");
+    let stale = environment.replace("/data", "/old");
+    let with_file = "[Service]\nEnvironmentFile=-/e\nExecStart=/bin/etcd\n";
+    let docker = "#!/bin/bash\n/usr/bin/docker run \\\n --env-file=/e --net host -v /data:/old:rw \\\n --name=etcd1 quay.io/etcd:v3.5.6 /bin/etcd \"$@\"\n";
+    let hosts: [&[(&str, &str)]; 6] = [
+        &[(UNIT, with_file), ("/e", &environment)],
+        &[
+            (UNIT, with_file),
+            (
+                "/etc/systemd/system/etcd.service.d/1.conf",
+                "[Service]\nExecStart=\nExecStart=/bin/etcd --data-dir /data\n",
+            ),
+            ("/e", &stale),
+        ],
+        &[(
+            "/etc/systemd/system/kv.service",
+            "[Service]\nExecStart=/bin/etcd --name a \\\n --data-dir=/data -advertise-client-urls https://a:1\n",
+        )],
+        &[
+            (
+                UNIT,
+                "[Service]\nEnvironment=ETCD_NAME=ignored\nExecStart=/bin/etcd --config-file /c\n",
+            ),
+            (
+                "/c",
+                "name: a\ndata-dir: /data\nadvertise-client-urls: https://a:1\n",
+            ),
+        ],
+        &[
+            (UNIT, "[Service]\nExecStart=/start\n"),
+            ("/start", "#!/bin/sh\nset -a\n. /e\nexec /bin/etcd\n"),
+            ("/e", &environment),
+        ],
+        &[
+            (UNIT, "[Service]\nExecStart=/bin/etcd\n"),
+            ("/bin/etcd", docker),
+            ("/e", &stale),
+        ],
+    ];
+    for files in hosts {
+        let member = read_member(files);
+        let found = (member.settings.name(), member.settings.data_dir());
+        assert_eq!(found, (Some("a"), Some("/data")), "{files:?}");
+        assert_eq!(member.obstacles(), [], "{files:?}");
+        let wanted = [
+            ("NAME", "b"),
+            ("INITIAL_CLUSTER", "a=https://a:2,b=https://b:2"),
+        ];
+        let wanted = wanted.map(|(name, value)| (name.to_owned(), Some(value.to_owned())));
+        let edited = member
+            .edit_files(member.state.files.clone(), &wanted)
+            .expect("edited");
+        let edited: Vec<_> = edited
+            .iter()
+            .map(|(path, text)| (path.as_str(), text.as_str()))
+            .collect();
+        let new = read_member(&edited).settings;
+        assert_eq!(
+            (new.name(), new.initial_cluster().len(), new.data_dir()),
+            (Some("b"), 2, Some("/data"))
+        );
+    }
+}
+
+#[test]
+fn a_pods_data_is_where_its_volume_is() {
+    let member = read_member(&[(MANIFEST, POD)]);
+    assert_eq!(
+        member.settings.data_dir(),
+        Some("/var/lib/etcd-from-backup")
+    );
+}
+
+#[test]
+fn a_process_is_the_members_only_if_its_supervisor_says_so() {
+    let local_user = InspectedProcess {
+        uid: 1000,
+        ..etcd_process(2, &[])
+    };
+    let decoys = vec![
+        local_user,
+        in_pod(3, "kube-system", "0-1-2"),
+        in_pod(4, "default", "0-1-2"),
+    ];
+    let stopped = read_host(&[(MANIFEST, POD)], decoys.clone());
+    assert!(!stopped.may_run());
+    assert_eq!(
+        stopped.member.expect("a member").state.program_on_host(),
+        None
+    );
+    let running = read_host(
+        &[(MANIFEST, POD)],
+        [decoys, vec![in_pod(9, "kube-system", "0af3")]].concat(),
+    );
+    let program = running.member.expect("a member").state.program_on_host();
+    assert_eq!(program.as_deref(), Some("/proc/9/root/app/etcd"));
+}
+
+#[test]
+fn an_etcd_without_a_supervisor_is_not_taken_for_gone() {
+    let host = read_host(&[], vec![etcd_process(7, &[])]);
+    assert!(host.may_run());
+    assert!(
+        host.into_member()
+            .expect_err("unknown")
+            .to_string()
+            .contains("process 7")
+    );
+}
+
+#[test]
+fn the_etcd_for_events_is_never_the_member() {
+    let unit = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/etcd\n";
+    let events = InspectedProcess {
+        unit: Some("etcd-events.service".to_owned()),
+        ..etcd_process(7, &[])
+    };
+    let files = [
+        ("/etc/systemd/system/etcd-events.service", unit),
+        ("/e", URLS),
+        (UNIT, unit),
+    ];
+    let host = read_host(&files, vec![events.clone()]);
+    assert!(!host.may_run() && host.member.is_some() && host.others.len() == 1);
+    assert_eq!(read_host(&files[..2], vec![events]).member, None);
+}
+
+#[test]
+fn obstacles_are_named() {
+    let unit = |flags: &str| {
+        format!("[Service]\nEnvironment={URLS}ExecStart=/bin/etcd --data-dir=/d {flags}\n")
+    };
+    let mut moved = etcd_process(7, &["--data-dir=/other"]);
+    moved.unit = Some("etcd.service".to_owned());
+    let copy = format!("{MANIFEST}.bak");
+    for (host, name) in [
+        (
+            read_host(&[(UNIT, &unit("--force-new-cluster"))], Vec::new()),
+            "force-new-cluster",
+        ),
+        (
+            read_host(&[(UNIT, &unit("--new-in-4=1"))], Vec::new()),
+            "--new-in-4",
+        ),
+        (
+            read_host(&[(UNIT, &unit(""))], vec![moved]),
+            "data-dir /other",
+        ),
+        (
+            read_host(&[(&copy, POD), (MANIFEST, POD)], Vec::new()),
+            "etcd.yaml.bak",
+        ),
+        (
+            read_host(
+                &[(MANIFEST, &POD.replace("hostPath", "emptyDir"))],
+                Vec::new(),
+            ),
+            "data-dir",
+        ),
+        (
+            read_host(
+                &[("/u/a.service", &unit("")), ("/u/b.service", &unit(""))],
+                Vec::new(),
+            ),
+            "b.service",
+        ),
+    ] {
+        let obstacles = host.member.expect("a member").obstacles();
+        assert!(
+            obstacles.iter().any(|one| one.reason.contains(name)),
+            "{name}: {obstacles:?}"
+        );
+    }
+}
