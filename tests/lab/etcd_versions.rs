@@ -136,3 +136,40 @@ fn every_operation(version: &str, newer: Option<&str>) {
     }
     change("etcd recover");
 }
+
+/// A flag without a class would make operations refuse a cluster that uses it.
+fn check_flags_are_classified(version: &str) {
+    let lab = concat!(env!("CARGO_MANIFEST_DIR"), "/lab/lab");
+    let run = |program: &str, words: &[&str]| {
+        let output = std::process::Command::new(program).args(words).output();
+        let output = output.expect("it runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let fetched = run(lab, &["fetch-etcd", version]);
+    let directory = fetched.lines().next().expect("a directory");
+    let help = run(&format!("{directory}/etcd"), &["--help"]);
+    let words = help
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
+    let flags: Vec<&str> = words.filter_map(|word| word.strip_prefix("--")).collect();
+    assert!(flags.len() > 60, "{help}");
+    let is_unknown =
+        |flag: &&str| kopsrun::cluster::etcd::etcd_flags::classify_flag(flag).is_none();
+    let unknown: Vec<&str> = flags.into_iter().filter(is_unknown).collect();
+    assert!(unknown.is_empty(), "etcd {version}: {unknown:?}");
+}
+
+#[test]
+fn all_flags_of_etcd_3_4_and_3_5_are_classified() {
+    ["34", "35"]
+        .into_iter()
+        .for_each(check_flags_are_classified);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn all_flags_of_etcd_3_6_and_3_7_are_classified() {
+    ["36", "37"]
+        .into_iter()
+        .for_each(check_flags_are_classified);
+}

@@ -30,6 +30,11 @@ impl QuirkRow {
         self.quirks.contains(&quirk)
     }
 
+    /// What the operation doesn't do yet, and must name in its plan.
+    pub fn left_out(&self, operation: Operation) -> Option<&'static str> {
+        (self.has("events-etcd") && operation == ReplaceMachine).then_some("etcd-events.service")
+    }
+
     pub fn refusal(&self, operation: Operation) -> Option<&'static str> {
         let found = self.refused.iter().find(|(one, _)| *one == operation);
         found.map(|(_, name)| *name)
