@@ -125,7 +125,7 @@ impl EtcdService {
         let wanted: Vec<_> = set.chain(removed).collect();
         self.instance.edit_files(files, &wanted).map_err(|flag| {
             StepFailure::new(format!(
-                "{host}: kopsrun can't change etcd's setting {flag} where it is set"
+                "{host}: etcd's setting {flag} can't be changed where it is set"
             ))
             .hint(format!(
                 "write it as a plain value on a line of its own in {}",
@@ -222,7 +222,7 @@ fn refuse_obstacles(host: &str, obstacles: Vec<EtcdObstacle>) -> Result<(), Step
 pub(crate) fn describe_other_instances(instances: &EtcdInstances) -> Vec<String> {
     let describe = |other: &EtcdInstance| {
         format!(
-            "{} is an etcd of another cluster: kopsrun doesn't back up, restore, upgrade or replace it",
+            "{} is an etcd of another cluster: it is not backed up, restored, upgraded or replaced",
             other.state.supervisor
         )
     };

@@ -200,7 +200,7 @@ pub(super) async fn check_hosts(
         if host.service.is_in_docker() && state.script.as_ref().is_none_or(|script| script == file)
         {
             problems.push(format!(
-                "{name}: kopsrun changes etcd's image only in a script of its own: move `docker run` into a script, and the settings into its --env-file"
+                "{name}: etcd's image can be changed only in a script of its own: move `docker run` into a script, and the settings into its --env-file"
             ));
         }
         if host.service.image().is_none() {
