@@ -254,6 +254,7 @@ impl OperationArgs {
                 Arc::new(NoConfirmation)
             },
             pending: PendingHosts::default(),
+            etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,
             pool,
         })

@@ -1,6 +1,7 @@
 //! How the rest of this room gets to a host: its files and the ports that it can reach. Links in production, plain TCP
 //! and local files in tests.
 
+use crate::etcd::etcd_instance::EtcdClusterKind;
 use futures::future::BoxFuture;
 use host::ModuleOutcome;
 use kopsrun_connection::HostTunnel;
@@ -12,6 +13,11 @@ use std::io;
 pub trait HostAccess: Send + Sync {
     /// Name in the inventory.
     fn host(&self) -> &str;
+
+    /// Whose member is meant where the host's etcd is read.
+    fn etcd_cluster(&self) -> EtcdClusterKind {
+        EtcdClusterKind::Main
+    }
 
     /// The whole of a file, read as root into memory; `None` when it doesn't exist.
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>>;

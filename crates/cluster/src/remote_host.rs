@@ -1,5 +1,6 @@
 //! A hand on one host: its link, used as root.
 
+use crate::etcd::etcd_instance::EtcdClusterKind;
 use crate::host_access::HostAccess;
 use base64::Engine as _;
 use futures::future::BoxFuture;
@@ -64,6 +65,7 @@ pub struct RemoteHost {
     pub name: String,
     pub link: HostLink,
     pub escalate: Option<host::BecomeUser>,
+    pub etcd_cluster: EtcdClusterKind,
 }
 
 impl RemoteHost {
@@ -184,6 +186,10 @@ impl RemoteHost {
 impl HostAccess for RemoteHost {
     fn host(&self) -> &str {
         &self.name
+    }
+
+    fn etcd_cluster(&self) -> EtcdClusterKind {
+        self.etcd_cluster
     }
 
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {

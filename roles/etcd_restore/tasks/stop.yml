@@ -44,13 +44,3 @@
     name: etcd_service
     tasks_from: stop
   when: etcd_is_member
-
-# The kubelet may be down, or may not stop pods (see the role etcd_service). Killing them is safe: they are stateless, and an API server
-# without etcd only exits on SIGKILL anyway. Other clusters' components that run in pods are spared: they have their own network namespace.
-- name: Kill the control-plane static pods
-  command:
-    argv: [pkill, -KILL, --ns, "1", --nslist, net, -x, "kube-apiserver|kube-controller|kube-scheduler"]
-  register: etcd_pods
-  changed_when: etcd_pods.rc == 0
-  failed_when: false
-  when: etcd_manifests.stat.exists

@@ -35,20 +35,19 @@
     state: directory
     owner: root
     mode: "0700"
-  when: etcd_manifest_there.stat.exists
+  when: etcd_manifest_there.stat.exists and not etcd_for_events
 
 # The kubelet stops a static pod when its manifest is gone.
 - name: Move the etcd manifest aside
   command:
     argv: ["mv", "-T", "--", "/etc/kubernetes/manifests/etcd.yaml", "{{ etcd_manifests_aside }}/etcd.yaml"]
-  when: etcd_manifest_there.stat.exists
+  when: etcd_manifest_there.stat.exists and not etcd_for_events
 
 # But a kubelet that has not reached an API server since it started neither stops a pod nor starts its replacement ("skipping delete because
 # sources aren't ready yet", kubernetes pkg/kubelet/kubelet.go). After a power loss without quorum, this affects every kubelet.
-- name: Restart the kubelet and stop the etcd pod
-  shell: |
-    systemctl try-restart kubelet
-    pkill --ns 1 --nslist net -x etcd
-    exit 0
+# kopsrun then stops the pod's process itself.
+- name: Restart the kubelet
+  shell: systemctl try-restart kubelet || true
   args:
     removes: "{{ etcd_manifests_aside }}/etcd.yaml"
+  when: not etcd_for_events

@@ -167,21 +167,7 @@ fn replace_member(cluster: &QuirkyCluster<'_>, operation: Operation) -> CellResu
     // The member may have been the leader.
     cluster.lab.etcdctl("node1", &["get", "/k"]);
     let words = ["replace-node", &node, &option, "--yes"];
-    let ran = if let Some(name) = cluster.row.left_out(operation) {
-        let ran = cluster.kopsrun(&words);
-        require(ran.code == 0 && ran.text().contains(name), || {
-            format!("it must work, and name {name}: {ran}")
-        })?;
-        let value = cluster
-            .lab
-            .etcdctl("node3", &["get", "/k", "--print-value-only"]);
-        require(value.trim() == cluster.value, || {
-            format!("the new member has {value:?}: {ran}")
-        })?;
-        ran
-    } else if let Some(ran) = run_operation(cluster, operation, &words)? {
-        ran
-    } else {
+    let Some(ran) = run_operation(cluster, operation, &words)? else {
         return Ok(());
     };
     let new = cluster.list_members(&["ID"]).difference(&before).count();

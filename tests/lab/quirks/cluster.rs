@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const HOSTS: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
+const EVENTS: &str = "--endpoints=https://127.0.0.1:2383";
 /// Seconds. Far more than any operation needs here, and less than kopsrun's own waits.
 const LIMIT: &str = "150";
 
@@ -98,12 +99,19 @@ impl<'a> QuirkyCluster<'a> {
 
     /// What the members say that they run.
     pub fn list_versions(&self) -> Vec<String> {
-        let version = |host: &&str| {
-            let status = self.ask(host, &["endpoint", "status", "-w", "json"]);
+        let version = |(host, endpoint): (&str, &[&str])| {
+            let status = self.ask(
+                host,
+                &[endpoint, &["endpoint", "status", "-w", "json"]].concat(),
+            );
             let status: Value = serde_json::from_str(&status?).ok()?;
             Some(status[0]["Status"]["version"].as_str()?.to_owned())
         };
-        let versions = self.hosts.iter().map(version);
+        let main = self.hosts.iter().map(|host| (*host, &[][..]));
+        let events = self.hosts.iter().filter(|_| self.row.has("events-etcd"));
+        let versions = main
+            .chain(events.map(|host| (*host, &[EVENTS][..])))
+            .map(version);
         versions.map(Option::unwrap_or_default).collect()
     }
 
@@ -185,7 +193,7 @@ impl<'a> QuirkyCluster<'a> {
             faults.extend(said.lines().map(|line| format!("{host}: {line}")));
         }
         if self.row.has("events-etcd") {
-            let words = ["--endpoints=https://127.0.0.1:2383", "endpoint", "health"];
+            let words = [EVENTS, "endpoint", "health"];
             let list = self.ask("node1", &[words[0], "member", "list"]);
             if list.as_ref().map(|list| list.lines().count()) != Some(self.hosts.len()) {
                 faults.push(format!("the members for events are {list:?}"));

@@ -50,7 +50,6 @@ fn run_row(name: &str, row: &QuirkRow) {
         let word = match (&result, row.refusal(operation)) {
             (Err(_), _) => "FAILED",
             (Ok(()), Some(_)) => "refused",
-            (Ok(()), None) if row.left_out(operation).is_some() => "partly",
             (Ok(()), None) => "works",
         };
         let (column, took) = (operation.name(), began.elapsed().as_secs());

@@ -17,7 +17,6 @@ const INTRODUCTION: &str = "\
 Look up how your etcd is set up. Each row is a real cluster in the [lab](contributing.md), and `make test-long` runs each operation on it.
 
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
-- **partly**: the member is replaced. Its host's member of the etcd for events is not, and the plan says so. No operation backs up or upgrades that etcd.
 - **refused**: the plan stops and names the cause. Nothing is changed.
 
 | column | command |
@@ -49,11 +48,7 @@ fn render_page(sentences: &BTreeMap<&str, &str>) -> Result<String, std::fmt::Err
     for (name, row) in ROWS {
         let name = name.replace('_', "-");
         let sentence = row.sentence.unwrap_or_else(|| sentences[name.as_str()]);
-        let cells = OPERATIONS.map(|one| match (row.refusal(one), row.left_out(one)) {
-            (Some(_), _) => "**refused**",
-            (None, Some(_)) => "**partly**",
-            (None, None) => "works",
-        });
+        let cells = OPERATIONS.map(|one| row.refusal(one).map_or("works", |_| "**refused**"));
         writeln!(page, "| `{name}` | {sentence} | {} |", cells.join(" | "))?;
     }
     Ok(page)

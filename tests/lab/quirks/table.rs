@@ -30,11 +30,6 @@ impl QuirkRow {
         self.quirks.contains(&quirk)
     }
 
-    /// What the operation doesn't do yet, and must name in its plan.
-    pub fn left_out(&self, operation: Operation) -> Option<&'static str> {
-        (self.has("events-etcd") && operation == ReplaceMachine).then_some("etcd-events.service")
-    }
-
     pub fn refusal(&self, operation: Operation) -> Option<&'static str> {
         let found = self.refused.iter().find(|(one, _)| *one == operation);
         found.map(|(_, name)| *name)
@@ -96,6 +91,11 @@ rows! {
     opt_bin { quirks: &["opt-bin"], holds: "[ /proc/$pid/exe -ef /opt/etcd/bin/etcd ]" }
     docker { quirks: &["docker"], holds: "[ $(docker inspect -f '{{.State.Pid}}' etcd$number) = $pid ]" }
     events_etcd { quirks: &["events-etcd"], holds: "systemctl is-enabled etcd-events" }
+    docker_and_events {
+        quirks: &["docker", "events-etcd"],
+        sentence: Some("Both etcds run in Docker."),
+        holds: "docker inspect etcd$number etcd$number-events",
+    }
     discovery { quirks: &["discovery"] }
     force_new_cluster {
         quirks: &["force-new-cluster"],

@@ -24,6 +24,15 @@ const IDENTITY: [&str; 5] = [
     "ADVERTISE_CLIENT_URLS",
 ];
 
+/// Which of a Kubernetes cluster's etcds is meant.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EtcdClusterKind {
+    #[default]
+    Main,
+    /// kubespray's `etcd_events_cluster_setup`. Its units have `events` in their names.
+    Events,
+}
+
 /// One etcd on one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdInstance {
@@ -60,10 +69,11 @@ impl EtcdInstances {
     /// # Errors
     /// The host can't be read.
     pub async fn read(host_access: &dyn HostAccess) -> io::Result<Self> {
-        Ok(Self::from_machine(MachineModel::read(host_access).await?))
+        let machine = MachineModel::read(host_access).await?;
+        Ok(Self::from_machine(machine, host_access.etcd_cluster()))
     }
 
-    pub fn from_machine(machine: MachineModel) -> Self {
+    pub fn from_machine(machine: MachineModel, kind: EtcdClusterKind) -> Self {
         let machine = Arc::new(machine);
         let all = machine
             .instances(ComponentKind::Etcd)
@@ -75,7 +85,7 @@ impl EtcdInstances {
         all.sort_by_key(|one| {
             let is_aside = one.state.is_pod() && !one.state.is_enabled;
             (
-                one.is_for_events(),
+                one.cluster_kind() != kind,
                 !one.has_usual_name(),
                 !one.state.is_active,
                 !one.state.is_enabled,
@@ -83,13 +93,13 @@ impl EtcdInstances {
             )
         });
         let mut all = all.into_iter().peekable();
-        let mut member = all.next_if(|one| !one.is_for_events());
+        let mut member = all.next_if(|one| one.cluster_kind() == kind);
         let others: Vec<EtcdInstance> = all.filter(EtcdInstance::is_in_use).collect();
         if let Some(member) = member
             .as_mut()
             .filter(|one| !(one.has_usual_name() && one.is_in_use()))
         {
-            let rival = others.iter().find(|other| !other.is_for_events());
+            let rival = others.iter().find(|other| other.cluster_kind() == kind);
             member.rival = rival.map(|other| other.state.supervisor.clone());
         }
         Self {
@@ -149,15 +159,19 @@ impl EtcdInstance {
         }
     }
 
-    fn is_for_events(&self) -> bool {
-        self.source().contains("events")
+    pub fn cluster_kind(&self) -> EtcdClusterKind {
+        match self.source().contains("events") {
+            true => EtcdClusterKind::Events,
+            false => EtcdClusterKind::Main,
+        }
     }
 
     fn has_usual_name(&self) -> bool {
         [ETCD_UNIT, "etcd.yaml"].contains(&self.source())
     }
 
-    fn is_in_use(&self) -> bool {
+    /// It runs, or would after a restart of the machine.
+    pub fn is_in_use(&self) -> bool {
         self.state.is_active || self.state.is_enabled
     }
 

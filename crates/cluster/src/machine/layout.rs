@@ -4,6 +4,7 @@
 pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
 /// Manifests that are taken from a kubelet while etcd has to stand still.
 pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
+pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 
 pub const ETCD_UNIT: &str = "etcd.service";
 pub const ETCD_DATA: &str = "/var/lib/etcd";

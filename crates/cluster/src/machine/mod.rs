@@ -16,6 +16,7 @@ pub use config::ComponentConfig;
 use crate::host_access::HostAccess;
 use futures::future::try_join_all;
 use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit, LARGEST_FILE};
+use kopsrun_safe_types::foreign::HostPath;
 use layout::{ETCD_ENVIRONMENT_FILES, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE, UNIT_DIRECTORY};
 use serde_json::json;
 use std::{fmt, io};
@@ -31,17 +32,19 @@ pub enum ComponentKind {
     ControllerManager,
     Scheduler,
     Kubelet,
+    KubeProxy,
 }
 
 impl ComponentKind {
     pub const CONTROL_PLANE: [Self; 3] =
         [Self::ApiServer, Self::ControllerManager, Self::Scheduler];
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Etcd,
         Self::ApiServer,
         Self::ControllerManager,
         Self::Scheduler,
         Self::Kubelet,
+        Self::KubeProxy,
     ];
 
     pub fn program(self) -> &'static str {
@@ -51,6 +54,7 @@ impl ComponentKind {
             Self::ControllerManager => "kube-controller-manager",
             Self::Scheduler => "kube-scheduler",
             Self::Kubelet => "kubelet",
+            Self::KubeProxy => "kube-proxy",
         }
     }
 }
@@ -191,6 +195,23 @@ impl MachineModel {
         let mut units = self.inspection.units.iter();
         units.any(|unit| unit.name == "kubelet.service")
             || self.instances(ComponentKind::Kubelet).next().is_some()
+    }
+
+    /// What the kubelet's process got; without one, what it would get.
+    pub fn kubelet_config(&self) -> Option<ComponentConfig> {
+        let kubelets = || self.instances(ComponentKind::Kubelet);
+        let running = kubelets().find_map(ComponentState::running_config);
+        running.or_else(|| kubelets().next().map(|one| one.config.clone()))
+    }
+
+    /// The file by which the kubelet reaches the API server.
+    pub fn kubelet_kubeconfig(&self) -> String {
+        let config = self.kubelet_config().unwrap_or_default();
+        let path = config
+            .flag("kubeconfig")
+            .and_then(|path| config.host_path(path));
+        let path = path.filter(|path| HostPath::new(path).is_some());
+        path.unwrap_or_else(|| layout::KUBELET_KUBECONFIG.to_owned())
     }
 
     /// What a stopped machine would be that had these files in place of the host's.

@@ -1,5 +1,5 @@
 use super::recognise::recognise;
-use crate::etcd::etcd_instance::{EtcdInstance, EtcdInstances};
+use crate::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use host::modules::inspect::{HostInspection, InspectedContainer, InspectedProcess, InspectedUnit};
 
 const UNIT: &str = "/etc/systemd/system/etcd.service";
@@ -45,7 +45,7 @@ fn read_host(files: &[(&str, &str)], processes: Vec<InspectedProcess>) -> EtcdIn
                 ..InspectedUnit::default()
             }));
     }
-    EtcdInstances::from_machine(recognise(found).0)
+    EtcdInstances::from_machine(recognise(found).0, EtcdClusterKind::Main)
 }
 
 fn read_member(files: &[(&str, &str)]) -> EtcdInstance {

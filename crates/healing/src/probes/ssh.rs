@@ -3,6 +3,7 @@
 use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
 use jiff::{SignedDuration, Timestamp};
+use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::{clock, disk, memory};
 use kopsrun_operations::node::api_route::{host_and_port, is_ready};
@@ -22,14 +23,6 @@ const WORDS: usize = 400;
 const ALWAYS: &str = "echo boot=$(cat /proc/sys/kernel/random/boot_id)
 echo kubelet=$(systemctl is-active kubelet.service 2>/dev/null)
 ";
-/// Where the kubelet asks for the API server.
-const SERVER: &str = r#"p=$(pidof -s kubelet) && a=$(tr '\0' '\n' </proc/$p/cmdline)
-c=$(printf '%s\n' "$a" | sed -n -e 's/^--kubeconfig=//p' -e '/^--kubeconfig$/{n;p;}' | head -n 1)
-for f in "$c" /etc/kubernetes/kubelet.conf /etc/kubernetes/kubelet.kubeconfig; do
-  [ -r "$f" ] && s=$(sed -n 's/^ *server: *//p' "$f" | head -n 1) && [ -n "$s" ] && break
-done
-echo "server=$s"
-"#;
 
 /// What the script printed.
 #[derive(Debug, Default)]
@@ -64,9 +57,6 @@ pub(super) async fn probe_host(
             _ => Ok(()),
         };
     }
-    if suspicious {
-        script.push_str(SERVER);
-    }
     let asked = Timestamp::now();
     let said = match timeout(GLANCE, remote.script(&script)).await {
         Ok(Ok(said)) => said,
@@ -87,14 +77,23 @@ pub(super) async fn probe_host(
     let ssh = SshStatus::Open {
         boot: value("boot").to_owned(),
         kubelet: value("kubelet") == "active",
-        reaches_api: !suspicious || reaches_api(remote, value("server")).await,
+        reaches_api: !suspicious || reaches_api(remote).await,
     };
     (ssh, facts)
 }
 
+/// Where the kubelet asks for the API server.
+async fn read_server(remote: &RemoteHost) -> Option<(String, u16)> {
+    let path = MachineModel::read(remote).await.ok()?.kubelet_kubeconfig();
+    // Only the address leaves the host.
+    let script = format!("sed -n 's/^ *server: *//p' {} | head -n 1", quote(&path));
+    let server = remote.script(&script).await.ok()?;
+    host_and_port(server.trim().trim_matches(['"', '\'']))
+}
+
 /// Through TLS: a local balancer takes every connection, whatever is behind it.
-async fn reaches_api(remote: &RemoteHost, server: &str) -> bool {
-    let Some((host, port)) = host_and_port(server.trim_matches(['"', '\''])) else {
+async fn reaches_api(remote: &RemoteHost) -> bool {
+    let Ok(Some((host, port))) = timeout(GLANCE, read_server(remote)).await else {
         return false;
     };
     timeout(API, is_ready(remote, &host, port))

@@ -6,6 +6,7 @@ use super::list_certs;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::{EtcdService, read_instances};
+use crate::etcd::events;
 use futures::future::join_all;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::{HostFile, find_authorities, find_key};
@@ -68,10 +69,11 @@ impl EtcdFiles {
         let instances = read_instances(remote).await?;
         let all = instances.member.iter().chain(&instances.others);
         let settings: Vec<EtcdSettings> = all.map(|one| one.settings.clone()).collect();
-        let files = instances
+        let members = instances
             .member
-            .into_iter()
-            .flat_map(|member| EtcdService::new(member).files());
+            .iter()
+            .chain(events::find_member(&instances));
+        let files = members.flat_map(|member| EtcdService::new(member.clone()).files());
         let configuration = files.map(|(path, _)| path).collect();
         Ok(Self {
             configuration,

@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
@@ -67,6 +68,8 @@ pub struct ClusterSite {
     /// The run whose plan the person has agreed to. No other steps are run.
     pub shown_plan: Option<String>,
     pub pending: PendingHosts,
+    /// The etcd that is read and changed through its hosts.
+    pub etcd_cluster: EtcdClusterKind,
 }
 
 /// The hosts that [`ClusterSite::host`] is connecting to. Clones share them.
@@ -148,6 +151,7 @@ impl ClusterSite {
             name: name.to_owned(),
             link,
             escalate: (self.escalate)(name),
+            etcd_cluster: self.etcd_cluster,
         })
     }
 

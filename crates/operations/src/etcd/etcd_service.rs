@@ -3,7 +3,9 @@
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
 use indexmap::IndexMap;
-use kopsrun_cluster::etcd::etcd_instance::{EtcdInstance, EtcdInstances, EtcdObstacle};
+use kopsrun_cluster::etcd::etcd_instance::{
+    EtcdClusterKind, EtcdInstance, EtcdInstances, EtcdObstacle,
+};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS_ASIDE};
@@ -150,6 +152,10 @@ impl EtcdService {
         let container = self.instance.state.config.container.as_deref();
         vars([
             ("etcd_pod", json!(self.pod)),
+            (
+                "etcd_for_events",
+                json!(self.instance.cluster_kind() == EtcdClusterKind::Events),
+            ),
             ("etcd_unit_name", json!(self.unit())),
             (
                 "etcd_container",
@@ -218,7 +224,7 @@ fn refuse_obstacles(host: &str, obstacles: Vec<EtcdObstacle>) -> Result<(), Step
     })
 }
 
-/// A sentence for each etcd of the host that belongs to another cluster.
+/// A sentence for each etcd of the host that belongs to another cluster, such as a network add-on's.
 pub(crate) fn describe_other_instances(instances: &EtcdInstances) -> Vec<String> {
     let describe = |other: &EtcdInstance| {
         format!(
@@ -226,5 +232,7 @@ pub(crate) fn describe_other_instances(instances: &EtcdInstances) -> Vec<String>
             other.state.supervisor
         )
     };
-    instances.others.iter().map(describe).collect()
+    let others = instances.others.iter();
+    let others = others.filter(|other| other.cluster_kind() == EtcdClusterKind::Main);
+    others.map(describe).collect()
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod corruption;
 pub(crate) mod etcd_service;
+pub(crate) mod events;
 pub mod members;
 pub(crate) mod membership;
 pub mod recover;

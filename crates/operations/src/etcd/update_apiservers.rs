@@ -7,13 +7,14 @@ use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::api_route;
+use crate::node::control_plane::read_machine;
 use crate::node::{self, api};
 use crate::wording::count_of;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,32 +22,50 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const FLAG: &str = "--etcd-servers=";
-/// Where the flag stands: in the manifest of a static pod, or in a unit or the file that it reads.
-const PLACES: &[&str] = &[
-    "/etc/kubernetes/manifests/kube-apiserver.yaml",
-    "/etc/systemd/system/kube-apiserver.service",
-    "/usr/lib/systemd/system/kube-apiserver.service",
-    "/etc/default/kube-apiserver",
-];
+/// In `--etcd-servers-overrides`, where semicolons part the servers of one resource.
+const EVENTS: &str = "/events#";
 const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) struct UpdateApiServers {
     pub(crate) site: ClusterSite,
     pub(crate) etcd: Arc<EtcdCluster>,
+    /// Where its members change too.
+    pub(crate) events: Option<Arc<EtcdCluster>>,
     /// A host that is none of the control plane when it is over, and one that has become one.
     pub(crate) without: Option<String>,
     pub(crate) with: Option<String>,
     pub(crate) stop: CancellationToken,
 }
 
+/// Client URLs of the voters. An empty list is left as the API servers have it.
+struct EtcdServers {
+    main: BTreeSet<String>,
+    events: BTreeSet<String>,
+}
+
 /// The text with the members that there are; none: it names them already, or only the member of its own host.
-fn rewrite_etcd_servers(text: &str, members: &BTreeSet<String>) -> Option<String> {
-    let at = text.find(FLAG)? + FLAG.len();
-    let ends = |c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '\\');
+fn rewrite_etcd_servers(text: &str, members: &EtcdServers) -> Option<String> {
+    let main = rewrite_list(text, (FLAG, ','), &members.main);
+    rewrite_list(
+        main.as_deref().unwrap_or(text),
+        (EVENTS, ';'),
+        &members.events,
+    )
+    .or(main)
+}
+
+fn rewrite_list(
+    text: &str,
+    (prefix, separator): (&str, char),
+    members: &BTreeSet<String>,
+) -> Option<String> {
+    let at = text.find(prefix)? + prefix.len();
+    let ends =
+        |c: char| c != separator && (c.is_whitespace() || matches!(c, '"' | '\'' | '\\' | ','));
     let length = text[at..].find(ends).unwrap_or(text.len() - at);
     let now: BTreeSet<String> = text[at..at + length]
-        .split(',')
+        .split(separator)
         .map(str::to_owned)
         .collect();
     let local = |url: &String| api_route::is_local(url);
@@ -54,22 +73,45 @@ fn rewrite_etcd_servers(text: &str, members: &BTreeSet<String>) -> Option<String
         return None;
     }
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
-    Some([&text[..at], &list.join(","), &text[at + length..]].concat())
+    Some(
+        [
+            &text[..at],
+            &list.join(&separator.to_string()),
+            &text[at + length..],
+        ]
+        .concat(),
+    )
 }
 
-/// The arguments with which API servers run now, a line each.
-async fn read_arguments(remote: &RemoteHost) -> Result<String, StepFailure> {
-    let machine = node::control_plane::read_machine(remote).await?;
-    let running = machine
-        .instances(ComponentKind::ApiServer)
-        .filter_map(|one| one.process.as_ref());
-    Ok(running
-        .map(|process| process.argv.join(" ") + "\n")
+async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFailure> {
+    let members = etcd.members().await?.into_iter();
+    let voters = members.filter(|m| !m.learner && m.has_started());
+    Ok(voters
+        .filter_map(|m| m.client_urls.into_iter().next())
         .collect())
 }
 
+/// A file of an API server as it should be.
+struct OutdatedFile {
+    remote: RemoteHost,
+    path: String,
+    content: HostFile,
+    text: String,
+    /// None: a kubelet sees by itself that a manifest has changed.
+    unit: Option<String>,
+}
+
+/// The arguments with which API servers run now, a line each.
+fn list_arguments(machine: &MachineModel) -> String {
+    let servers = machine.instances(ComponentKind::ApiServer);
+    let running = servers.filter_map(|one| one.process.as_ref());
+    running
+        .map(|process| process.argv.join(" ") + "\n")
+        .collect()
+}
+
 /// An API server runs that was started when the members were others.
-fn is_behind(running: &str, members: &BTreeSet<String>) -> bool {
+fn is_behind(running: &str, members: &EtcdServers) -> bool {
     running
         .lines()
         .any(|line| rewrite_etcd_servers(line, members).is_some())
@@ -92,33 +134,45 @@ impl UpdateApiServers {
         all
     }
 
-    async fn members(&self) -> Result<BTreeSet<String>, StepFailure> {
-        let members = self.etcd.members().await?;
-        let voters = members
-            .into_iter()
-            .filter(|m| !m.learner && m.has_started());
-        Ok(voters
-            .filter_map(|m| m.client_urls.into_iter().next())
-            .collect())
+    async fn members(&self) -> Result<EtcdServers, StepFailure> {
+        Ok(EtcdServers {
+            main: list_client_urls(&self.etcd).await?,
+            events: match &self.events {
+                Some(events) => list_client_urls(events).await?,
+                None => BTreeSet::new(),
+            },
+        })
     }
 
-    /// The file of this host that names others, as it should be.
+    /// The file of this host that names others.
     async fn outdated_file(
         &self,
         host: &str,
-        members: &BTreeSet<String>,
-    ) -> Result<Option<(RemoteHost, String, HostFile, String)>, StepFailure> {
+        members: &EtcdServers,
+    ) -> Result<Option<OutdatedFile>, StepFailure> {
         let remote = self.site.host(host).await?;
-        let files = list_certs::files(&remote, PLACES).await?;
+        let machine = read_machine(&remote).await?;
+        let mut servers = machine.instances(ComponentKind::ApiServer);
+        let Some(server) = servers.find(|one| one.is_enabled || one.is_active) else {
+            return Ok(None);
+        };
+        // A later file overrides an earlier one.
+        let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
+            return Ok(None);
+        };
         // A run that was killed may have written the file and not seen the new one start.
-        let old = is_behind(&read_arguments(&remote).await?, members);
-        Ok(files.into_iter().find_map(|(path, content)| {
-            let text = String::from_utf8_lossy(content.bytes.expose()).into_owned();
-            let text = match rewrite_etcd_servers(&text, members) {
-                None if old && text.contains(FLAG) => text,
-                changed => changed?,
-            };
-            Some((remote.clone(), path, content, text))
+        let is_old = is_behind(&list_arguments(&machine), members);
+        let Some(text) = rewrite_etcd_servers(text, members).or(is_old.then(|| text.clone()))
+        else {
+            return Ok(None);
+        };
+        let content = list_certs::files(&remote, &[path]).await?.remove(path);
+        Ok(content.map(|content| OutdatedFile {
+            remote,
+            path: path.clone(),
+            content,
+            text,
+            unit: server.supervisor.unit().map(str::to_owned),
         }))
     }
 
@@ -132,14 +186,20 @@ impl UpdateApiServers {
         }
         Ok(StepCheck::Done(format!(
             "up to date ({})",
-            count_of(members.len(), "member")
+            count_of(members.main.len(), "member")
         )))
     }
 
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
         for host in self.planes() {
-            let Ok(Some((remote, path, content, text))) = self.outdated_file(&host, &members).await
+            let Ok(Some(OutdatedFile {
+                remote,
+                path,
+                content,
+                text,
+                unit,
+            })) = self.outdated_file(&host, &members).await
             else {
                 continue;
             };
@@ -147,9 +207,8 @@ impl UpdateApiServers {
             remote
                 .write(&path, text.as_bytes(), [mode, owner, group], false)
                 .await?;
-            // A kubelet sees by itself that a manifest has changed.
-            if !path.contains("/manifests/") {
-                let args = json!({ "name": "kube-apiserver.service", "state": "restarted", "daemon_reload": true });
+            if let Some(unit) = unit {
+                let args = json!({ "name": unit, "state": "restarted", "daemon_reload": true });
                 remote
                     .run(remote.task("systemd", args), IndexMap::new())
                     .await?;
@@ -164,10 +223,10 @@ impl UpdateApiServers {
     async fn wait_for_restart(
         &self,
         remote: &RemoteHost,
-        members: &BTreeSet<String>,
+        members: &EtcdServers,
     ) -> Result<(), StepFailure> {
         let look = async || {
-            let running = read_arguments(remote).await?;
+            let running = list_arguments(&read_machine(remote).await?);
             let new = !running.trim().is_empty() && !is_behind(&running, members);
             Ok(new.then_some(()).ok_or(running))
         };
@@ -189,16 +248,24 @@ mod tests {
 
     #[test]
     fn api_servers_follow_the_member_list() {
-        let urls = |all: &[u8]| -> BTreeSet<String> {
+        let list = |all: &[u8], port: u16| {
             all.iter()
-                .map(|n| format!("https://10.0.0.{n}:2379"))
+                .map(|n| format!("https://10.0.0.{n}:{port}"))
                 .collect()
+        };
+        let urls = |all: &[u8]| EtcdServers {
+            main: list(all, 2379),
+            events: list(all, 2383),
         };
         let unit =
             "ExecStart=/x --etcd-servers=https://10.0.0.1:2379,https://10.0.0.2:2379 --v=2\n";
         let now = rewrite_etcd_servers(unit, &urls(&[1, 3])).expect("a change");
         assert_eq!(now, unit.replace("10.0.0.2", "10.0.0.3"));
         assert_eq!(rewrite_etcd_servers(unit, &urls(&[1, 2])), None);
+        let overrides = "--etcd-servers-overrides=/events#https://10.0.0.1:2383;https://10.0.0.2:2383,/leases#https://10.0.0.7:2379";
+        let both = format!("{unit}{overrides}");
+        let now = rewrite_etcd_servers(&both, &urls(&[1, 3])).expect("a change");
+        assert_eq!(now, both.replace("10.0.0.2", "10.0.0.3"));
         let manifest = "    - --etcd-servers=https://127.0.0.1:2379\n";
         assert_eq!(
             rewrite_etcd_servers(manifest, &urls(&[1, 2])),

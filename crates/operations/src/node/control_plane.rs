@@ -90,6 +90,35 @@ impl ControlPlane {
     }
 }
 
+/// Ends the static pods whose manifests were moved aside: their kubelet may be down, or may not stop pods (see the role `etcd_service`).
+/// An API server without etcd only exits on SIGKILL, which is safe for all but etcd: they are stateless.
+pub(crate) async fn stop_disabled_pods(remote: &RemoteHost) -> Result<(), StepFailure> {
+    let machine = read_machine(remote).await?;
+    let mut script = String::new();
+    for pod in &machine.components {
+        if !pod.is_pod() || pod.is_enabled {
+            continue;
+        }
+        let signal = match pod.kind {
+            ComponentKind::Etcd => "TERM",
+            _ => "KILL",
+        };
+        // A runtime whose records aren't known leaves a pod without its process.
+        let unsupervised = machine.unsupervised.iter();
+        let unsupervised =
+            unsupervised.filter(|one| pod.process.is_none() && one.program == pod.kind.program());
+        let pids = pod.process.iter().chain(unsupervised).map(|one| one.pid);
+        script.extend(
+            pids.filter(|pid| *pid > 1)
+                .map(|pid| format!("kill -{signal} {pid} 2>/dev/null; ")),
+        );
+    }
+    if !script.is_empty() {
+        remote.script(&(script + "exit 0")).await?;
+    }
+    Ok(())
+}
+
 fn listen_address(api_server: &ComponentConfig) -> (String, u16) {
     let address = api_server
         .flag("bind-address")

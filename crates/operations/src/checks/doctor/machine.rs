@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const SCRIPT: &str = r#"
 echo "user $(id -u)"
 echo "id $(cat /etc/machine-id 2>/dev/null)"
-echo "name $(cat /proc/sys/kernel/hostname)"
+echo "name $(uname -n)"
 systemd-detect-virt -cq 2>/dev/null && echo "container yes"
 echo "synchronized $(timedatectl show -p NTPSynchronized --value 2>/dev/null)"
 systemctl list-units --failed --plain --no-legend 2>/dev/null | sed 's/^\([^ ]*\).*/failed \1/'

@@ -97,11 +97,12 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
         servers,
         api_route::read_all(site, None)
     );
-    let (mut findings, mut seen) = (Vec::new(), Vec::new());
+    let (mut findings, mut seen, mut with_events) = (Vec::new(), Vec::new(), Vec::new());
     for (host, result) in hosts.iter().zip(machines) {
         match result {
             Ok((machine, layout)) => {
-                findings.extend(layout.into_iter().filter(|_| machine.root));
+                with_events.extend(layout.has_events_member.then(|| host.to_string()));
+                findings.extend(layout.findings.into_iter().filter(|_| machine.root));
                 findings.extend(machine::check_machine(host, &machine));
                 seen.push((host.to_string(), machine));
             }
@@ -109,6 +110,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
         }
     }
     findings.extend(machine::compare_machines(&seen));
+    findings.extend(layout::check_events(&etcd::connect_hosts(site, with_events).await.0).await);
     // Without root every other check of the host fails too, for the same reason.
     let entered = |host: &str| seen.iter().any(|(name, m)| name == host && m.root);
     // Where none answers, Kubernetes itself is what is wrong.
@@ -212,7 +214,7 @@ async fn check_route(
 async fn machine(
     site: &ClusterSite,
     host: &str,
-) -> Result<(MachineReadings, Vec<DoctorFinding>), DoctorFinding> {
+) -> Result<(MachineReadings, layout::LayoutFindings), DoctorFinding> {
     let remote = match site.host(host).await {
         Ok(remote) => remote,
         Err(LinkFailure::Config(why)) => {

@@ -16,20 +16,20 @@ use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
-use crate::etcd::{GROUP, is_member, stored_data};
+use crate::etcd::{GROUP, events, is_member, status, stored_data};
 use crate::node;
 use crate::node::host_key::{self, KeyConsent, UnconfirmedKey};
 use crate::node::{add, add::credentials, replace};
 use futures::future::{join, join_all};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{ArchivedHost, BackupSet};
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -89,27 +89,7 @@ pub(super) async fn connect(
             Err(why) => drop(closed.insert(name, why.into())),
         }
     }
-    let accesses = remotes
-        .values()
-        .map(|remote| Arc::new(remote.clone()) as Arc<dyn HostAccess>)
-        .collect();
-    let etcd = EtcdCluster::open(accesses)
-        .await
-        .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
-    let own = etcd.gates().find(|gate| gate.host_access.host() == home);
-    let has_moved = match own.zip(remotes.get(home)) {
-        Some((gate, remote)) => stored_data::has_moved(site, remote, &gate.settings).await,
-        None => false,
-    };
-    Ok(ClusterAccess {
-        node: node.to_owned(),
-        home: home.to_owned(),
-        has_moved,
-        etcd: Arc::new(etcd),
-        remotes,
-        closed,
-        new_key,
-    })
+    ClusterAccess::open(site, (node, home), remotes, closed, new_key).await
 }
 
 /// Returns when a majority answers. An election is waited for: the death of the leader, which may be why we were called,
@@ -149,6 +129,55 @@ async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
 }
 
 impl ClusterAccess {
+    async fn open(
+        site: &ClusterSite,
+        (node, home): (&str, &str),
+        remotes: BTreeMap<String, RemoteHost>,
+        closed: BTreeMap<String, StepFailure>,
+        new_key: Option<UnconfirmedKey>,
+    ) -> Result<Self, StepFailure> {
+        let etcd = status::open_through(&Vec::from_iter(remotes.values().cloned()))
+            .await
+            .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
+        let own = etcd.gates().find(|gate| gate.host_access.host() == home);
+        let has_moved = match own.zip(remotes.get(home)) {
+            Some((gate, remote)) => stored_data::has_moved(site, remote, &gate.settings).await,
+            None => false,
+        };
+        Ok(Self {
+            node: node.to_owned(),
+            home: home.to_owned(),
+            has_moved,
+            etcd: Arc::new(etcd),
+            remotes,
+            closed,
+            new_key,
+        })
+    }
+
+    /// The way into the etcd for events, through the same hosts.
+    pub(super) async fn open_events(&self, site: &ClusterSite) -> Result<Self, StepFailure> {
+        let remotes = self.remotes.iter();
+        let remotes = remotes.map(|(name, remote)| (name.clone(), events::select_host(remote)));
+        let (closed, key) = (self.closed.clone(), self.new_key.clone());
+        Self::open(
+            site,
+            (&self.node, &self.home),
+            remotes.collect(),
+            closed,
+            key,
+        )
+        .await
+    }
+
+    /// How many hosts have a member's settings, without the old and the new one.
+    pub(super) fn count_other_hosts(&self) -> usize {
+        let hosts = self.etcd.gates().map(|gate| gate.host_access.host());
+        hosts
+            .filter(|host| *host != self.node && *host != self.home)
+            .count()
+    }
+
     /// A healthy member's settings, from a host that isn't `excluded`.
     async fn template_member(
         &self,
@@ -220,7 +249,16 @@ impl ClusterAccess {
             }
         }
         let name = own.and_then(|gate| gate.settings.name()).map(str::to_owned);
-        let name = name.or_else(|| (site.variable)(host, "etcd_member_name"));
+        let name = name.or_else(|| {
+            let name = (site.variable)(host, "etcd_member_name");
+            match site.etcd_cluster {
+                EtcdClusterKind::Main => name,
+                // As kubespray calls it.
+                EtcdClusterKind::Events => {
+                    Some(format!("{}-events", name.as_deref().unwrap_or(host)))
+                }
+            }
+        });
         let gates = self.etcd.gates();
         let peers = gates.map(|gate| {
             let name = gate.host_access.host();
@@ -494,14 +532,19 @@ fn missing_certificates(
 }
 
 /// What the latest run on this node set out to do, if it didn't get to its end.
-fn find_earlier_intent(root: &Path, me: &RecordedRun, node: &str) -> Option<MembershipIntent> {
+fn find_earlier_intent(
+    site: &ClusterSite,
+    me: &RecordedRun,
+    node: &str,
+) -> Option<MembershipIntent> {
+    let (root, file) = (site.runs.as_path(), super::intent_file(site));
     let runs = kopsrun_journal::list(root).ok()?;
     let intents = runs
         .iter()
         .rev()
         .filter(|r| run_identity::is_try(&r.meta, &[replace::COMMAND, add::COMMAND], me))
         .filter_map(|r| {
-            let text = std::fs::read(root.entry(&r.meta.id).join(super::INTENT)).ok()?;
+            let text = std::fs::read(root.entry(&r.meta.id).join(file)).ok()?;
             Some((r, serde_json::from_slice::<MembershipIntent>(&text).ok()?))
         })
         .find(|(_, intent)| intent.node == node);
@@ -518,7 +561,7 @@ pub(super) async fn facts(
     let (view, term_stable) = view(&ground.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let node = ground.place(site, &ground.node, &members)?;
-    let earlier = find_earlier_intent(&site.runs, run, &ground.node);
+    let earlier = find_earlier_intent(site, run, &ground.node);
     if !is_member(site, &ground.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",
@@ -553,7 +596,7 @@ pub(super) async fn facts(
     let machine = ground.machine(site, &template_member).await?;
     let hosts = ground.hosts(site, &members);
     let facts = MembershipFacts {
-        static_pod: template_member.service.pod,
+        unit: (!template_member.service.pod).then(|| template_member.service.unit().to_owned()),
         earlier,
         node,
         home,

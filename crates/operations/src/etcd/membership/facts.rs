@@ -22,8 +22,8 @@ pub struct MembershipFacts {
     pub certificates: CertificateSource,
     /// What an interrupted run on the same node had set out to do.
     pub earlier: Option<MembershipIntent>,
-    /// etcd is a static pod of kubeadm's.
-    pub static_pod: bool,
+    /// What starts etcd on the other hosts. None: it is a static pod.
+    pub unit: Option<String>,
 }
 
 /// By a member's id, the name in the inventory of the host that it lives on, as far as there is one.

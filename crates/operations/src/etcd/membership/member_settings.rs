@@ -93,7 +93,7 @@ pub fn rewrite_file(
     // Without a number, a name may be a word like any other: etcd, default, master.
     let names = names
         .iter()
-        .filter(|[old, _]| old.ends_with(|letter: char| letter.is_ascii_digit()));
+        .filter(|[old, _]| old.contains(|letter: char| letter.is_ascii_digit()));
     names.fold(text, |text, [old, new]| replace_whole_word(&text, old, new))
 }
 

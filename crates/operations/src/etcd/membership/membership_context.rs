@@ -6,8 +6,10 @@ use super::member_settings;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::events;
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::{ClusterLock, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
@@ -66,8 +68,8 @@ pub(super) struct MembershipContext {
     /// Its certificates are signed anew.
     pub(super) issues: bool,
     pub(super) lock: Arc<tokio::sync::Mutex<Option<ClusterLock>>>,
-    /// What this run wrote into the cluster before it changed anything.
-    pub(super) mark: String,
+    /// What this run wrote into the cluster before it changed anything. None: the etcd for events holds no lock.
+    pub(super) mark: Option<String>,
     pub(super) verified: std::sync::OnceLock<String>,
     /// Cancelled by Ctrl-C. Looked at where a step only waits.
     pub(super) stop: CancellationToken,
@@ -100,7 +102,10 @@ impl MembershipContext {
 
     pub(super) fn progress(&self, step: &str, text: String, done: Option<u64>, total: Option<u64>) {
         self.run.emit(RunEvent::Progress {
-            step: Some(step.to_owned()),
+            step: Some(match self.site.etcd_cluster {
+                EtcdClusterKind::Main => step.to_owned(),
+                EtcdClusterKind::Events => events::label_step_id(step),
+            }),
             text,
             done,
             total,

@@ -4,6 +4,7 @@
 //! What can fail without the cluster noticing (the machine, its certificates) is done before the first member changes.
 
 mod collect_facts;
+mod events_member;
 mod facts;
 pub(crate) mod inspect_machine;
 mod issue_certificates;
@@ -11,6 +12,7 @@ mod member_settings;
 mod member_urls;
 mod membership_context;
 mod plan;
+mod planned_member;
 #[cfg(test)]
 mod simulation;
 mod step_file;
@@ -28,22 +30,29 @@ use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::etcd::etcd_service::describe_other_instances;
+use crate::etcd::events;
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::{self, replace};
-use facts::{CertificateSource, MachineState, MembershipFacts, MembershipOrder};
+use facts::{MembershipFacts, MembershipOrder};
 use futures::future::BoxFuture;
-use kopsrun_cluster::ClusterLock;
-use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_journal::{PlannedStep, RecordedRun, RunEnd};
+use kopsrun_cluster::{ClusterLock, EtcdCluster};
+use kopsrun_journal::{RecordedRun, RunEnd};
 use membership_context::MembershipContext;
-use plan::{MembershipOverrides, describe_voters};
+use plan::describe_voters;
+use planned_member::{PlannedMember, choose_overrides, has_healthy_member};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// The file of a run that says what it set out to do.
-const INTENT: &str = "intent.json";
+fn intent_file(site: &ClusterSite) -> &'static str {
+    match site.etcd_cluster {
+        EtcdClusterKind::Main => "intent.json",
+        EtcdClusterKind::Events => "events-intent.json",
+    }
+}
 
 /// The change that an operation asks for.
 #[derive(Debug, Clone, Default)]
@@ -114,7 +123,7 @@ async fn node_steps(
     site: &ClusterSite,
     options: &MembershipRequest,
     (ground, stop): (&collect_facts::ClusterAccess, &CancellationToken),
-    may_move: bool,
+    (may_move, events): (bool, Option<Arc<EtcdCluster>>),
     plan_node: NodePlanner<'_>,
 ) -> Result<(PlanPart, PlanPart), StepFailure> {
     let kube = match node::open_if_there(site).await {
@@ -133,6 +142,7 @@ async fn node_steps(
     let servers = UpdateApiServers {
         site: site.clone(),
         etcd: Arc::clone(&ground.etcd),
+        events,
         without: options.with.as_ref().map(|_| options.node.clone()),
         with: options.with.clone(),
         stop: stop.clone(),
@@ -152,29 +162,35 @@ async fn run_locked(
     plan_node: NodePlanner<'_>,
 ) -> Result<OperationReport, OperationStop> {
     let (facts, template_member, set) = collect_facts::facts(site, run, &ground).await?;
-    let mut overrides = MembershipOverrides {
-        in_place: options.in_place,
-        discard_data: options.discard_data,
-        adds: options.adds,
+    let mut overrides = choose_overrides(options, &facts, &ground);
+    let machine = (*template_member.service.instance.machine).clone();
+    let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
+    let for_events = match events::find_member(&instances) {
+        Some(_) => Box::pin(events_member::plan(site, options, run, &ground)).await,
+        None => Ok(None),
     };
-    // Its own data are of a member that nobody can reach any more. Other data aren't meant.
-    overrides.discard_data |= ground.has_moved
-        && options.with.is_none()
-        && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
-            if identity.cluster == facts.view.cluster_id);
-    // A healthy member stays where only its node is missing.
-    let is_healthy = facts
-        .view
-        .members
-        .iter()
-        .any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url));
-    overrides.adds |= is_healthy
+    let (for_events, left_out) = match for_events {
+        Ok(planned) => (planned, None),
+        Err(why) => (
+            None,
+            Some(format!("{} is left out: {}", events::NAME, why.message)),
+        ),
+    };
+    // A healthy member stays where only its node or the host's member for events is missing.
+    overrides.adds |= has_healthy_member(&facts)
         && options.with.is_none()
         && !options.in_place
-        && replace::lacks_node(site, &options.node).await;
-    let next = next_steps(options, &facts);
+        && (for_events.is_some() || replace::lacks_node(site, &options.node).await);
+    let mut next = Vec::from_iter(
+        left_out
+            .iter()
+            .map(|why| format!("{why}; when that is mended, run this command again")),
+    );
+    next.extend(next_steps(options, &facts));
     super::status::require_no_split(&ground.etcd).await?;
-    let mut plan = plan::plan(&facts, overrides)?;
+    let planned = plan::plan(&facts, overrides);
+    let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
+    plan.notes.extend(left_out);
     let (peer_url, peer) = (&facts.home.peer_url, &template_member.host);
     if let Some(old) = plan
         .old
@@ -186,8 +202,6 @@ async fn run_locked(
             old.peer_urls.join(", ")
         ));
     }
-    let instances =
-        EtcdInstances::from_machine((*template_member.service.instance.machine).clone());
     plan.notes.extend(
         describe_other_instances(&instances)
             .iter()
@@ -202,85 +216,60 @@ async fn run_locked(
         plan.notes
             .push(format!("backup set {set} is recent and verified"));
     }
-    // What an earlier run has removed can't be asked for its address.
-    let may_move = plan.old.as_ref().map_or(facts.earlier.is_some(), |old| {
-        !old.peer_urls.contains(&facts.home.peer_url)
-    });
-    let (machine, node) = node_steps(site, options, (&ground, stop), may_move, plan_node).await?;
-    let names = steps::StepNames {
-        node: facts.node.host.clone(),
-        home: facts.home.host.clone(),
-        address: facts.home.peer_url.clone(),
-    };
-    let title = title(options);
-    let definitions = || {
-        plan.steps
-            .iter()
-            .map(|one| (one, (one.step.define)(&names)))
-    };
-    let planned = definitions().map(|(one, step)| PlannedStep {
-        done: one.done,
-        tolerance: Some(one.after),
-        ..step.planned
-    });
-    let mut member = PlanPart {
-        planned: planned.collect(),
-        ..PlanPart::default()
-    }
-    .with_intent_file(INTENT, &plan.intent(&facts));
-    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
-    let is_voter = plan.new.as_ref().is_some_and(|new| !new.learner);
-    let whole = |member| {
-        let first = machine.followed_by(member);
-        let key = ground.new_key.as_ref().map(|key| key.plan_part());
-        PlanPart::new(plan.notes.clone(), Vec::new())
-            .followed_by(key.unwrap_or_default())
-            .followed_by(if is_voter {
-                first.without_undo()
-            } else {
-                first
-            })
-            .followed_by(node)
-    };
-    let manner = options.manner;
-    let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
-        // A plan can be shown before the machine's key is confirmed.
-        driver::show_and_confirm(site, run, title, &whole(member), manner).await?;
-        return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
-    };
-    let old_remote = ground.remotes.get(&options.node);
-    let old_remote = old_remote.filter(|_| options.with.is_some()).cloned();
-    let work = Arc::new(MembershipContext {
+    let main = PlannedMember {
         site: site.clone(),
-        run: Arc::clone(run),
-        etcd: Arc::clone(&ground.etcd),
-        branch: plan.branch,
-        issues: matches!(facts.certificates, CertificateSource::New(_)),
-        old: plan.old.clone(),
-        voters: plan.steps.last().map_or(0, |s| s.after.voters),
-        node: facts.node,
-        home: facts.home,
-        remote,
-        old_remote,
+        ground,
+        facts,
+        plan,
         template_member,
         set,
-        lock: Arc::clone(lock),
-        mark,
-        verified: std::sync::OnceLock::new(),
-        stop: stop.clone(),
+    };
+    let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
+    let events_etcd = for_events.as_ref().map(|one| Arc::clone(&one.ground.etcd));
+    let servers = (may_move, events_etcd);
+    let (machine, node) =
+        node_steps(site, options, (&main.ground, stop), servers, plan_node).await?;
+    let (title, manner) = (title(options), options.manner);
+    let key = main.ground.new_key.as_ref().map(|key| key.plan_part());
+    let notes = PlanPart::new(main.plan.notes.clone(), Vec::new());
+    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
+    let is_voter = main.plan.new.as_ref().is_some_and(|new| !new.learner);
+    let (member, work) = main.build_steps(options, (run, stop), (lock, Some(mark)));
+    let (events_part, events_work) = for_events.map_or_else(Default::default, |planned| {
+        let notes = PlanPart::new(planned.plan.notes.clone(), Vec::new());
+        let (part, work) = planned.build_steps(options, (run, stop), (lock, None));
+        (events::label_part(notes.followed_by(part)), work)
     });
-    member.steps = definitions()
-        .map(|(_, step)| step.bind_context(&work))
-        .collect();
-    work.check_step_file().await?;
-    let mut ended = driver::plan_confirm_run(site, run, title, whole(member), manner, stop).await?;
+    let first = machine.followed_by(member);
+    let whole = notes
+        .followed_by(key.unwrap_or_default())
+        .followed_by(if is_voter {
+            first.without_undo()
+        } else {
+            first
+        })
+        .followed_by(events_part)
+        .followed_by(node);
+    let Some(work) = work else {
+        // A plan can be shown before the machine's key is confirmed.
+        driver::show_and_confirm(site, run, title, &whole, manner).await?;
+        return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
+    };
+    for work in std::iter::once(&work).chain(&events_work) {
+        work.check_step_file().await?;
+    }
+    let mut ended = driver::plan_confirm_run(site, run, title, whole, manner, stop).await?;
     if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
         failure.hints.push(describe_state(&work).await);
     }
     if ended.end == RunEnd::Done {
         node::forget_facts(site, &work.home.host, run);
     }
-    let done = (work.verified.get().cloned().unwrap_or_default(), next);
+    let mut verified = work.verified.get().cloned().unwrap_or_default();
+    if let Some(work) = events_work.filter(|work| work.verified.get().is_some()) {
+        verified = format!("{verified}; {} healthy voters for events", work.voters);
+    }
+    let done = (verified, next);
     Ok(driver::report(
         run,
         ended,

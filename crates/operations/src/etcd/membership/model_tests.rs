@@ -123,7 +123,7 @@ impl EtcdModel {
                 false => CertificateSource::Backup("set".into()),
             },
             earlier: self.intent.clone(),
-            static_pod: false,
+            unit: Some("etcd.service".to_owned()),
         }
     }
 

@@ -396,9 +396,9 @@ fn machine_gates(
             Err(StepFailure::new(format!(
                 "{host} still has the data of its member, and etcd {state}: it may not need replacing"
             ))
-            .hint(match facts.static_pod {
-                true => format!("check why the kubelet doesn't run etcd: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"),
-                false => format!("try a restart first: kopsrun exec {host} -b -m command -a 'systemctl restart etcd'"),
+            .hint(match &facts.unit {
+                None => format!("check why the kubelet doesn't run etcd: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"),
+                Some(unit) => format!("try a restart first: kopsrun exec {host} -b -m command -a 'systemctl restart {}'", unit.trim_end_matches(".service")),
             })
             .hint("if the data is damaged, move it aside and replace the member: --discard-data"))
         }

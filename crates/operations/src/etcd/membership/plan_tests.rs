@@ -76,7 +76,7 @@ fn facts(states: &[MemberHealth]) -> MembershipFacts {
         },
         certificates: CertificateSource::Backup("20261120".into()),
         earlier: None,
-        static_pod: false,
+        unit: Some("etcd.service".to_owned()),
     }
 }
 

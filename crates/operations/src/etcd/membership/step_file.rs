@@ -6,6 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::etcd::etcd_service::{EtcdService, read_instances};
+use crate::node::control_plane;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_language::value::Value;
@@ -61,6 +62,7 @@ impl MembershipContext {
         self.parts().run(&remote.name, "fence", all.clone()).await?;
         let has_ended = async || {
             Ok(if read_instances(remote).await?.may_run() {
+                control_plane::stop_disabled_pods(remote).await?;
                 Err(String::new())
             } else {
                 Ok(())

@@ -67,6 +67,7 @@ pub(super) async fn rescue(
             ))
             .hint(survivor.host.service.advice()));
         }
+        crate::node::control_plane::stop_disabled_pods(&survivor.host.remote).await?;
         tokio::time::sleep(PAUSE).await;
     }
     let scratch = UnpackDirectory::new(&site.backups)?;

@@ -5,11 +5,13 @@ use super::member_host::{self, RestoreHost};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
+use crate::etcd::events;
 use crate::etcd::stored_data;
 use crate::node::copy_binary::{self, EtcdPrograms};
 use futures::future::join_all;
 use kopsrun_backup::{ArchivedHost, BackupSet};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::RecordedRun;
 use std::path::PathBuf;
@@ -76,6 +78,7 @@ pub(super) async fn choose_hosts(
             ));
         }
     }
+    notes.extend(describe_events(&hosts));
     for host in &empty {
         notes.push(format!(
             "{host} is an empty machine and is left out of this restore"
@@ -86,6 +89,28 @@ pub(super) async fn choose_hosts(
         empty,
         notes,
     })
+}
+
+/// What becomes of the etcd for events, whose data are in no set.
+fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
+    let has_member = |host: &&RestoreHost| {
+        let machine = (*host.service.instance.machine).clone();
+        let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Events);
+        events::find_member(&instances).is_some()
+    };
+    let with_member = Vec::from_iter(hosts.iter().filter(has_member));
+    let lost = with_member.iter().filter(|host| host.bare);
+    let lost = Vec::from_iter(lost.map(|host| host.remote.name.as_str()));
+    let fate = match lost.len() {
+        _ if with_member.is_empty() => return None,
+        0 => "it keeps its data".to_owned(),
+        count if count * 2 < with_member.len() => format!(
+            "afterwards, for {}: kopsrun replace-node NODE",
+            lost.join(", ")
+        ),
+        _ => "it has lost its quorum; set it up anew with its installer, or remove --etcd-servers-overrides from the API servers".to_owned(),
+    };
+    Some(format!("{} is not restored: {fate}", events::NAME))
 }
 
 /// One host: its settings, or those that it had; what runs and lies there.

@@ -63,7 +63,13 @@ impl RunningProcesses {
         let running = running.map(|process| process.program.clone());
         Ok(Self {
             etcd: instances.may_run(),
-            control_plane: running.filter(|name| name.starts_with("kube-")).collect(),
+            control_plane: running
+                .filter(|name| {
+                    ComponentKind::CONTROL_PLANE
+                        .iter()
+                        .any(|kind| kind.program() == name)
+                })
+                .collect(),
             manifests: with_manifest
                 .map(|one| one.kind.program().to_owned())
                 .collect(),

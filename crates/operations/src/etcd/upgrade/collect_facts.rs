@@ -26,6 +26,9 @@ use std::collections::BTreeSet;
 const FOREIGN: &str = r#"head -c 4 "$p" | grep -q ELF && "$p" --version | grep -q '^etcd Version' || echo "$p isn't etcd itself"
 if dpkg -S "$p" || rpm -qf "$p"; then owned=yes; fi >/dev/null 2>&1; [ -z "$owned" ] || echo "$p belongs to a package, whose next update would bring the old version back""#;
 
+pub(super) const ROLLBACK_NOTE: &str =
+    "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back";
+
 pub(super) async fn members(
     site: &ClusterSite,
     etcd: &EtcdCluster,
@@ -228,10 +231,7 @@ pub(super) async fn check_hosts(
     notes.extend((work.members.len() < 3).then(|| {
         "with fewer than three members, etcd is unavailable while a member restarts".to_owned()
     }));
-    notes.push(
-        "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back"
-            .to_owned(),
-    );
+    notes.push(ROLLBACK_NOTE.to_owned());
     Ok(notes)
 }
 

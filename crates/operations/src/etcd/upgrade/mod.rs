@@ -16,7 +16,7 @@ use crate::engine::locks;
 use crate::engine::report::OperationReport;
 use crate::engine::report::OperationStop;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
-use crate::etcd::status;
+use crate::etcd::{events, status};
 use crate::node::readiness;
 use crate::wording::count_of;
 use kopsrun_cluster::EtcdCluster;
@@ -24,7 +24,7 @@ use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::RecordedRun;
 use serde::Deserialize;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +74,8 @@ struct EtcdUpgrade {
     releases: BTreeMap<EtcdVersion, EtcdRelease>,
     limit: Duration,
     stop: CancellationToken,
+    /// The same for the etcd for events, which shares the programs.
+    events: Option<Arc<Self>>,
 }
 
 impl EtcdUpgrade {
@@ -95,15 +97,27 @@ impl EtcdUpgrade {
                     false => release.programs.is_some(),
                 })
         });
-        Ok(Arc::new(Self {
-            site: site.clone(),
-            run: Arc::clone(run),
-            etcd,
-            members,
-            releases,
-            limit: options.ready_timeout.0,
-            stop: stop.clone(),
-        }))
+        let new = |site, etcd, members, events| {
+            Arc::new(Self {
+                site,
+                run: Arc::clone(run),
+                etcd,
+                members,
+                releases: releases.clone(),
+                limit: options.ready_timeout.0,
+                stop: stop.clone(),
+                events,
+            })
+        };
+        let remotes = Vec::from_iter(members.iter().map(|member| member.host.remote.clone()));
+        let mut for_events = None;
+        if let Some(etcd) = events::open_through(&remotes).await? {
+            let site = events::select_site(site);
+            let members = collect_facts::members(&site, &etcd).await;
+            let members = members.map_err(events::label_failure)?;
+            for_events = Some(new(site, etcd, members, None));
+        }
+        Ok(new(site.clone(), etcd, members, for_events))
     }
 
     fn oldest_version(&self) -> EtcdVersion {
@@ -121,10 +135,68 @@ impl EtcdUpgrade {
         let route = collect_facts::route(self, oldest, to, prefix)?;
         let goal = route.last().copied().unwrap_or(oldest);
         let notes = collect_facts::check_hosts(self, &route).await?;
+        let mut part = PlanPart::new(notes, steps::stage_releases(self, &route));
+        let Some(for_events) = &self.events else {
+            let upgrades = route
+                .iter()
+                .flat_map(|version| steps::upgrade_members(self, *version));
+            let rest = upgrades.chain(steps::finish(self, goal)).collect();
+            return Ok((goal, part.followed_by(PlanPart::new(Vec::new(), rest))));
+        };
+        let (events_route, notes) = for_events.plan_events(to, prefix, oldest).await?;
+        let label = |notes, steps| events::label_part(PlanPart::new(notes, steps));
+        part = part.followed_by(label(
+            notes,
+            steps::stage_releases(for_events, &events_route),
+        ));
+        // Both take each release before either takes the next: a restart would give the one behind the other's program.
+        for &version in BTreeSet::from_iter(route.iter().chain(&events_route)) {
+            if route.contains(&version) {
+                part = part.followed_by(PlanPart::new(
+                    Vec::new(),
+                    steps::upgrade_members(self, version),
+                ));
+            }
+            if events_route.contains(&version) {
+                part = part.followed_by(label(
+                    Vec::new(),
+                    steps::upgrade_members(for_events, version),
+                ));
+            }
+        }
+        let events_goal = events_route.last().copied();
+        let events_goal = events_goal.unwrap_or(for_events.oldest_version());
+        part = part.followed_by(label(Vec::new(), steps::finish(for_events, events_goal)));
         Ok((
             goal,
-            PlanPart::new(notes, steps::forward(self, &route, goal)),
+            part.followed_by(PlanPart::new(Vec::new(), steps::finish(self, goal))),
         ))
+    }
+
+    /// The releases and the notes for the etcd for events, beside a main one of the version `main`.
+    async fn plan_events(
+        &self,
+        to: &str,
+        prefix: &str,
+        main: EtcdVersion,
+    ) -> Result<(Vec<EtcdVersion>, Vec<String>), StepFailure> {
+        let label = |mut why: StepFailure| {
+            why.message = format!("{}: {}", events::NAME, why.message);
+            why
+        };
+        let route = collect_facts::route(self, self.oldest_version(), to, prefix).map_err(label)?;
+        if let Some(first) = route.first().filter(|first| **first < main) {
+            return Err(label(StepFailure::new(format!(
+                "it needs {first} next, and that would replace the program of the main members, which run {main}"
+            ))
+            .hint("upgrade it by hand with a program of its own, until it has the version of the main members")));
+        }
+        let mut notes = collect_facts::check_hosts(self, &route)
+            .await
+            .map_err(label)?;
+        // Its turn comes when the main members can't go back any more.
+        notes.retain(|note| note != collect_facts::ROLLBACK_NOTE);
+        Ok((route, notes))
     }
 }
 

@@ -1,7 +1,6 @@
 //! Which healthy node the new ones are made after.
 
 use super::compare_nodes::{self, NodeSoftware, TemplateChoice};
-use super::node_names;
 use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -47,7 +46,6 @@ pub(super) async fn choose_template(
             closed.push(format!("{host}: the node is NotReady"));
             continue;
         }
-        let who = node_names::of_node(node);
         let reading = async {
             let remote = site.host(host).await?;
             if let Some(wanted) = &architecture
@@ -57,7 +55,7 @@ pub(super) async fn choose_template(
                     "its binaries don't run on {wanted}"
                 )));
             }
-            TemplateNode::read(remote, who, plane).await
+            TemplateNode::read(remote, node, plane).await
         };
         match reading.await {
             Ok(peer) => read.push((peer, node.clone())),

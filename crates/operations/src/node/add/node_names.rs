@@ -11,7 +11,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
 
-const HOSTNAME: &str = "tr A-Z a-z </proc/sys/kernel/hostname";
+const HOSTNAME: &str = "uname -n | tr A-Z a-z";
 
 fn is_of_other_family(address: &str, first: &str) -> bool {
     address

@@ -4,11 +4,14 @@
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
 use crate::node::api_route::move_endpoint::EndpointChange;
+use crate::node::control_plane;
 use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::machine::ComponentState;
+use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,9 +66,20 @@ impl ContainerRuntime {
         }
     }
 
-    fn parse(name: &str) -> Option<Self> {
-        let all = [Self::Containerd, Self::Crio, Self::Docker];
-        all.into_iter().find(|runtime| runtime.name() == name)
+    /// As its kubelet reports it, such as `containerd://1.7.24`.
+    fn of_node(node: &Node) -> Option<Self> {
+        let version = &node
+            .status
+            .as_ref()?
+            .node_info
+            .as_ref()?
+            .container_runtime_version;
+        match version.split_once("://")?.0 {
+            "containerd" => Some(Self::Containerd),
+            "cri-o" => Some(Self::Crio),
+            "docker" => Some(Self::Docker),
+            _ => None,
+        }
     }
 }
 
@@ -108,20 +122,33 @@ impl TemplateNode {
 
     pub(super) async fn read(
         remote: RemoteHost,
-        who: NodeNames,
+        node: &Node,
         plane: bool,
     ) -> Result<Self, StepFailure> {
         let services: Vec<&str> = match plane {
             true => PLANE.iter().chain(NODE).copied().collect(),
             false => NODE.to_vec(),
         };
-        let look = NodeReadings::read(&remote.script(&script(&services)).await?);
-        if !look.services.iter().any(|name| name == "kubelet") {
+        let machine = control_plane::read_machine(&remote).await?;
+        let is_service = |one: &&ComponentState| {
+            let unit = one
+                .supervisor
+                .unit()
+                .and_then(|unit| unit.strip_suffix(".service"));
+            unit == Some(one.kind.program())
+                && services.contains(&one.kind.program())
+                && one.process.is_some()
+        };
+        let running: Vec<&ComponentState> = machine.components.iter().filter(is_service).collect();
+        let is_running = |name: &str| running.iter().any(|one| one.kind.program() == name);
+        if !is_running("kubelet") {
             return Err(StepFailure::new(format!(
                 "the kubelet is not running on {}",
                 remote.name
             )));
         }
+        let look = NodeReadings::read(&remote.script(&script(&running)).await?);
+        let kubeconfig_path = machine.kubelet_kubeconfig();
         let mut paths: BTreeSet<String> = look.files.clone();
         paths.extend(MORE.iter().map(|&path| path.to_owned()));
         // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the keys that they name.
@@ -147,11 +174,8 @@ impl TemplateNode {
             files.retain(|path, _| is_for_it(path));
         }
         // Each node has its own way in.
-        let kubeconfig = files.remove(&look.kubeconfig).ok_or_else(|| {
-            StepFailure::new(format!(
-                "{}: {} can't be read",
-                remote.name, look.kubeconfig
-            ))
+        let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
+            StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
         let own = |path: &String| {
             !path.starts_with("/var/lib/kubelet/pki") && !path.contains("bootstrap-kubelet.conf")
@@ -165,15 +189,15 @@ impl TemplateNode {
             kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
             // Those that run, in the order in which they start.
             services: (services.iter().map(|&name| name.to_owned()))
-                .filter(|name| look.services.contains(name))
+                .filter(|name| is_running(name))
                 .collect(),
             programs: look.programs,
             links: look.links,
-            runtime: look.runtime,
+            runtime: ContainerRuntime::of_node(node),
             swaps: look.swaps,
-            kubeconfig_path: look.kubeconfig,
+            kubeconfig_path,
             files,
-            who,
+            who: super::node_names::of_node(node),
             remote,
         })
     }
@@ -205,65 +229,58 @@ fn cluster_paths(text: &str) -> BTreeSet<String> {
 }
 
 /// Looks and changes nothing.
-fn script(services: &[&str]) -> String {
+fn script(services: &[&ComponentState]) -> String {
+    let (mut files, mut programs) = (Vec::new(), Vec::new());
+    for service in services {
+        files.extend(service.files.iter().map(|(path, _)| path.clone()));
+        let flags = service.running_config().unwrap_or_default().flags;
+        files.extend(flags.into_iter().map(|(_, value)| value));
+        programs.extend(
+            service
+                .process
+                .iter()
+                .filter_map(|process| process.argv.first().cloned()),
+        );
+    }
+    // Other values of flags may be secret.
+    let [files, programs] = [files, programs].map(|paths| {
+        let paths = paths.iter().filter(|path| HostPath::new(path).is_some());
+        Vec::from_iter(paths.map(|path| quote(path))).join(" ")
+    });
     format!(
         r#"{SHA256}
 program() {{
   [ ! -L "$1" ] || {{ echo "link $1 $(readlink "$1")"; set -- "$(readlink -f "$1")"; }}
   [ ! -f "$1" ] || echo "program $1"
 }}
-arguments() {{ tr '\0' '\n' <"/proc/$1/cmdline"; }}
 {{
-for u in {}; do
-  p=$(systemctl show "$u.service" -p MainPID --value 2>/dev/null); [ "${{p:-0}}" -gt 0 ] || continue
-  echo "service $u"
-  {{ systemctl show "$u.service" -p FragmentPath --value
-    systemctl show "$u.service" -p DropInPaths --value | tr ' ' '\n'
-    systemctl show "$u.service" -p EnvironmentFiles --value | sed 's/ (.*//'
-    arguments "$p" | tail -n +2 | sed 's/^[^/]*=//'
-  }} | while read -r f; do case $f in /*) [ ! -f "$f" ] || echo "file $f";; esac; done
-  [ "$u" != kubelet ] || arguments "$p" | sed -n 's/^--kubeconfig=/kubeconfig /p'
-  program "$(arguments "$p" | head -n 1)"
-done
-for x in "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; done
+for f in {files}; do [ ! -f "$f" ] || echo "file $f"; done
+for x in {programs} "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; done
 }} | sort -u | while read -r kind a b; do
   if [ "$kind" = program ]; then h=$(sha256 "$a") && echo "program $a $h"; else echo "$kind $a $b"; fi
 done
 for f in /etc/kubernetes/manifests/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
 [ ! -L /etc/kubernetes/pki ] || echo "link /etc/kubernetes/pki $(readlink /etc/kubernetes/pki)"
-for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; case $n in containerd|crio|dockerd) echo "runtime $n";; esac; done
 [ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
-exit 0"#,
-        services.join(" ")
+exit 0"#
     )
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct NodeReadings {
-    services: Vec<String>,
     files: BTreeSet<String>,
     programs: BTreeSet<NodeProgram>,
     links: BTreeSet<(String, String)>,
-    kubeconfig: String,
-    runtime: Option<ContainerRuntime>,
     swaps: bool,
 }
 
 impl NodeReadings {
     fn read(text: &str) -> Self {
-        let mut look = Self {
-            kubeconfig: "/etc/kubernetes/kubelet.conf".to_owned(),
-            ..Self::default()
-        };
+        let mut look = Self::default();
         for line in text.lines() {
             let mut words = line.split_whitespace().map(str::to_owned);
             match (words.next().as_deref(), words.next(), words.next()) {
-                (Some("service"), Some(name), _) => look.services.push(name),
                 (Some("file"), Some(path), _) => drop(look.files.insert(path)),
-                (Some("kubeconfig"), Some(path), _) => look.kubeconfig = path,
-                (Some("runtime"), Some(name), _) => {
-                    look.runtime = ContainerRuntime::parse(&name).or(look.runtime);
-                }
                 (Some("swap"), ..) => look.swaps = true,
                 (Some("link"), Some(path), Some(to)) => drop(look.links.insert((path, to))),
                 (Some("program"), Some(path), Some(sha256)) => {
@@ -298,12 +315,9 @@ mod tests {
     #[test]
     fn looks_are_read() {
         let look = NodeReadings::read(
-            "service kubelet\nfile /etc/systemd/system/kubelet.service\nlink /usr/local/bin/kubelet kubernetes\n\
-             program /usr/local/bin/kubernetes ab12\nruntime containerd\nruntime debug-shell\n",
+            "file /etc/systemd/system/kubelet.service\nlink /usr/local/bin/kubelet kubernetes\n\
+             program /usr/local/bin/kubernetes ab12\n",
         );
-        assert_eq!(look.services, ["kubelet"]);
-        assert_eq!(look.kubeconfig, "/etc/kubernetes/kubelet.conf");
-        assert_eq!(look.runtime, Some(ContainerRuntime::Containerd));
         assert_eq!(
             look.programs.iter().next().map(|p| p.sha256.as_str()),
             Some("ab12")

@@ -5,7 +5,7 @@ use super::RemoveContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::membership::remove_member::MemberRemoval;
-use crate::{etcd::members, etcd::status};
+use crate::etcd::{events, members, status};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -14,6 +14,12 @@ use tokio_util::sync::CancellationToken;
 pub(super) struct EtcdMembership {
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) id: Option<u64>,
+}
+
+/// The same in the etcd for events.
+pub(super) struct EventsMembership {
+    pub(super) membership: EtcdMembership,
+    stop: CancellationToken,
 }
 
 /// The member of this host, and while it is one, what its removal means.
@@ -50,5 +56,47 @@ impl MemberRemoval for RemoveContext {
         member: &ObservedMember,
     ) -> impl Future<Output = Result<(), StepFailure>> + Send {
         std::future::ready(members::can_remove(view, member.member.id).map(drop))
+    }
+}
+
+/// None: the cluster has no etcd for events.
+pub(super) async fn events_membership(
+    site: &ClusterSite,
+    host: &str,
+    stop: &CancellationToken,
+) -> Result<Option<Arc<EventsMembership>>, StepFailure> {
+    let Some(etcd) = events::open_through(&status::remotes(site).await).await? else {
+        return Ok(None);
+    };
+    let read = async {
+        let view = etcd.cluster_view().await?;
+        let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
+        id.map(|id| members::can_remove(&view, id)).transpose()?;
+        Ok(id)
+    };
+    let id = read.await.map_err(events::label_failure)?;
+    let etcd = Arc::new(etcd);
+    Ok(Some(Arc::new(EventsMembership {
+        membership: EtcdMembership { etcd, id },
+        stop: stop.clone(),
+    })))
+}
+
+impl MemberRemoval for EventsMembership {
+    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
+        Some((&self.membership.etcd, self.membership.id?))
+    }
+
+    fn stop_token(&self) -> &CancellationToken {
+        &self.stop
+    }
+
+    fn check_removal(
+        &self,
+        view: &ClusterView,
+        member: &ObservedMember,
+    ) -> impl Future<Output = Result<(), StepFailure>> + Send {
+        let allowed = members::can_remove(view, member.member.id);
+        std::future::ready(allowed.map(drop).map_err(events::label_failure))
     }
 }

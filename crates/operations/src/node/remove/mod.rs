@@ -16,6 +16,8 @@ use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::events;
+use crate::etcd::membership::remove_member;
 use crate::etcd::update_apiservers::UpdateApiServers;
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::keepalived_peers;
@@ -81,6 +83,8 @@ pub(crate) struct RemoveContext {
     remote: Option<RemoteHost>,
     /// It is of the control plane.
     plane: bool,
+    /// The units of its etcd members, without `.service`.
+    etcd_units: Vec<String>,
     /// Its member of etcd, where that leaves too.
     membership: Option<etcd_membership::EtcdMembership>,
     /// What is noted on the node while this run keeps pods off it.
@@ -189,12 +193,22 @@ pub(crate) async fn build_steps(
             options.hooks = HookFiles::default();
         }
     }
+    let for_events = match membership {
+        Some(_) => etcd_membership::events_membership(site, &options.node, stop).await?,
+        None => None,
+    };
+    let remote = remote.filter(|_| !facts.machine_is_gone());
+    let etcd_units = match remote.as_ref().filter(|_| facts.member) {
+        Some(remote) => remove_context::list_etcd_units(remote, for_events.is_some()).await?,
+        None => Vec::new(),
+    };
     let node = facts.node.clone();
     let work = Arc::new(RemoveContext {
         site: site.clone(),
         run: Arc::clone(run),
         kube: kube.clone(),
-        remote: remote.filter(|_| !facts.machine_is_gone()),
+        remote,
+        etcd_units,
         plane: facts.plane || facts.member,
         membership,
         drain: options.drain,
@@ -207,6 +221,9 @@ pub(crate) async fn build_steps(
     let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
         site: site.clone(),
         etcd: Arc::clone(&membership.etcd),
+        events: for_events
+            .as_ref()
+            .map(|one| Arc::clone(&one.membership.etcd)),
         without: Some(work.host.clone()),
         with: None,
         stop: stop.clone(),
@@ -224,6 +241,13 @@ pub(crate) async fn build_steps(
     let (hooks, of) = (&options.hooks, (REMOVE, work.host.as_str()));
     let hook = |moment| hooks::step(hooks, moment, site, run, of);
     let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
+    let mut steps: Vec<_> = steps.collect();
+    // The member for events leaves after the main one, and before its service is stopped.
+    let at = steps
+        .iter()
+        .position(|step| ["stop-kubelet", "delete-node"].contains(&step.id()));
+    let last_steps = steps.split_off(at.unwrap_or(steps.len()));
+    let events_step = for_events.map(|one| remove_member::step(&node).bind_context(&one));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
     let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook(HookMoment::Before)?);
@@ -236,7 +260,11 @@ pub(crate) async fn build_steps(
     }
     let part = part
         .ends_with(balancers)
-        .followed_by(PlanPart::new(Vec::new(), steps.collect()));
+        .followed_by(PlanPart::new(Vec::new(), steps))
+        .followed_by(events::label_part(
+            PlanPart::default().ends_with(events_step),
+        ))
+        .followed_by(PlanPart::new(Vec::new(), last_steps));
     Ok((
         part.ends_with(servers)
             .ends_with(peers)

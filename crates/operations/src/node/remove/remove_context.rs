@@ -3,6 +3,8 @@
 use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
+use crate::etcd::etcd_service::read_instances;
+use crate::etcd::events;
 use crate::node;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
@@ -22,6 +24,22 @@ const PLANE: &[&str] = &[
     "etcd",
 ];
 
+/// Whatever they are called, without `.service`.
+pub(super) async fn list_etcd_units(
+    remote: &RemoteHost,
+    with_events: bool,
+) -> Result<Vec<String>, StepFailure> {
+    let instances = read_instances(remote).await?;
+    let for_events = events::find_member(&instances).filter(|_| with_events);
+    let members = instances.member.iter().chain(for_events);
+    let units = members.filter_map(|one| one.state.supervisor.unit()?.strip_suffix(".service"));
+    // A backslash would mean something to the shell.
+    Ok(units
+        .filter(|unit| !unit.contains('\\'))
+        .map(str::to_owned)
+        .collect())
+}
+
 impl RemoveContext {
     fn parts(&self) -> StepFileRun<'_> {
         StepFileRun {
@@ -33,20 +51,20 @@ impl RemoveContext {
 
     /// Run one part of the step file on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
-        let services = self.services();
+        let pods = if self.plane { &PLANE[1..] } else { &[] };
         let told = vars([
-            ("node_leaves", json!(services)),
-            ("node_leaves_pods", json!(services[1..])),
+            ("node_leaves", json!(self.services())),
+            ("node_leaves_pods", json!(pods)),
         ]);
         self.parts().run(&self.host, part, told).await
     }
 
     /// What ends with the node.
-    pub(super) fn services(&self) -> &'static [&'static str] {
-        match self.plane {
-            true => PLANE,
-            false => &PLANE[..1],
-        }
+    pub(super) fn services(&self) -> Vec<&str> {
+        let usual = if self.plane { PLANE } else { &PLANE[..1] };
+        let own = self.etcd_units.iter().map(String::as_str);
+        let own = own.filter(|unit| !usual.contains(unit));
+        usual.iter().copied().chain(own).collect()
     }
 
     /// Find what is wrong with the step file while nothing has been changed yet.

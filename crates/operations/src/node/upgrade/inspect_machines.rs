@@ -9,18 +9,17 @@ use crate::node::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_safe_types::foreign::HostPath;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Prints a line for each finding. Flags come without their values, which may be secret: those of the kubelet that runs, those that
-/// kubeadm has written, and the others that the next one gets.
-const READ: &str = r#"p=$(systemctl show kubelet -p MainPID --value); flags=$(tr '\0' ' ' 2>/dev/null </proc/$p/cmdline)
-settings=$(echo "$flags" | grep -oE -e '--config(-dir)?[= ][^ ]+' | sed 's/.*[= ]//')
-[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1
-echo "$flags" | grep -qsrE '^[^#]*failCgroupV1"?: *false|fail-cgroupv1=false' - ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
+/// Prints a line for each finding, by the kubelet's `$settings`. Flags come without their values, which may be secret: those that kubeadm
+/// has written, and the others that the next kubelet gets.
+const READ: &str = r#"[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1
+grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
 [ ! -e /sys/fs/selinux/enforce ] || echo selinux
 names() { grep -v '^ *#' | grep -oE -e '--[a-z0-9_-]+' | tr _ - | sed "s/^--/$1 /"; }
 kubeadm=/var/lib/kubelet/kubeadm-flags.env
-echo "$flags" | names running
 cat $kubeadm 2>/dev/null | names kubeadm
 { systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
 kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
@@ -51,7 +50,7 @@ pub(super) async fn check(
         let info = node::find(site, nodes, host)
             .and_then(|node| node.status.as_ref()?.node_info.clone())
             .unwrap_or_default();
-        let found = site.host(host).await?.script(READ).await?;
+        let found = read_findings(&site.host(host).await?).await?;
         let has = |finding: &str| found.lines().any(|line| line == finding);
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
@@ -82,6 +81,33 @@ pub(super) async fn check(
     });
     let goal = route.last().copied().unwrap_or_default();
     machine_rules::apply(&try_join_all(read).await?, goal)
+}
+
+/// The lines of [`READ`], and those of the kubelet that runs.
+async fn read_findings(remote: &RemoteHost) -> Result<String, StepFailure> {
+    let machine = node::control_plane::read_machine(remote).await?;
+    let kubelet = machine.kubelet_config().unwrap_or_default();
+    let paths = ["config", "config-dir"].map(|name| kubelet.flag(name));
+    let paths = paths
+        .into_iter()
+        .flatten()
+        .filter(|path| HostPath::new(path).is_some());
+    let settings = quote(&Vec::from_iter(paths).join(" "));
+    let mut lines = vec![
+        remote
+            .script(&format!("settings={settings}; {READ}"))
+            .await?,
+    ];
+    lines.extend(
+        kubelet
+            .flags
+            .iter()
+            .map(|(name, _)| format!("running {name}")),
+    );
+    if kubelet.flag("fail-cgroupv1") == Some("false") {
+        lines.push("cgroup-v1-allowed".to_owned());
+    }
+    Ok(lines.join("\n"))
 }
 
 /// Those that the new kubelet will be started with. Installers take away the flag that they have written: of kubeadm, only 1.35 does.

@@ -99,10 +99,8 @@ async fn entries_behind(work: &MembershipContext) -> Result<Option<u64>, StepFai
     match (leader, applied(new_node.id)) {
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
         (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
-        (_, None) => Err(StepFailure::new("the learner doesn't answer").hint(format!(
-            "read its log: kopsrun exec {} -b -m command -a 'journalctl -u etcd -n 50'",
-            work.home.host
-        ))),
+        (_, None) => Err(StepFailure::new("the learner doesn't answer")
+            .hint(work.template_member.service.advice())),
     }
 }
 

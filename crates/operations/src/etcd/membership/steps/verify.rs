@@ -18,7 +18,8 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 };
 
 fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
-    let sentence = "check that all voters are healthy, no learner is left, hashes are equal, and the new member has a key written before the change";
+    let sentence =
+        "check that all voters are healthy, no learner is left, and all members have equal data";
     StepDefinition::new(STEP.id, check, run)
         .title("Verify the etcd cluster")
         .sentence(sentence)
@@ -87,8 +88,9 @@ async fn check_result(work: &MembershipContext, view: &ClusterView) -> Result<St
     let Some(new) = work.home.find(members.iter()) else {
         return no(format!("{} is not an etcd member", work.home.host));
     };
-    let mark = work.etcd.get_from(new, LOCK_KEY).await?;
-    if mark.as_deref() != Some(work.mark.as_bytes()) {
+    if let Some(mark) = &work.mark
+        && work.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
+    {
         return no(format!(
             "{} is missing a key that was written before the change",
             work.home.host

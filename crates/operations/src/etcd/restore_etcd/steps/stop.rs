@@ -6,6 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::node::control_plane;
 use futures::future::try_join_all;
 use std::time::Duration;
 
@@ -36,7 +37,11 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.run_part_everywhere("stop").await?;
-    let look = async || Ok(work.still_running().await?.map_or(Ok(()), Err));
+    let remotes = work.all_remotes();
+    let look = async || {
+        try_join_all(remotes.iter().map(control_plane::stop_disabled_pods)).await?;
+        Ok(work.still_running().await?.map_or(Ok(()), Err))
+    };
     let late = |who| {
         StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
             .hint("stop it manually: two clusters at the same address destroy each other's data")

@@ -1,6 +1,6 @@
 //! A member gets back the programs and settings that a release has replaced.
 
-use super::{KEPT, ReleaseStep};
+use super::ReleaseStep;
 use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
@@ -26,17 +26,18 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 
 /// Once all members have shown a minor version, the cluster has it, and the older program refuses the data without touching them.
 pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
+    let kept = of.kept_directory();
     let (host, before) = (&of.member().host, format!("before-{}", of.version));
     // A kubelet passes over files whose names begin with a dot.
     let script = format!(
-        "{COPY_WHOLE}\ncopy_whole {KEPT}/{before}/settings {}",
+        "{COPY_WHOLE}\ncopy_whole {kept}/{before}/settings {}",
         quote(&host.settings.file)
     );
     host.remote.script(&script).await?;
     of.install(&before).await?;
     of.wait_for(|now| now < of.version).await?;
     host.remote
-        .script(&format!("rm -r {KEPT}/{before}"))
+        .script(&format!("rm -r {kept}/{before}"))
         .await?;
     Ok(())
 }

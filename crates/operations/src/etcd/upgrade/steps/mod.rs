@@ -14,14 +14,13 @@ use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
 use crate::etcd::members;
 use crate::saved_files::COPY_WHOLE;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
-const KEPT: &str = "/var/lib/kopsrun/etcd";
 const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", "etcd"];
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -43,6 +42,14 @@ impl ReleaseStep {
             member,
             failure: Default::default(),
         })
+    }
+
+    /// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
+    fn kept_directory(&self) -> &'static str {
+        match self.work.site.etcd_cluster {
+            EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
+            EtcdClusterKind::Events => "/var/lib/kopsrun/etcd-events",
+        }
     }
 
     fn member(&self) -> &UpgradedMember {
@@ -84,12 +91,12 @@ impl ReleaseStep {
         members::move_leader_away(etcd, &view, id).await
     }
 
-    /// Puts the programs of a directory below `KEPT` in place, and restarts. A pod restarts with its manifest.
+    /// Puts the programs of a directory below the kept one in place, and restarts. A pod restarts with its manifest.
     async fn install(&self, from: &str) -> Result<(), StepFailure> {
-        let host = &self.member().host;
+        let (host, kept) = (&self.member().host, self.kept_directory());
         let script = format!(
             r#"{COPY_WHOLE}
-set -e; cd {KEPT}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
+set -e; cd {kept}/{from}; place() {{ copy_whole "$1" "$2" 755; }}
 for p in etcdctl etcdutl; do [ ! -e $p ] || place $p {}/$p; done; place etcd {}
 u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl restart --no-block "$u""#,
             quote(&host.beside),
@@ -137,45 +144,44 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
     }
 }
 
-pub(super) fn forward(
+pub(super) fn stage_releases(
     work: &Arc<EtcdUpgrade>,
     route: &[EtcdVersion],
-    goal: EtcdVersion,
 ) -> Vec<Box<dyn OperationStep>> {
-    let with = |version, member| ReleaseStep::new(work, version, member);
-    let mut steps: Vec<_> = route
-        .iter()
-        .map(|version| stage::step(&with(*version, 0)))
-        .collect();
-    for &version in route {
-        // A member that is down in the middle of its upgrade can't wait for that.
-        if work
-            .members
-            .iter()
-            .all(|member| member.running.is_some() || member.host.version < Some(version))
-        {
-            steps.push(drill::step(&with(version, 0)));
-        }
-        let behind = work
-            .members
-            .iter()
-            .enumerate()
-            .filter(|(_, member)| member.running < Some(version));
-        steps.extend(behind.map(|(index, _)| upgrade_member::step(&with(version, index))));
-    }
-    steps.extend(
-        work.releases
+    let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(work, *version, 0));
+    route.iter().map(stage).collect()
+}
+
+pub(super) fn upgrade_members(
+    work: &Arc<EtcdUpgrade>,
+    version: EtcdVersion,
+) -> Vec<Box<dyn OperationStep>> {
+    let with = |member| ReleaseStep::new(work, version, member);
+    let members = || work.members.iter();
+    // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
+    let has_drill = work.site.etcd_cluster == EtcdClusterKind::Main
+        && members().all(|member| member.running.is_some() || member.host.version < Some(version));
+    let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
+    let behind = members()
+        .enumerate()
+        .filter(|(_, member)| member.running < Some(version));
+    steps.extend(behind.map(|(index, _)| upgrade_member::step(&with(index))));
+    steps
+}
+
+pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<Box<dyn OperationStep>> {
+    let of = ReleaseStep::new(work, goal, 0);
+    let is_kubeadms = work.site.etcd_cluster == EtcdClusterKind::Main
+        && work
+            .releases
             .get(&goal)
-            .filter(|release| {
-                release.image.is_some()
-                    && !work
-                        .members
-                        .iter()
-                        .any(|member| member.host.service.is_in_docker())
-            })
-            .map(|_| kubeadm_config::step(&with(goal, 0))),
-    );
-    steps.push(verify::step(&with(goal, 0)));
+            .is_some_and(|release| release.image.is_some())
+        && !work
+            .members
+            .iter()
+            .any(|member| member.host.service.is_in_docker());
+    let mut steps = Vec::from_iter(is_kubeadms.then(|| kubeadm_config::step(&of)));
+    steps.push(verify::step(&of));
     steps
 }
 

@@ -1,6 +1,6 @@
 //! A release is on all hosts before the first member stops.
 
-use super::{KEPT, PROGRAMS, ReleaseStep};
+use super::{PROGRAMS, ReleaseStep};
 use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
@@ -32,6 +32,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 }
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+    let kept = of.kept_directory();
     let (release, remote) = (&of.work.releases[&of.version], &host.remote);
     if let Some(image) = release.image.as_ref().filter(|_| host.service.pod) {
         let pull = r#"if command -v crictl; then crictl inspecti "$i" || crictl pull "$i"; else ctr -n k8s.io images ls -q | grep -xF "$i" || ctr -n k8s.io images pull "$i"; fi >/dev/null"#;
@@ -40,7 +41,7 @@ async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
             .await?;
     } else if let Some((new, old)) = release.image.as_ref().zip(host.service.image()) {
         // The script that calls Docker takes the place of the binary, so that it is installed, kept and put back like one.
-        let dir = format!("{KEPT}/{}", of.version);
+        let dir = format!("{kept}/{}", of.version);
         let unpack = r#"set -e; mkdir -p $d; docker image inspect "$i" >/dev/null 2>&1 || docker pull -q "$i"; c=$(docker create "$i" etcd)
 for p in etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" $d/ || true; done; docker rm "$c""#;
         remote
@@ -68,7 +69,7 @@ for p in etcdctl etcdutl; do docker cp -L "$c:/usr/local/bin/$p" $d/ || true; do
             )
             .await?;
     } else if let Some(programs) = &release.programs {
-        let dir = format!("{KEPT}/{}", of.version);
+        let dir = format!("{kept}/{}", of.version);
         remote.script(&format!("mkdir -p {dir}")).await?;
         for name in PROGRAMS {
             remote

@@ -1,6 +1,6 @@
 //! One member gets a release. If it isn't healthy with it, it gets back what it had.
 
-use super::{KEPT, ReleaseStep};
+use super::ReleaseStep;
 use super::{go_back, verify};
 use crate::engine::OperationStep;
 use crate::engine::StepCheck;
@@ -43,10 +43,11 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
         verify::check_equal_data(of).await?;
     }
     let (host, version) = (&of.member().host, of.version);
+    let kept = of.kept_directory();
     // What a killed run has kept is older than what is there now.
     let keep = format!(
         r#"{COPY_WHOLE}
-set -e; umask 077; d={KEPT}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; copy_whole {} $d.new/settings
+set -e; umask 077; d={kept}/before-{version}; [ ! -d $d ] || exit 0; rm -rf $d.new; mkdir -p $d.new; copy_whole {} $d.new/settings
 p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?tl; do [ ! -e "$t" ] || copy_whole "$t" "$d.new/${{t##*/}}"; done; }}; mv -T $d.new $d"#,
         quote(&host.settings.file),
         quote(&host.program)

@@ -1,6 +1,6 @@
 //! The proof: all members serve the same data. What was kept for the way back goes.
 
-use super::{KEPT, PAUSE, ReleaseStep};
+use super::{PAUSE, ReleaseStep};
 use crate::engine::OperationStep;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
@@ -41,8 +41,9 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     )
     .await?;
     let proof = check_equal_data(of).await?;
+    let kept = of.kept_directory();
     for member in &of.work.members {
-        member.host.remote.script(&format!("rm -rf {KEPT}")).await?;
+        member.host.remote.script(&format!("rm -rf {kept}")).await?;
     }
     Ok(proof)
 }
