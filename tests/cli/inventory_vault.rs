@@ -26,6 +26,21 @@ fn a_run_on_no_host_is_an_error() {
 }
 
 #[test]
+fn kubesprays_inventory_directory_is_read_as_it_is() {
+    let case = case(&[
+        ("yaml/hosts.yml", "all: {hosts: {node1: {}}}\n"),
+        (
+            "yaml/artifacts/admin.conf",
+            "apiVersion: v1\nkind: Config\n",
+        ),
+        ("yaml/credentials/kubeadm_certificate_key.creds", "0a1b\n"),
+        ("sample/inventory.ini", "[etcd]\nnode1\n"),
+    ]);
+    run(&case, "exec all --list-hosts -i yaml").says(0, &["(1)", "node1"]);
+    run(&case, "doctor -i sample").says(4, &["inventory.ini was skipped"]);
+}
+
+#[test]
 fn a_play_on_localhost_may_run_no_task() {
     let play = "- {hosts: localhost, gather_facts: false, tasks: [{meta: end_play}]}";
     run(&case(&[("end.yml", play)]), "play end.yml -i missing.ini").says(0, &[]);

@@ -162,6 +162,34 @@ fn another_clusters_set_is_refused(lab: &TestLab, set: &str) {
 
 #[test]
 #[ignore = "make test-full"]
+fn an_alarm_of_a_former_member_does_not_come_back() {
+    let lab = TestLab::with_etcd("restorealarm", "35");
+    let set_quota = |bytes: u64| {
+        format!(
+            "sed -i '/^ETCD_QUOTA_BACKEND_BYTES=/d' /etc/etcd.env; echo ETCD_QUOTA_BACKEND_BYTES={bytes} >>/etc/etcd.env"
+        )
+    };
+    for host in NODES {
+        lab.sh(
+            host,
+            &format!("{}; systemctl restart etcd", set_quota(4 << 20)),
+        );
+    }
+    lab.etcdctl("node1", &["put", "before", "kept"]);
+    crate::etcd_members::fill_database(&lab);
+    lab.kopsrun(&["backup", "create"]);
+    let set = crate::disasters::drilled_set(&lab);
+    for host in NODES {
+        lose(&lab, host);
+        lab.sh(host, &set_quota(1 << 30));
+    }
+    restore(&lab, &set, &[]).says(0, &[]);
+    assert_eq!(lab.etcdctl("node2", &["alarm", "list"]).trim(), "");
+    put(&lab, "after", "writable");
+}
+
+#[test]
+#[ignore = "make test-full"]
 fn without_the_tool_the_revision_is_raised_by_writing() {
     let (lab, set) = cluster("restore34", "34");
     lab.run(&["kill", "node3"]);

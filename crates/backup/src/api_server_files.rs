@@ -11,6 +11,7 @@ use super::node_files::NodeFiles;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use kopsrun_cluster::machine::config::{ComponentConfig, unit_values};
+use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,7 +78,7 @@ impl ApiServerFiles {
 
     pub(crate) async fn read(node: &NodeFiles<'_>) -> Option<Self> {
         let mut found = Self::default();
-        let pods = ["/etc/kubernetes/manifests", MANIFESTS_ASIDE]
+        let pods = [MANIFESTS, MANIFESTS_ASIDE]
             .map(|directory| format!("{directory}/kube-apiserver.yaml"));
         let units = UNIT_DIRECTORIES.map(|directory| format!("{directory}/{UNIT}"));
         let drop_ins = units.clone().map(|unit| format!("{unit}.d/*.conf"));

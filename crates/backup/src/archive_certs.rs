@@ -9,6 +9,7 @@ use super::seal::pack_set;
 use crate::{RolesOfHosts, SetDirectory};
 use futures::future::join_all;
 use jiff::Timestamp;
+use kopsrun_cluster::machine::layout::{KUBEADM_PKI, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI};
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
@@ -21,9 +22,9 @@ use std::path::Path;
 
 /// Where certificates lie on nodes of kubespray, kubeadm and distributions.
 pub const PATHS: &[&str] = &[
-    "/etc/kubernetes/ssl",
-    "/etc/kubernetes/pki",
-    "/etc/ssl/etcd/ssl",
+    KUBESPRAY_PKI,
+    KUBEADM_PKI,
+    KUBESPRAY_ETCD_PKI,
     "/usr/local/share/ca-certificates",
 ];
 

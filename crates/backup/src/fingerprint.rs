@@ -1,6 +1,10 @@
 //! Whose backup it is: told by what a cluster keeps over its life.
 
 use super::manifest::NodeArchive;
+use constcat::concat;
+use kopsrun_cluster::machine::layout::{
+    KUBEADM_ETCD_PKI, KUBEADM_PKI, KUBESPRAY_ETCD_CA, KUBESPRAY_PKI,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +32,11 @@ pub enum FingerprintMatch {
 /// Authorities that tell clusters apart: etcd's and Kubernetes' own, where kubespray and kubeadm keep them. What lies
 /// elsewhere may be an authority that a whole company trusts.
 pub const AUTHORITIES: &[&str] = &[
-    "/etc/ssl/etcd/ssl/ca.pem",
-    "/etc/kubernetes/pki/etcd/ca.crt",
-    "/etc/kubernetes/ssl/etcd/ca.crt",
-    "/etc/kubernetes/ssl/ca.crt",
-    "/etc/kubernetes/pki/ca.crt",
+    KUBESPRAY_ETCD_CA,
+    concat!(KUBEADM_ETCD_PKI, "/ca.crt"),
+    concat!(KUBESPRAY_PKI, "/etcd/ca.crt"),
+    concat!(KUBESPRAY_PKI, "/ca.crt"),
+    concat!(KUBEADM_PKI, "/ca.crt"),
 ];
 
 impl ClusterFingerprint {

@@ -13,6 +13,7 @@ use super::set_gaps::{find_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, snapshot_into};
 use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
 use jiff::Timestamp;
+use kopsrun_cluster::machine::layout::API_SERVER_MANIFEST;
 use kopsrun_cluster::{EtcdCluster, RemoteHost, RemoteHostError};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
@@ -136,15 +137,14 @@ pub async fn take(
 
 /// The tag of the API server's image in the first manifest of it.
 fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
-    const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
     ControlPlaneArchive::select(nodes)
         .into_iter()
         .filter(|node| {
-            node.file(API_SERVER)
+            node.file(API_SERVER_MANIFEST)
                 .is_some_and(|f| f.kind == EntryKind::File)
         })
         .find_map(|node| {
-            let content = archive::content(&part.entry(&node.archive), API_SERVER).ok()?;
+            let content = archive::content(&part.entry(&node.archive), API_SERVER_MANIFEST).ok()?;
             image_tag(&String::from_utf8_lossy(content.expose()))
         })
 }

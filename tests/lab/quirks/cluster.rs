@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 const HOSTS: [&str; 5] = ["node1", "node2", "node3", "node4", "node5"];
-const EVENTS: &str = "--endpoints=https://127.0.0.1:2383";
+pub const EVENTS: &str = "--endpoints=https://127.0.0.1:2383";
 /// Seconds. Far more than any operation needs here, and less than kopsrun's own waits.
 const LIMIT: &str = "150";
 

@@ -8,6 +8,7 @@
 
 mod cells;
 mod cluster;
+mod events;
 mod page;
 mod table;
 

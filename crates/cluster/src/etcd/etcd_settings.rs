@@ -2,6 +2,7 @@
 
 use super::etcd_instance::EtcdInstances;
 use crate::host_access::HostAccess;
+use crate::machine::layout::{KUBEADM_ETCD_PKI, KUBESPRAY_ETCD_PKI};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 use std::io;
@@ -122,8 +123,8 @@ pub async fn credentials(
 }
 
 fn candidates(host: &str, settings: &EtcdSettings) -> Vec<[String; 3]> {
-    let kubespray = "/etc/ssl/etcd/ssl";
-    let kubeadm = "/etc/kubernetes/pki/etcd";
+    let kubespray = KUBESPRAY_ETCD_PKI;
+    let kubeadm = KUBEADM_ETCD_PKI;
     let pair = |stem: String| {
         [
             format!("{kubespray}/ca.pem"),

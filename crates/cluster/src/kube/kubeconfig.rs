@@ -4,6 +4,7 @@
 use super::{NAME, PORT};
 use crate::RemoteHostError;
 use crate::host_access::HostAccess;
+use crate::machine::layout::ADMIN_KUBECONFIG;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use kopsrun_language::yaml::{self, YamlNode};
 use kopsrun_safe_types::secret::Secret;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 /// Where kubeadm, kubespray, k3s and RKE2 put an administrator's.
 const PLACES: [&str; 3] = [
-    "/etc/kubernetes/admin.conf",
+    ADMIN_KUBECONFIG,
     "/etc/rancher/k3s/k3s.yaml",
     "/etc/rancher/rke2/rke2.yaml",
 ];

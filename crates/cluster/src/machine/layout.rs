@@ -1,10 +1,26 @@
 //! Where installers put things.
 
+pub const KUBE_DIR: &str = "/etc/kubernetes";
 /// The kubelet's `staticPodPath`, with kubeadm and kubespray.
 pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
+pub const API_SERVER_MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 /// Manifests that are taken from a kubelet while etcd has to stand still.
 pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
+
+pub const KUBEADM_PKI: &str = "/etc/kubernetes/pki";
+pub const KUBEADM_ETCD_PKI: &str = "/etc/kubernetes/pki/etcd";
+/// kubespray makes [`KUBEADM_PKI`] a link to it.
+pub const KUBESPRAY_PKI: &str = "/etc/kubernetes/ssl";
+pub const KUBESPRAY_ETCD_DIR: &str = "/etc/ssl/etcd";
+pub const KUBESPRAY_ETCD_PKI: &str = "/etc/ssl/etcd/ssl";
+pub const KUBESPRAY_ETCD_CA: &str = "/etc/ssl/etcd/ssl/ca.pem";
+
+pub const ADMIN_KUBECONFIG: &str = "/etc/kubernetes/admin.conf";
+pub const SUPER_ADMIN_KUBECONFIG: &str = "/etc/kubernetes/super-admin.conf";
+pub const CONTROLLER_MANAGER_KUBECONFIG: &str = "/etc/kubernetes/controller-manager.conf";
+pub const SCHEDULER_KUBECONFIG: &str = "/etc/kubernetes/scheduler.conf";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
+pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
 pub const ETCD_UNIT: &str = "etcd.service";
 pub const ETCD_DATA: &str = "/var/lib/etcd";
@@ -18,3 +34,31 @@ pub const TEMPORARY_ETCD: &str = "/var/lib/kopsrun-etcd.";
 
 /// Only root writes these.
 pub const PROGRAM_DIRECTORIES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/opt/bin"];
+
+/// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
+/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server or etcd names are added.
+pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
+    "/etc/etcd.env",
+    "/etc/etcd/etcd.env",
+    "/etc/default/etcd",
+    "/etc/systemd/system/etcd.service",
+    MANIFESTS_ASIDE,
+    "/etc/kubernetes/kubeadm-config.yaml",
+    ADMIN_KUBECONFIG,
+    SUPER_ADMIN_KUBECONFIG,
+    CONTROLLER_MANAGER_KUBECONFIG,
+    SCHEDULER_KUBECONFIG,
+    "/etc/kubernetes/enc",
+    "/etc/kubernetes/encryption-config.yaml",
+    "/etc/kubernetes/encryption-provider-config.yaml",
+    "/etc/kubernetes/secrets_encryption.yaml",
+];
+
+/// What it holds of every node. A worker is asked for nothing else.
+pub const NODE_SETTINGS: &[&str] = &[
+    MANIFESTS,
+    "/etc/kubernetes/kubeadm-client.conf",
+    KUBELET_KUBECONFIG,
+    "/var/lib/kubelet/config.yaml",
+    "/var/lib/kubelet/pki",
+];

@@ -68,7 +68,10 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
     }
     let is_supervised = |process: &InspectedProcess| {
         let mut own = components.iter().filter_map(|one| one.process.as_ref());
+        // A script that starts the component may be called like it.
+        let mut units = components.iter().filter_map(|one| one.supervisor.unit());
         own.any(|one| one.pid == process.pid)
+            || units.any(|unit| process.unit.as_deref() == Some(unit))
     };
     let unsupervised = inspection.processes.iter().filter(|process| {
         let is_foreign_pod = process

@@ -17,36 +17,9 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::{checks::cluster_identity, etcd::snapshot};
 use futures::future::join_all;
 use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
+use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, NODE_SETTINGS};
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
-
-/// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
-/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server or etcd names are added.
-const CONTROL_PLANE_SETTINGS: &[&str] = &[
-    "/etc/etcd.env",
-    "/etc/etcd/etcd.env",
-    "/etc/default/etcd",
-    "/etc/systemd/system/etcd.service",
-    kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE,
-    "/etc/kubernetes/kubeadm-config.yaml",
-    "/etc/kubernetes/admin.conf",
-    "/etc/kubernetes/super-admin.conf",
-    "/etc/kubernetes/controller-manager.conf",
-    "/etc/kubernetes/scheduler.conf",
-    "/etc/kubernetes/enc",
-    "/etc/kubernetes/encryption-config.yaml",
-    "/etc/kubernetes/encryption-provider-config.yaml",
-    "/etc/kubernetes/secrets_encryption.yaml",
-];
-
-/// What it holds of every node. A worker is asked for nothing else.
-const NODE_SETTINGS: &[&str] = &[
-    "/etc/kubernetes/manifests",
-    "/etc/kubernetes/kubeadm-client.conf",
-    "/etc/kubernetes/kubelet.conf",
-    "/var/lib/kubelet/config.yaml",
-    "/var/lib/kubelet/pki",
-];
 
 /// What `backup create` is asked to do.
 #[derive(Debug, Clone)]

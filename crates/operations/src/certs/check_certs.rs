@@ -8,6 +8,7 @@ use crate::checks::cluster_identity::newest;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::is_member;
+use constcat::concat;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -16,6 +17,7 @@ use kopsrun_backup::manifest::{EntryKind, NodeArchive};
 use kopsrun_backup::{ArchivedHost, BackupSet, PATHS};
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::layout::{KUBEADM_PKI, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const API_NAMES: &[&str] = &["kubernetes", "kubernetes.default", "kubernetes.default.svc"];
 /// Its certificate. On nodes of kubespray the second directory is a link to the first.
 const API_SERVER: &[&str] = &[
-    "/etc/kubernetes/ssl/apiserver.crt",
-    "/etc/kubernetes/pki/apiserver.crt",
+    concat!(KUBESPRAY_PKI, "/apiserver.crt"),
+    concat!(KUBEADM_PKI, "/apiserver.crt"),
 ];
 
 /// What was found for a node.
@@ -104,7 +106,7 @@ pub async fn check(
 }
 
 fn kubespray(node: &str) -> EtcdSettings {
-    let ssl = "/etc/ssl/etcd/ssl";
+    let ssl = KUBESPRAY_ETCD_PKI;
     let files = [
         ("CERT_FILE", format!("{ssl}/member-{node}.pem")),
         ("KEY_FILE", format!("{ssl}/member-{node}-key.pem")),

@@ -1,15 +1,15 @@
 //! Where a kubelet keeps its certificates, and which of them it uses.
 
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use std::collections::BTreeMap;
 
 pub(super) const DIRECTORY: &str = "/var/lib/kubelet/pki";
-pub(super) const KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 const CLIENT: &str = "/var/lib/kubelet/pki/kubelet-client-";
 const SERVER: &str = "/var/lib/kubelet/pki/kubelet-server-";
 
 /// The file, or the entry of a kubeconfig, holds the certificate with which a kubelet logs in.
 pub(super) fn is_client_certificate(place: &str) -> bool {
-    let entry = place.strip_prefix(KUBECONFIG);
+    let entry = place.strip_prefix(KUBELET_KUBECONFIG);
     place.starts_with(CLIENT) || matches!(entry, Some("" | "#client-certificate-data"))
 }
 

@@ -10,6 +10,10 @@ use kopsrun_backup::PATHS;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{self, FoundCertificate, HostFile, KeyState, certificates};
 use kopsrun_cluster::common_cause::{group_by_cause, merge_hints};
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, BOOTSTRAP_KUBECONFIG, CONTROLLER_MANAGER_KUBECONFIG, KUBELET_KUBECONFIG,
+    SCHEDULER_KUBECONFIG, SUPER_ADMIN_KUBECONFIG,
+};
 use kopsrun_cluster::{RemoteHost, RemoteHostError, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
 use serde::Serialize;
@@ -24,12 +28,12 @@ pub use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
 
 /// Where certificates are beside the usual directories: inside of kubeconfigs, and the kubelet's own.
 const MORE: &[&str] = &[
-    "/etc/kubernetes/admin.conf",
-    "/etc/kubernetes/super-admin.conf",
-    "/etc/kubernetes/controller-manager.conf",
-    "/etc/kubernetes/scheduler.conf",
-    kubelet_files::KUBECONFIG,
-    "/etc/kubernetes/bootstrap-kubelet.conf",
+    ADMIN_KUBECONFIG,
+    SUPER_ADMIN_KUBECONFIG,
+    CONTROLLER_MANAGER_KUBECONFIG,
+    SCHEDULER_KUBECONFIG,
+    KUBELET_KUBECONFIG,
+    BOOTSTRAP_KUBECONFIG,
     kubelet_files::DIRECTORY,
     "/root/.kube/config",
 ];

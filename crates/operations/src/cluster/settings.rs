@@ -5,6 +5,7 @@ use jiff::SignedDuration;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::layout::MANIFESTS;
 use serde_json::Value as Json;
 use std::path::Path;
 
@@ -66,7 +67,7 @@ fn require_document(text: &[u8], what: &str) -> Result<Json, StepFailure> {
 }
 
 pub(crate) fn manifest_path(component: &str) -> String {
-    format!("/etc/kubernetes/manifests/{component}.yaml")
+    format!("{MANIFESTS}/{component}.yaml")
 }
 
 /// A setting of one document that another lacks, or has with another value.

@@ -28,10 +28,12 @@ pub use taints::retaint;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use kopsrun_runner::facts::FactCache;
 use std::collections::BTreeSet;
@@ -41,7 +43,11 @@ use std::sync::Arc;
 /// A script that tells which machine a host is; Kubernetes knows its nodes' machines by it.
 pub const MACHINE_ID: &str = "cat /etc/machine-id";
 /// The same, and what there is of a kubelet: images are copied together with their id.
-const KUBELET: &str = "cat /etc/machine-id; ls -d /etc/kubernetes/kubelet.conf /var/lib/kubelet/pki /var/lib/kubelet/pods 2>/dev/null; exit 0";
+const KUBELET: &str = concat!(
+    "cat /etc/machine-id; ls -d ",
+    KUBELET_KUBECONFIG,
+    " /var/lib/kubelet/pki /var/lib/kubelet/pods 2>/dev/null; exit 0"
+);
 /// The groups whose hosts run the control plane: kubespray's, and its older names.
 pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
 /// The same for nodes that take pods.

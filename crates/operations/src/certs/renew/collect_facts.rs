@@ -15,6 +15,10 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_backup::{HostRoles, PATHS};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, CONTROLLER_MANAGER_KUBECONFIG, KUBELET_KUBECONFIG, SCHEDULER_KUBECONFIG,
+    SUPER_ADMIN_KUBECONFIG,
+};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
@@ -22,12 +26,12 @@ use std::collections::BTreeMap;
 
 /// Kubeconfigs that carry certificates.
 const KUBECONFIGS: &[&str] = &[
-    "/etc/kubernetes/admin.conf",
-    "/etc/kubernetes/super-admin.conf",
-    "/etc/kubernetes/controller-manager.conf",
-    "/etc/kubernetes/scheduler.conf",
+    ADMIN_KUBECONFIG,
+    SUPER_ADMIN_KUBECONFIG,
+    CONTROLLER_MANAGER_KUBECONFIG,
+    SCHEDULER_KUBECONFIG,
     "/root/.kube/config",
-    kubelet_files::KUBECONFIG,
+    KUBELET_KUBECONFIG,
 ];
 const CLIENT: &str = "client-certificate-data:";
 /// For how long a renewal that came to no end may be gone on with.

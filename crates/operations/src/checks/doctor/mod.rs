@@ -13,8 +13,10 @@ use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::etcd;
 use crate::node::api_route::{self, NodeRoute};
 use crate::node::{self, api};
+use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_connection::LinkError;
 pub use layout::LAYOUT;
 use machine::MachineReadings;
@@ -202,7 +204,7 @@ async fn check_route(
         let told = format!(
             "no API server is ready at the address that the kubelet uses: {host}, port {port}"
         );
-        return Some(finding(FindingState::Bad, told).advise("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in /etc/kubernetes/kubelet.conf"));
+        return Some(finding(FindingState::Bad, told).advise(concat!("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in ", KUBELET_KUBECONFIG)));
     }
     let told = route.balancer_problem(site, serving)?;
     Some(

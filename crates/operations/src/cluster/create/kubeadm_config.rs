@@ -4,12 +4,12 @@ use super::ClusterSeed;
 use crate::cluster::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::NodeTaint;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use serde_json::{Value as Json, json};
 
 const API: &str = "kubeadm.k8s.io/v1beta4";
 /// The first minor version of Kubernetes whose kubeadm reads that.
 pub(super) const OLDEST_MINOR: u32 = 31;
-pub(super) const PKI: &str = "/etc/kubernetes/pki";
 
 /// What holds for all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl KubeadmDocuments {
         let fixed = json!({
             "kubernetesVersion": format!("v{version}"),
             "controlPlaneEndpoint": spec.endpoint.host_and_port(),
-            "certificatesDir": PKI,
+            "certificatesDir": KUBEADM_PKI,
             "apiServer": { "certSANs": list_certificate_names(spec, &cluster) },
         });
         merge_over(&mut cluster, &fixed);
@@ -171,7 +171,7 @@ mod tests {
         let cluster = build_documents(&variables, &ClusterSeed::default()).cluster;
         assert_eq!(cluster["networking"]["podSubnet"], "10.1.0.0/16");
         assert_eq!(cluster["networking"]["dnsDomain"], "cluster.local");
-        assert_eq!(cluster["certificatesDir"], PKI);
+        assert_eq!(cluster["certificatesDir"], KUBEADM_PKI);
         let names = json!(["127.0.0.1", "api.example.org", "localhost"]);
         assert_eq!(cluster["apiServer"]["certSANs"], names);
     }

@@ -3,12 +3,14 @@
 
 use crate::engine::StepFailure;
 use crate::node::api_route::url_host;
+use constcat::concat;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::layout::MANIFESTS;
 use serde_json::json;
 
 const SETTINGS: &str = "/etc/nginx/nginx.conf";
-const MANIFEST: &str = "/etc/kubernetes/manifests/nginx-proxy.yml";
+const MANIFEST: &str = concat!(MANIFESTS, "/nginx-proxy.yml");
 /// Prints a line where the machine has an nginx for something else.
 pub(super) const FIND_OTHER_NGINX: &str = "[ ! -e /etc/nginx/nginx.conf ] || grep -q kube_apiserver /etc/nginx/nginx.conf || echo other-nginx";
 
@@ -70,7 +72,7 @@ pub(super) async fn write_files(
     image: &str,
     addresses: &[String],
 ) -> Result<(), StepFailure> {
-    let script = format!("{FIND_OTHER_NGINX}; mkdir -p /etc/nginx /etc/kubernetes/manifests");
+    let script = format!("{FIND_OTHER_NGINX}; mkdir -p /etc/nginx {MANIFESTS}");
     if !remote.script(&script).await?.is_empty() {
         return Err(StepFailure::new(format!(
             "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",

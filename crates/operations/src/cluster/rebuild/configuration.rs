@@ -1,12 +1,12 @@
 //! kubeadm's configuration for the new machines: what the old cluster had, without what belonged to its machines.
 
 use crate::cluster::spec::ClusterSpec;
+use constcat::concat;
 use kopsrun_backup::ComponentConfig;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
-
-pub(super) const PKI: &str = "/etc/kubernetes/pki";
 
 /// The API server's flags that kubeadm writes, and writes again for the new machines.
 const KUBEADM_FLAGS: &str = "advertise-address allow-privileged client-ca-file enable-bootstrap-token-auth etcd-cafile etcd-certfile \
@@ -17,10 +17,10 @@ const KUBEADM_FLAGS: &str = "advertise-address allow-privileged client-ca-file e
 const KUBEADM_VALUES: [(&str, &str); 4] = [
     ("authorization-mode", "Node,RBAC"),
     ("enable-admission-plugins", "NodeRestriction"),
-    ("service-account-key-file", "/etc/kubernetes/pki/sa.pub"),
+    ("service-account-key-file", concat!(KUBEADM_PKI, "/sa.pub")),
     (
         "service-account-signing-key-file",
-        "/etc/kubernetes/pki/sa.key",
+        concat!(KUBEADM_PKI, "/sa.key"),
     ),
 ];
 const KUBEADM_VOLUMES: &str = "ca-certs k8s-certs etc-pki etc-pki-ca-trust etc-pki-tls-certs etc-ca-certificates \
@@ -77,8 +77,8 @@ impl RecordedCluster {
         if !self.configuration["etcd"]["external"].is_null() {
             return Some("its etcd is external");
         }
-        (dir.is_some_and(|dir| dir.trim_end_matches('/') != PKI))
-            .then_some("its certificates are not in /etc/kubernetes/pki")
+        (dir.is_some_and(|dir| dir.trim_end_matches('/') != KUBEADM_PKI))
+            .then_some(concat!("its certificates are not in ", KUBEADM_PKI))
     }
 
     /// `controlPlaneEndpoint`.

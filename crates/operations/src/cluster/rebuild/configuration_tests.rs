@@ -1,16 +1,17 @@
 use super::*;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 
 /// Its API server's manifest was edited by hand.
 pub(crate) fn recorded_cluster() -> RecordedCluster {
     let api_server = json!({ "spec": {
         "containers": [{
             "volumeMounts": [
-                { "name": "k8s-certs", "mountPath": PKI, "readOnly": true },
+                { "name": "k8s-certs", "mountPath": KUBEADM_PKI, "readOnly": true },
                 { "name": "enc", "mountPath": "/enc", "readOnly": true },
             ],
         }],
         "volumes": [
-            { "name": "k8s-certs", "hostPath": { "path": PKI } },
+            { "name": "k8s-certs", "hostPath": { "path": KUBEADM_PKI } },
             { "name": "enc", "hostPath": { "path": "/srv/enc", "type": "Directory" } },
         ],
     } });

@@ -1,6 +1,5 @@
 //! Whether the cluster of a backup set still lives. Two clusters with the same keys would both run its jobs and use its volumes.
 
-use super::configuration::PKI;
 use super::set_contents::SetContents;
 use crate::cluster::create::ClusterPresence;
 use crate::cluster::spec::ClusterSpec;
@@ -10,6 +9,7 @@ use crate::node::{self, api_route};
 use futures::future::{BoxFuture, join_all};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_cluster::pki::port_certificate::server_certificate;
 use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::secret::Secret;
@@ -61,7 +61,7 @@ pub(super) async fn require_silence(
     }
     let ports = list_ports(site, spec, contents, presence);
     let authorities =
-        ["ca.crt", "etcd/ca.crt"].map(|name| contents.files.get(&format!("{PKI}/{name}")));
+        ["ca.crt", "etcd/ca.crt"].map(|name| contents.files.get(&format!("{KUBEADM_PKI}/{name}")));
     let probes = accesses.iter().flat_map(|access| {
         ports.iter().map(move |(address, port)| async move {
             let shown = server_certificate(access.as_ref(), address, *port).await?;

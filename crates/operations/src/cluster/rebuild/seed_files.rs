@@ -1,7 +1,7 @@
 //! The files of an old control-plane node that all new ones get: CAs, keys, and whatever else the control plane had mounted.
 
-use super::configuration::{PKI, RecordedCluster, StaticPod};
-use super::set_contents::{MANIFESTS, SetContents};
+use super::configuration::{RecordedCluster, StaticPod};
+use super::set_contents::SetContents;
 use crate::cluster::create::SeedFile;
 use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
@@ -11,14 +11,15 @@ use kopsrun_backup::ControlPlaneArchive;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 
-/// Below [`PKI`].
+/// Below [`KUBEADM_PKI`].
 const KEYS: &str =
     "ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key";
-/// kubeadm issues these for each machine: below [`PKI`], as `.crt` and `.key`.
+/// kubeadm issues these for each machine: below [`KUBEADM_PKI`], as `.crt` and `.key`.
 const LEAVES: &str = "apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client etcd/server etcd/peer etcd/healthcheck-client";
 /// The same in /etc/kubernetes, as `.conf`.
 const KUBECONFIGS: &str = "admin super-admin controller-manager scheduler kubelet";
@@ -35,8 +36,8 @@ fn belongs_to_machine(path: &str) -> bool {
     let is_one_of =
         |dir: &str, names: &str| names.split(' ').any(|name| stem == format!("{dir}/{name}"));
     path.contains(BEFORE)
-        || is_one_of(PKI, LEAVES)
-        || is_one_of("/etc/kubernetes", KUBECONFIGS)
+        || is_one_of(KUBEADM_PKI, LEAVES)
+        || is_one_of(KUBE_DIR, KUBECONFIGS)
         || [MANIFESTS, MANIFESTS_ASIDE, "/var/lib/kubelet", "/kopsrun"]
             .iter()
             .any(|dir| relative_path(path, dir).is_some())
@@ -49,7 +50,7 @@ fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
         let dir = mount["hostPath"].as_str();
         dir.is_some_and(|dir| relative_path(path, dir).is_some())
     });
-    (is_mounted || relative_path(path, PKI).is_some()) && !belongs_to_machine(path)
+    (is_mounted || relative_path(path, KUBEADM_PKI).is_some()) && !belongs_to_machine(path)
 }
 
 pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
@@ -83,7 +84,7 @@ fn output_files(cluster: &RecordedCluster) -> Vec<HostPath> {
 }
 
 pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
-    let mut paths = KEYS.split(' ').map(|name| format!("{PKI}/{name}"));
+    let mut paths = KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}"));
     paths.find(|path| node.file(path).is_none_or(|file| file.sha256.is_empty()))
 }
 
@@ -97,7 +98,7 @@ pub(super) fn require_same_keys(
         let certified = file.certificate.as_ref().map(|ca| &ca.spki_sha256);
         Some(certified.unwrap_or(&file.sha256).clone())
     };
-    for path in KEYS.split(' ').map(|name| format!("{PKI}/{name}")) {
+    for path in KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}")) {
         let ours = key(&source, &path);
         let mut others = planes.iter().filter(|other| key(other, &path).is_some());
         if let Some(other) = others.find(|other| key(other, &path) != ours) {
@@ -114,10 +115,9 @@ pub(super) fn require_same_keys(
 /// For the plan: a mount can lead anywhere, also to files that root runs.
 pub(super) fn describe_outside(files: &[SeedFile]) -> Vec<String> {
     let paths = files.iter().map(|file| file.path.as_str());
-    let outside =
-        Vec::from_iter(paths.filter(|path| relative_path(path, "/etc/kubernetes").is_none()));
+    let outside = Vec::from_iter(paths.filter(|path| relative_path(path, KUBE_DIR).is_none()));
     let note = format!(
-        "these files are written outside /etc/kubernetes: {}",
+        "these files are written outside {KUBE_DIR}: {}",
         outside.join(", ")
     );
     Vec::from_iter((!outside.is_empty()).then_some(note))
@@ -139,7 +139,7 @@ pub(super) fn require_keys(
     }
     let files = KEYS
         .split(' ')
-        .filter_map(|name| node.file(&format!("{PKI}/{name}")));
+        .filter_map(|name| node.file(&format!("{KUBEADM_PKI}/{name}")));
     for file in files {
         if file
             .certificate

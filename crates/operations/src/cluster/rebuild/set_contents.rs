@@ -15,12 +15,11 @@ use kopsrun_backup::{
 use kopsrun_cluster::etcd::etcd_settings::{MANIFESTS_ASIDE, host_of};
 use kopsrun_cluster::etcd::kube_object;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
-
-pub(super) const MANIFESTS: &str = "/etc/kubernetes/manifests";
 
 /// A file of a node's archive.
 pub(super) struct ArchivedFile {

@@ -26,6 +26,7 @@ use kopsrun_backup::{ArchivedHost, BackupSet};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::layout::KUBESPRAY_ETCD_CA;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use kopsrun_safe_types::foreign::JoinName;
@@ -336,7 +337,7 @@ impl ClusterAccess {
         let ca_path = template_member
             .settings
             .get("TRUSTED_CA_FILE")
-            .unwrap_or("/etc/ssl/etcd/ssl/ca.pem");
+            .unwrap_or(KUBESPRAY_ETCD_CA);
         let authority = information(&template_member.remote, ca_path)
             .await?
             .ok_or_else(|| {

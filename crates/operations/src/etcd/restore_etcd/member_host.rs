@@ -10,6 +10,7 @@ use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use std::path::PathBuf;
 use tokio_util::sync::CancellationToken;
@@ -214,7 +215,7 @@ impl RestoreHost {
 pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
     let script = format!(
         r#"for m in {MANIFESTS_ASIDE}/kube-*.yaml; do
-  [ ! -e "$m" ] || [ -e "/etc/kubernetes/manifests/${{m##*/}}" ] || echo "$m"
+  [ ! -e "$m" ] || [ -e "{MANIFESTS}/${{m##*/}}" ] || echo "$m"
 done
 for u in {MANIFESTS_ASIDE}/*.unit; do [ ! -e "$u" ] || echo "$u"; done; exit 0"#
     );

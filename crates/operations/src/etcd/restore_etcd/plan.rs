@@ -4,8 +4,10 @@ use super::facts::{RestoreFacts, RestoreIntent, RestoreMachine, RestoreOverrides
 use crate::engine::StepFailure;
 use crate::etcd::etcd_service::no_kubelet;
 use crate::wording::count_of;
+use constcat::concat;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 
 /// How far etcd's tool raises the revision: further than any cluster can have gone since it was seen. Raft's index says nothing of
 /// that, because it begins anew with each restore. <https://etcd.io/docs/v3.5/op-guide/recovery/#restoring-with-revision-bump>
@@ -105,8 +107,13 @@ fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
 }
 
 /// How an etcd makes room that isn't worth keeping.
-const STOP: &str = "stop it (systemctl stop etcd; static pod: move /etc/kubernetes/manifests/etcd.yaml to \
-    /etc/kubernetes/kopsrun-restore/), then run this command again. Its data will be moved aside, as on the other hosts";
+const STOP: &str = concat!(
+    "stop it (systemctl stop etcd; static pod: move ",
+    MANIFESTS,
+    "/etcd.yaml to ",
+    MANIFESTS_ASIDE,
+    "/), then run this command again. Its data will be moved aside, as on the other hosts"
+);
 
 fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     if let Some(now) = &facts.quorum {

@@ -3,10 +3,12 @@
 use crate::engine::StepFailure;
 use crate::node;
 use crate::node::api_route;
+use constcat::concat;
 use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{Node, machine_id};
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_health::{clock, disk};
 use std::time::Duration;
 
@@ -28,11 +30,16 @@ pub(crate) struct NewMachineInspection {
     pub(super) authority: String,
 }
 
-const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
+const SCRIPT: &str = concat!(
+    "kubeconfig=",
+    KUBELET_KUBECONFIG,
+    "\n",
+    r#"echo "id $(cat /etc/machine-id)"; disk /var
 [ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
 [ ! -d /run/systemd/system ] || echo systemd
-sed -n 's/^ *certificate-authority-data: */authority /p' /etc/kubernetes/kubelet.conf 2>/dev/null
-exit 0"#;
+sed -n 's/^ *certificate-authority-data: */authority /p' $kubeconfig 2>/dev/null
+exit 0"#
+);
 
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {

@@ -7,10 +7,14 @@ use crate::node::api_route::move_endpoint::EndpointChange;
 use crate::node::control_plane;
 use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
+use constcat::concat;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::ComponentState;
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_PKI, KUBESPRAY_ETCD_DIR, MANIFESTS,
+};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
@@ -32,14 +36,13 @@ const MORE: &[&str] = &[
 ];
 /// Settings name files and directories below these; all else belongs to the machine.
 const OWN: &[&str] = &[
-    "/etc/kubernetes/",
-    "/etc/ssl/etcd/",
+    concat!(KUBE_DIR, "/"),
+    concat!(KUBESPRAY_ETCD_DIR, "/"),
     "/etc/nginx",
     "/etc/haproxy",
     "/var/lib/kubelet/config",
     "/var/lib/kubelet/kubeadm-flags",
 ];
-const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
 /// A file that is run, and how many bytes and which content it has.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,7 +162,7 @@ impl TemplateNode {
         }
         if plane {
             paths.extend(PATHS.iter().map(|&path| path.to_owned()));
-            paths.insert(ADMIN.to_owned());
+            paths.insert(ADMIN_KUBECONFIG.to_owned());
         }
         let mut files = fetch(&remote, &paths).await?;
         // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
@@ -224,7 +227,7 @@ fn cluster_paths(text: &str) -> BTreeSet<String> {
     text.split(ends)
         .filter(|word| OWN.iter().any(|own| word.starts_with(own)))
         .map(|word| word.trim_end_matches(['/', '.']).to_owned())
-        .filter(|word| word != "/etc/kubernetes")
+        .filter(|word| word != KUBE_DIR)
         .collect()
 }
 
@@ -259,8 +262,8 @@ for x in {programs} "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; don
 }} | sort -u | while read -r kind a b; do
   if [ "$kind" = program ]; then h=$(sha256 "$a") && echo "program $a $h"; else echo "$kind $a $b"; fi
 done
-for f in /etc/kubernetes/manifests/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
-[ ! -L /etc/kubernetes/pki ] || echo "link /etc/kubernetes/pki $(readlink /etc/kubernetes/pki)"
+for f in {MANIFESTS}/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
+[ ! -L {KUBEADM_PKI} ] || echo "link {KUBEADM_PKI} $(readlink {KUBEADM_PKI})"
 [ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
 exit 0"#
     )

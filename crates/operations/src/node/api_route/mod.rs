@@ -9,9 +9,11 @@ mod virtual_address;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::node;
+use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBELET_KUBECONFIG};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_health::api_server;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,13 +21,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 /// Prints addresses only: the keys in kubeconfigs stay on their host.
-const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
-for f in /etc/kubernetes/*.conf; do echo "server $(server "$f")"; done
-s=$(server /etc/kubernetes/kubelet.conf); echo "kubelet $s"; s=${s#*://}
+const READ: &str = concat!(
+    "kubeconfig=",
+    KUBELET_KUBECONFIG,
+    "; kube_dir=",
+    KUBE_DIR,
+    "\n",
+    r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
+for f in $kube_dir/*.conf; do echo "server $(server "$f")"; done
+s=$(server $kubeconfig); echo "kubelet $s"; s=${s#*://}
 s=${s%:*}; s=${s#\[}; getent ahosts "${s%]}" | sed 's/ .*//; s/^/resolves /'
 sed -nE 's/^\s*server\s+(\S+\s+)?(\S+:[0-9]+).*/backend \2/p' /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg 2>/dev/null
 [ ! -e /run/kopsrun-endpoint ] || echo "restart due"
-exit 0"#;
+exit 0"#
+);
 
 /// For a host to connect, and again to answer, where its route is only shown.
 const PATIENCE: Duration = Duration::from_secs(4);

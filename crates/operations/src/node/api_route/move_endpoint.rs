@@ -10,8 +10,10 @@ use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::{self, api, control_plane};
+use constcat::concat;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
+use kopsrun_cluster::machine::layout::KUBE_DIR;
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::quote;
 use std::collections::BTreeSet;
@@ -30,14 +32,19 @@ const RESTART_DUE: &str = "kopsrun.io/restart-due";
 const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
 
 /// Replaces the server `$old` (a pattern) by `$new`. What has to restart is noted first, so that a later run does it if this one is killed.
-const REWRITE: &str = r#"set -e; due=/run/kopsrun-endpoint; line="^( *server: *[\"']?https://)($old):"
-for f in /root/.kube/config /etc/kubernetes/*.conf; do grep -qsE "$line" "$f" || continue
+const REWRITE: &str = concat!(
+    "kube_dir=",
+    KUBE_DIR,
+    "\n",
+    r#"set -e; due=/run/kopsrun-endpoint; line="^( *server: *[\"']?https://)($old):"
+for f in /root/.kube/config $kube_dir/*.conf; do grep -qsE "$line" "$f" || continue
   echo "${f##*/}" >>$due; sed -i --follow-symlinks -E "s#$line#\1$new:#" "$f"; sync "$f"; done
 for part in kubelet kube-proxy kube-controller-manager kube-scheduler; do
   grep -qsx -e "$part.conf" -e "${part#kube-}.conf" $due || continue
   if systemctl is-active -q $part; then systemctl restart $part; echo $part
   else pkill --ns 1 --nslist net -x "$(printf %.15s $part)" || true; fi; done
-rm -f $due"#;
+rm -f $due"#
+);
 
 /// A control-plane node whose address leaves.
 #[derive(Clone, Copy)]

@@ -8,20 +8,42 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
+use constcat::concat;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::KUBE_DIR;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// kube-vip's manifest lies one folder higher while it is stopped.
-const FIND: &str = "ls /etc/keepalived/keepalived.conf /etc/kubernetes/manifests/kube-vip.y*ml /etc/kubernetes/kube-vip.y*ml.stopped 2>/dev/null; exit 0";
-const RUNS: &str = "ls /etc/kubernetes/manifests/kube-vip.y*ml 2>/dev/null; ! systemctl is-active -q keepalived || echo keepalived; exit 0";
-pub(super) const STOP: &str = r#"set -e; cd /etc/kubernetes
+const FIND: &str = concat!(
+    "kube_dir=",
+    KUBE_DIR,
+    "\n",
+    "ls /etc/keepalived/keepalived.conf $kube_dir/manifests/kube-vip.y*ml $kube_dir/kube-vip.y*ml.stopped 2>/dev/null; exit 0"
+);
+const RUNS: &str = concat!(
+    "kube_dir=",
+    KUBE_DIR,
+    "\n",
+    "ls $kube_dir/manifests/kube-vip.y*ml 2>/dev/null; ! systemctl is-active -q keepalived || echo keepalived; exit 0"
+);
+pub(super) const STOP: &str = concat!(
+    "kube_dir=",
+    KUBE_DIR,
+    "\n",
+    r#"set -e; cd $kube_dir
 ! systemctl is-active -q keepalived || { : >keepalived.stopped; systemctl disable -q --now keepalived; }
-for f in manifests/kube-vip.y*ml; do [ ! -e "$f" ] || mv -T "$f" "${f#*/}.stopped"; done"#;
-const START: &str = r#"set -e; cd /etc/kubernetes
+for f in manifests/kube-vip.y*ml; do [ ! -e "$f" ] || mv -T "$f" "${f#*/}.stopped"; done"#
+);
+const START: &str = concat!(
+    "kube_dir=",
+    KUBE_DIR,
+    "\n",
+    r#"set -e; cd $kube_dir
 [ ! -e keepalived.stopped ] || { systemctl enable -q --now keepalived; rm keepalived.stopped; }
-for f in kube-vip.y*ml.stopped; do [ ! -e "$f" ] || mv -T "$f" "manifests/${f%.stopped}"; done"#;
+for f in kube-vip.y*ml.stopped; do [ ! -e "$f" ] || mv -T "$f" "manifests/${f%.stopped}"; done"#
+);
 /// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 

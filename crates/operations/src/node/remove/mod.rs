@@ -27,11 +27,13 @@ use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
 use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -387,7 +389,11 @@ fn is_etcd(pod: &Pod) -> bool {
 }
 
 /// The authority of the cluster that a kubelet there has access to, in base64.
-pub(crate) const AUTHORITY: &str = "sed -n 's/^ *certificate-authority-data: *//p' /etc/kubernetes/kubelet.conf 2>/dev/null; exit 0";
+pub(crate) const AUTHORITY: &str = concat!(
+    "sed -n 's/^ *certificate-authority-data: *//p' ",
+    KUBELET_KUBECONFIG,
+    " 2>/dev/null; exit 0"
+);
 
 /// Kubernetes may know the machine by a name and an address that the inventory hasn't: then it is at work, and wouldn't be drained. Or
 /// another cluster has it by now.

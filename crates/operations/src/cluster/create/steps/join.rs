@@ -2,7 +2,6 @@
 
 use crate::certs::list_certs;
 use crate::cluster::create::create_context::{CreateContext, PlannedNode, read_states};
-use crate::cluster::create::kubeadm_config::PKI;
 use crate::cluster::create::machine_state::{CreationState, DIR};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
@@ -15,6 +14,7 @@ use futures::{StreamExt, stream};
 use jiff::SignedDuration;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::{KubeClient, is_ready};
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const STEP: &str = "join-nodes";
 /// How many workers join at a time. One API server answers them all.
 const WORKERS_AT_ONCE: usize = 20;
 const TOKEN_LIFE: SignedDuration = SignedDuration::from_mins(15);
-/// What all control-plane nodes have in common, below [`PKI`]. Copied over SSH: `--upload-certs` would put it into etcd.
+/// What all control-plane nodes have in common, below [`KUBEADM_PKI`]. Copied over SSH: `--upload-certs` would put it into etcd.
 const SHARED: [&str; 8] = [
     "ca.crt",
     "ca.key",
@@ -88,7 +88,7 @@ struct NodeJoins<'a> {
 }
 
 async fn join_all_nodes(work: &CreateContext) -> Result<(), StepFailure> {
-    let paths = SHARED.map(|name| format!("{PKI}/{name}"));
+    let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
     let mut shared = list_certs::files(
         &work.init_node().remote,
         &paths.each_ref().map(String::as_str),
@@ -194,7 +194,7 @@ impl NodeJoins<'_> {
     async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let (work, own) = (self.work, &node.registration);
         if own.is_plane {
-            work.run_script(node, &format!("mkdir -p {PKI}/etcd"))
+            work.run_script(node, &format!("mkdir -p {KUBEADM_PKI}/etcd"))
                 .await?;
             for (path, file) in &self.shared {
                 let mode = if path.ends_with(".crt") {
@@ -207,7 +207,7 @@ impl NodeJoins<'_> {
                     .await?;
             }
         }
-        let authority = self.shared[&format!("{PKI}/ca.crt")].bytes.expose();
+        let authority = self.shared[&format!("{KUBEADM_PKI}/ca.crt")].bytes.expose();
         let cluster = KubeconfigCluster {
             server: work.init_server(),
             authority: base64::engine::general_purpose::STANDARD.encode(authority),

@@ -14,15 +14,17 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::step::StepDefinition;
 use crate::node::{self, api, api_route};
+use constcat::concat;
 use indexmap::IndexMap;
 use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
+pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-pub(super) const ETCD_DATA: &str = "/var/lib/etcd";
 /// Controllers that have just started write to the same objects.
 const WRITE_ATTEMPTS: u32 = 10;
 
@@ -123,7 +125,7 @@ impl RebuildContext {
         let server = format!("--server=https://{}:{PORT}", self.init_address()?);
         let start = [
             "kubectl",
-            "--kubeconfig=/etc/kubernetes/admin.conf",
+            concat!("--kubeconfig=", ADMIN_KUBECONFIG),
             "--request-timeout=60s",
             &server,
         ];

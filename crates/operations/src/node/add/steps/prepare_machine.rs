@@ -10,7 +10,9 @@ use crate::node::add::template_node::NodeProgram;
 use crate::node::add::{credentials, kubeconfig};
 use crate::node::copy_binary;
 use crate::node::provisioner::NodeProvisioner;
+use constcat::concat;
 use kopsrun_backup::archive::digest;
+use kopsrun_cluster::machine::layout::KUBE_DIR;
 use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, RunEvent};
 use kopsrun_safe_types::secret::Secret;
@@ -62,7 +64,7 @@ impl JoinContext {
             let server = self.cluster(new_node)?.server;
             for file in &mut all {
                 if let NodeFile::File { path, content, .. } = file
-                    && path.starts_with("/etc/kubernetes/")
+                    && path.starts_with(concat!(KUBE_DIR, "/"))
                     && let Ok(text) = str::from_utf8(content.expose())
                     && let Some(own) = kubeconfig::value(text, "server")
                 {

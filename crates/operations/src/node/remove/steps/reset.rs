@@ -3,9 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
-
-/// What opens the API server to a kubelet; without it none comes back.
-const ACCESS: &str = "/etc/kubernetes/kubelet.conf";
+use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
@@ -16,9 +14,10 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
+/// Without its kubeconfig no kubelet comes back.
 async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     use kopsrun_cluster::host_access::HostAccess;
-    let there = work.machine()?.read(ACCESS).await;
+    let there = work.machine()?.read(KUBELET_KUBECONFIG).await;
     let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", work.node)))?;
     Ok(match there {
         None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),
