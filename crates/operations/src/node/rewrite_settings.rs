@@ -31,7 +31,23 @@ impl HostSubstitution {
     /// A name or an address, or a text that consists of them: `etcd-member-node1`, `system:node:node1`.
     pub fn name(&self, text: &str) -> String {
         let text = self.addresses(text);
-        replace_whole_word(&text, &self.from.name, &self.to.name)
+        let (old, new) = (&self.from.name, &self.to.name);
+        // Certificates may have a name in small letters, or without its domain. Without a number that may be a word like any other.
+        let label = |name: &str| name.split('.').next().unwrap_or(name).to_lowercase();
+        let is_numbered =
+            old.starts_with(char::is_alphabetic) && label(old).contains(char::is_numeric);
+        let short = is_numbered.then(|| (label(old), label(new)));
+        let forms = [
+            (old.clone(), new.clone()),
+            (old.to_lowercase(), new.to_lowercase()),
+        ];
+        let mut replaced = forms
+            .into_iter()
+            .chain(short)
+            .map(|(old, new)| replace_whole_word(&text, &old, &new));
+        replaced
+            .find(|made| *made != text)
+            .unwrap_or_else(|| text.clone())
     }
 
     fn addresses(&self, text: &str) -> String {
@@ -125,6 +141,17 @@ mod tests {
             from: who("master", "10.0.0.1"),
             to: who("cp6", "10.0.0.6"),
         }
+    }
+
+    #[test]
+    fn a_name_is_found_in_small_letters_and_without_its_domain() {
+        let mut names = adoption();
+        (names.from.name, names.to.name) = ("Node1.Corp.test".into(), "Node3.Corp.test".into());
+        for text in ["etcd-Node1.Corp.test", "node1.corp.test", "etcd-node1"] {
+            assert_eq!(names.name(text), text.replace('1', "3"));
+        }
+        names.from.name = "kubernetes.corp.test".into();
+        assert_eq!(names.name("kubernetes.default"), "kubernetes.default");
     }
 
     #[test]

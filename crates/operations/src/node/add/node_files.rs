@@ -59,7 +59,9 @@ pub(crate) fn files_to_copy(
     let (mut shares, mut keys) = (Vec::new(), Vec::new());
     let foreign = |path: &str| {
         let is = |other: &String| called_after(path, other);
-        others.iter().any(is)
+        // The peer may also hold the files of the new node's predecessor.
+        let is_superseded = |own: &String| own != path && adoption.path(own) == path;
+        others.iter().any(is) || files.keys().any(is_superseded)
     };
     // They name registries, which stay where they are, also if that is on the template node.
     let is_verbatim = |path: &str| path.starts_with("/etc/containerd/certs.d/");
