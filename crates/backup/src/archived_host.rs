@@ -27,7 +27,7 @@ impl ArchivedHost {
         Ok(Self {
             node: node.to_owned(),
             tar,
-            configuration: archive.etcd_files.configuration.iter().cloned().collect(),
+            configuration: archive.etcd_files.configuration.clone(),
         })
     }
 }

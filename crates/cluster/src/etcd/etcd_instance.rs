@@ -183,7 +183,7 @@ impl EtcdInstance {
                 reason,
                 hint,
                 spoils_copy,
-            })
+            });
         };
         if self.configured.is_on("FORCE_NEW_CLUSTER") {
             let reason =

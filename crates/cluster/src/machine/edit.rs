@@ -14,7 +14,7 @@ pub fn replace_assignment(text: &str, prefix: &str, value: Option<&str>) -> Opti
         is_found = true;
         match value {
             Some(value) if range.start == start + prefix.len() => {
-                made.extend([&line[..range.start], "=", value, &line[range.end..]])
+                made.extend([&line[..range.start], "=", value, &line[range.end..]]);
             }
             Some(value) => made.extend([&line[..range.start], value, &line[range.end..]]),
             None => {

@@ -15,8 +15,7 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
             { "name": "enc", "hostPath": { "path": "/srv/enc", "type": "Directory" } },
         ],
     } });
-    let mut command = ComponentConfig::default();
-    command.flags = Vec::from_iter(
+    let flags = Vec::from_iter(
         [
             ("advertise-address", "10.0.0.1"),
             ("authorization-mode", "Node,RBAC"),
@@ -31,6 +30,10 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned())),
     );
+    let command = ComponentConfig {
+        flags,
+        ..ComponentConfig::default()
+    };
     RecordedCluster {
         command,
         version: EtcdVersion::parse("1.35.2").expect("a version"),
