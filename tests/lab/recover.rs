@@ -18,6 +18,28 @@ fn has_keys(lab: &TestLab, wanted: &[&str]) {
     assert_eq!(keys.split_whitespace().collect::<Vec<_>>(), wanted);
 }
 
+/// The lab's etcd doesn't sync. One that does grows its file ahead of its pages.
+#[test]
+fn the_data_of_members_that_sync_beat_an_older_backup() {
+    let lab = TestLab::with_etcd("sync", "35");
+    let sync = "sed -i /UNSAFE_NO_FSYNC/d /etc/systemd/system/etcd.service; systemctl daemon-reload; systemctl restart etcd";
+    for host in &NODES[..3] {
+        lab.sh(host, sync);
+    }
+    lab.etcdctl("node1", &["put", "a", "in the backup"]);
+    crate::disasters::proven_set(&lab);
+    lab.etcdctl("node1", &["put", "b", &"x".repeat(100_000)]);
+    for host in &NODES[..3] {
+        lab.sh(host, STOP);
+    }
+    lab.sh(
+        "node1",
+        "[ $(stat -c %s /var/lib/etcd/member/snap/db) -gt 16000000 ]",
+    );
+    lab.kopsrun(&RECOVER).says(0, &["To do: etcd coldstart"]);
+    has_keys(&lab, &["a", "b"]);
+}
+
 #[test]
 #[ignore = "make test-full"]
 fn the_newer_of_survivor_and_backup_is_taken() {

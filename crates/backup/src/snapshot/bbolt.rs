@@ -54,12 +54,24 @@ impl BoltFile {
     /// # Errors
     /// Neither meta page is sound, or the length isn't that of the store.
     pub fn open(file: File, length: u64) -> Result<Self, BoltError> {
+        Self::open_with(file, length, |used| used == length)
+    }
+
+    /// Open the file of a member. bbolt grows it ahead of its pages, by up to 16 MiB (`DB.grow` in bbolt's db.go).
+    ///
+    /// # Errors
+    /// Neither meta page is sound, or pages are missing.
+    pub fn open_in_use(file: File, length: u64) -> Result<Self, BoltError> {
+        Self::open_with(file, length, |used| used <= length)
+    }
+
+    fn open_with(file: File, length: u64, fits: impl Fn(u64) -> bool) -> Result<Self, BoltError> {
         let mut head = vec![0; usize::try_from(length.min(128 << 10)).unwrap_or_default()];
         file.read_exact_at(&mut head, 0)
             .map_err(|e| BoltError::Reading(e.to_string()))?;
         let meta = pages::newest_meta(&head)?;
         let size = u64::from(meta.page_size);
-        if meta.pages.checked_mul(size) != Some(length) {
+        if !meta.pages.checked_mul(size).is_some_and(fits) {
             return Err(BoltError::new(format!(
                 "the database has {} pages of {size} bytes, but the file has {length} bytes: data is missing or was added",
                 meta.pages

@@ -83,7 +83,7 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     let file = File::open(path).map_err(reading)?;
     let size = file.metadata().map_err(reading)?.len();
     let mut reader = KeyspaceReader::default();
-    BoltFile::open(file, size)?.walk(&mut reader)?;
+    BoltFile::open_in_use(file, size)?.walk(&mut reader)?;
     let ids = reader.cluster.members.iter().map(|member| member.id);
     let (learners, voters) = ids.partition(|id| reader.learners.contains(id));
     // A restore by etcd 3.4 keeps old removals, and may use an id again.
