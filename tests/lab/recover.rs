@@ -42,6 +42,27 @@ fn the_data_of_members_that_sync_beat_an_older_backup() {
 
 #[test]
 #[ignore = "make test-full"]
+fn members_that_run_and_cannot_be_asked_are_not_restored_over() {
+    let lab = TestLab::with_etcd("silent", "35");
+    lab.etcdctl("node1", &["put", "a", "in the backup"]);
+    let set = crate::disasters::proven_set(&lab);
+    lab.etcdctl("node1", &["put", "b", "in no backup"]);
+    let rule = "INPUT -p tcp --dport 2379 -j REJECT --reject-with tcp-reset";
+    for host in &NODES[..3] {
+        lab.sh(host, &format!("iptables -I {rule}"));
+    }
+    for words in [&RECOVER[..], &["restore", "etcd", &set, "--yes"]] {
+        lab.kopsrun(words)
+            .says(5, &["etcd runs on node1, node2, node3", "firewall"]);
+    }
+    for host in &NODES[..3] {
+        lab.sh(host, &format!("iptables -D {rule}"));
+    }
+    has_keys(&lab, &["a", "b"]);
+}
+
+#[test]
+#[ignore = "make test-full"]
 fn the_newer_of_survivor_and_backup_is_taken() {
     let lab = TestLab::with_etcd("night", "35");
     lab.sh("node1", STOP);

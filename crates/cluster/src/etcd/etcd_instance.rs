@@ -117,6 +117,15 @@ impl EtcdInstances {
             || self.unsupervised_pid().is_some()
     }
 
+    /// Of the member's process, or of an etcd that no supervisor has.
+    pub fn pid(&self) -> Option<u32> {
+        let own = self
+            .member
+            .as_ref()
+            .and_then(|one| one.state.process.as_ref());
+        own.map(|process| process.pid).or(self.unsupervised_pid())
+    }
+
     fn unsupervised_pid(&self) -> Option<u32> {
         let mut all = self.machine.unsupervised.iter();
         all.find(|process| process.program == "etcd")

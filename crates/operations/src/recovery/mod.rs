@@ -88,7 +88,7 @@ pub async fn assess(site: &ClusterSite, fenced: &[String]) -> Result<RecoveryPla
     for remote in &remotes {
         data.extend(stored_data::member_with_data(remote).await?);
     }
-    let census = detect_quorum::majority(&remotes).await?;
+    let census = detect_quorum::majority(site, &remotes).await?;
     let known = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
     let facts = DisasterFacts {
         site,

@@ -51,7 +51,7 @@ pub(super) async fn select_survivor(
             "bring it back, or confirm that it is lost or powered off: --fenced {name}"
         )));
     }
-    let roll = majority(&remotes).await?;
+    let roll = majority(site, &remotes).await?;
     if let Some(quorum) = roll.quorum {
         return Err(StepFailure::new(format!(
             "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
@@ -205,7 +205,7 @@ pub(super) async fn is_all(
             let id = format!("{:x}", identity.cluster);
             let mut known = KnownClusters::read(&site.backups)?.0.into_values();
             known.all(|seen| seen.fingerprint.etcd_cluster_id != id)
-                || majority(&status::remotes(site).await)
+                || majority(site, &status::remotes(site).await)
                     .await?
                     .quorum
                     .is_some()

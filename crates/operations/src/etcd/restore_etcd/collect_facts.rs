@@ -54,7 +54,7 @@ pub(super) async fn gather(
     } = choose_hosts(site, options, run, (Some(&set), set_version), &remotes).await?;
     let MemberCensus {
         quorum, mut alive, ..
-    } = majority(&remotes).await?;
+    } = majority(site, &remotes).await?;
     let disks = cluster_identity::on_disks(&remotes).await;
     let known = cluster_identity::last_seen(site, &disks)?;
     let earlier = find_earlier_intent(site, run)?;

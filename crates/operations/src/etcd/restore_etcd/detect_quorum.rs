@@ -1,9 +1,12 @@
 //! Whether the cluster has its quorum, or may be about to have it.
 
 use super::facts::AnsweringMajority;
-use crate::etcd::status;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::etcd::{list_group, status};
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
+use kopsrun_cluster::etcd::quorum;
 use kopsrun_cluster::{
     ClusterView, EtcdCluster, EtcdError, MemberHealth, ObservedMember, RemoteHost,
 };
@@ -30,22 +33,27 @@ pub(crate) struct MemberCensus {
 /// Asks until there is a majority, or there can't be one: with fewer processes than that, nobody is elected.
 ///
 /// # Errors
-/// etcd denies access, so it may well have a quorum.
-pub(crate) async fn majority(remotes: &[RemoteHost]) -> Result<MemberCensus, EtcdError> {
+/// etcd denies access, or runs on enough hosts and answers on none. Either way it may well have a quorum.
+pub(crate) async fn majority(
+    site: &ClusterSite,
+    remotes: &[RemoteHost],
+) -> Result<MemberCensus, StepFailure> {
     let begin = Instant::now();
-    let mut roll = MemberCensus::default();
+    let (mut roll, mut first) = (MemberCensus::default(), None);
     loop {
-        let Ok(etcd) = status::open_through(remotes).await else {
-            return Ok(roll);
-        };
-        let (view, running) = tokio::join!(
-            etcd.cluster_view(),
-            join_all(remotes.iter().map(may_run_etcd))
+        let is_last = begin.elapsed() > ELECTION;
+        let (opened, activities) = tokio::join!(
+            open_view(remotes),
+            join_all(remotes.iter().map(read_activity))
         );
-        let running = remotes.iter().zip(running).filter(|(_, runs)| *runs);
+        let first = first.get_or_insert_with(|| activities.clone());
+        let running = remotes
+            .iter()
+            .zip(&activities)
+            .filter(|(_, now)| now.may_run);
         let running: Vec<&str> = running.map(|(remote, _)| remote.name.as_str()).collect();
-        let possible = match view {
-            Ok(view) => {
+        let possible = match opened {
+            Ok((etcd, view)) => {
                 roll.quorum = quorum(&view);
                 if let Some(quorum) = &mut roll.quorum {
                     quorum.has = etcd.count().await.ok();
@@ -57,15 +65,42 @@ pub(crate) async fn majority(remotes: &[RemoteHost]) -> Result<MemberCensus, Etc
                 roll.members = view.members;
                 enough
             }
-            Err(error @ EtcdError::Denied(_)) => return Err(error),
+            Err(error @ EtcdError::Denied(_)) => return Err(error.into()),
+            Err(why) if is_last => {
+                // A process that crashes again and again serves nobody.
+                let all = remotes.iter().zip(first.iter().zip(&activities));
+                let steady =
+                    all.filter(|(_, (first, now))| now.pid.is_some() && first.pid == now.pid);
+                let steady = Vec::from_iter(steady.map(|(remote, _)| remote.name.as_str()));
+                if steady.len() >= quorum::quorum(list_group(site)?.len()) {
+                    return Err(refuse_silent_members(&steady, &why));
+                }
+                false
+            }
             // One that is starting may know the others.
             Err(_) => !running.is_empty(),
         };
-        if !possible || begin.elapsed() > ELECTION {
+        if !possible || is_last {
             return Ok(roll);
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+async fn open_view(remotes: &[RemoteHost]) -> Result<(EtcdCluster, ClusterView), EtcdError> {
+    let etcd = status::open_through(remotes).await?;
+    let view = etcd.cluster_view().await?;
+    Ok((etcd, view))
+}
+
+fn refuse_silent_members(hosts: &[&str], why: &EtcdError) -> StepFailure {
+    StepFailure::new(format!(
+        "etcd runs on {}, but no member answers: {why}. It may have quorum and newer data",
+        hosts.join(", ")
+    ))
+    .hint("if certificates have expired: kopsrun certs renew --only etcd")
+    .hint("else check the firewall for etcd's client and peer ports, and read etcd's log")
+    .hint("if you are sure that it serves nobody, stop etcd on these hosts, then run this command again")
 }
 
 fn quorum(view: &ClusterView) -> Option<AnsweringMajority> {
@@ -104,8 +139,22 @@ fn count_starting(etcd: &EtcdCluster, view: &ClusterView, running: &[&str]) -> u
     running.iter().filter(|host| !answers(host)).count()
 }
 
+#[derive(Clone)]
+struct EtcdActivity {
+    may_run: bool,
+    /// Of its process, if it has one now.
+    pid: Option<u32>,
+}
+
+async fn read_activity(remote: &RemoteHost) -> EtcdActivity {
+    let instances = EtcdInstances::read(remote).await.ok();
+    EtcdActivity {
+        may_run: instances.as_ref().is_none_or(EtcdInstances::may_run),
+        pid: instances.and_then(|instances| instances.pid()),
+    }
+}
+
 /// An etcd runs there, or systemd is about to start it again. Where it can't be told, one may.
 pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
-    let instances = EtcdInstances::read(remote).await;
-    instances.map_or(true, |instances| instances.may_run())
+    read_activity(remote).await.may_run
 }

@@ -54,7 +54,7 @@ pub(super) async fn hosts_with_data(
         .map(|(host, identity)| (host.remote.name.as_str(), identity.cluster));
     check_one_cluster(&clusters.collect::<Vec<_>>())?;
     let remotes: Vec<_> = hosts.iter().map(|(host, _)| host.remote.clone()).collect();
-    let census = detect_quorum::majority(&remotes).await?;
+    let census = detect_quorum::majority(site, &remotes).await?;
     if census.quorum.is_none() {
         let newest = match census.members.is_empty() {
             true => furthest_host(&hosts).await,
