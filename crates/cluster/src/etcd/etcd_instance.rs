@@ -24,6 +24,11 @@ const IDENTITY: [&str; 5] = [
     "ADVERTISE_CLIENT_URLS",
 ];
 
+/// Those of systemd.unit(5) that names and paths are made of.
+const SPECIFIERS: [&str; 12] = [
+    "%H", "%l", "%m", "%i", "%I", "%n", "%N", "%p", "%S", "%E", "%d", "%h",
+];
+
 /// Which of a Kubernetes cluster's etcds is meant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EtcdClusterKind {
@@ -184,9 +189,42 @@ impl EtcdInstance {
         self.state.is_active || self.state.is_enabled
     }
 
+    /// An etcd beside this one that nothing known has started, and so nothing would stop.
+    pub fn find_unsupervised(&self) -> Option<EtcdObstacle> {
+        let mut all = self.machine.unsupervised.iter();
+        let process = all.find(|one| one.program == "etcd" && !self.state.may_own(one))?;
+        Some(EtcdObstacle {
+            reason: format!(
+                "an etcd runs as process {}, which {} has not started",
+                process.pid, self.state.supervisor
+            ),
+            hint: format!(
+                "end process {}; if it is the member, start {} in its place",
+                process.pid, self.state.supervisor
+            ),
+            spoils_copy: false,
+        })
+    }
+
+    /// A setting with a specifier of systemd, such as `%H`. What it stands for is known only while etcd runs, and only on this host.
+    fn find_specifier(&self) -> Option<(&String, &str)> {
+        let is_place = |name: &str| {
+            name == "NAME"
+                || ["_FILE", "_DIR", "_URLS"]
+                    .iter()
+                    .any(|end| name.ends_with(end))
+        };
+        let values = self.configured.values.iter();
+        let mut values = values.filter(|(name, _)| is_place(name) && !self.state.is_pod());
+        values.find_map(|(name, value)| {
+            let specifier = SPECIFIERS.into_iter().find(|one| value.contains(one))?;
+            Some((name, specifier))
+        })
+    }
+
     pub fn obstacles(&self) -> Vec<EtcdObstacle> {
         let (file, state) = (&self.configured.file, &self.state);
-        let mut found = Vec::new();
+        let mut found = Vec::from_iter(self.find_unsupervised());
         let mut add = |reason: String, hint: String, spoils_copy| {
             found.push(EtcdObstacle {
                 reason,
@@ -208,6 +246,19 @@ impl EtcdInstance {
                     place.map_or(file, |(path, _)| path)
                 ),
                 false,
+            );
+        }
+        if let Some((name, specifier)) = self.find_specifier() {
+            add(
+                format!(
+                    "etcd's {} has systemd's specifier {specifier}",
+                    flag_of_setting(name)
+                ),
+                format!(
+                    "write its value in place of {specifier} in the files of {}",
+                    state.supervisor
+                ),
+                true,
             );
         }
         for copy in &state.copies {

@@ -117,6 +117,14 @@ impl ComponentState {
         matches!(self.supervisor, ComponentSupervisor::StaticPod(_))
     }
 
+    /// A runtime whose records aren't known leaves a pod without its process, and the process without a container.
+    pub fn may_own(&self, unsupervised: &InspectedProcess) -> bool {
+        self.is_pod()
+            && self.process.is_none()
+            && unsupervised.container.is_none()
+            && unsupervised.program == self.kind.program()
+    }
+
     pub fn file(&self, path: &str) -> Option<&str> {
         let found = self.files.iter().find(|(known, _)| known == path);
         found.map(|(_, text)| text.as_str())

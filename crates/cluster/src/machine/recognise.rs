@@ -137,6 +137,11 @@ fn recognise_unit(
         words = script::follow_script(&text, &words[1..], &mut variables, program, &mut files)
             .unwrap_or_default();
         script = Some(first);
+    } else if let Some(commands) = script::find_inline_script(&whole)
+        && let Some(found) =
+            script::follow_script(&commands, &[], &mut variables, program, &mut files)
+    {
+        words = found;
     }
     let config = match script::parse_docker_run(&words, &variables, program, &mut files) {
         Some(config) => config,

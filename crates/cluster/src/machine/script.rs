@@ -51,11 +51,31 @@ pub(super) fn follow_script(
         let starts_program =
             config::find_program(words.get(..1).unwrap_or_default(), program).is_some();
         if starts_program || is_docker_run(&words) {
+            let is_redirection = |word: &String| {
+                word.trim_start_matches(['1', '2', '&'])
+                    .starts_with(['>', '<', '|'])
+            };
+            words.truncate(words.iter().position(is_redirection).unwrap_or(words.len()));
             words.extend(arguments.iter().filter(|_| line.contains("$@")).cloned());
             return Some(words);
         }
     }
     None
+}
+
+/// The commands of `ExecStart=/bin/sh -c "…"`, a line each.
+pub(super) fn find_inline_script(unit: &str) -> Option<String> {
+    let words = config::split_words(config::unit_values(unit, "ExecStart").last()?);
+    let [shell, option, commands, ..] = &words[..] else {
+        return None;
+    };
+    let is_shell = shell.ends_with("sh") && option.starts_with('-') && option.ends_with('c');
+    is_shell.then(|| {
+        commands
+            .replace("$$", "$")
+            .replace("&&", "\n")
+            .replace(';', "\n")
+    })
 }
 
 fn is_docker_run(words: &[String]) -> bool {

@@ -86,7 +86,14 @@ fn settings_are_read_and_changed_however_etcd_is_told() {
     let stale = environment.replace("/data", "/old");
     let with_file = "[Service]\nEnvironmentFile=-/e\nExecStart=/bin/etcd\n";
     let docker = "#!/bin/bash\n/usr/bin/docker run \\\n --env-file=/e --net host -v /data:/old:rw \\\n --name=etcd1 quay.io/etcd:v3.5.6 /bin/etcd \"$@\"\n";
-    let hosts: [&[(&str, &str)]; 6] = [
+    let hosts: [&[(&str, &str)]; 7] = [
+        &[
+            (
+                UNIT,
+                "[Service]\nExecStart=/bin/sh -c \"set -a; . /e && exec /bin/etcd >> /log 2>&1\"\n",
+            ),
+            ("/e", &environment),
+        ],
         &[(UNIT, with_file), ("/e", &environment)],
         &[
             (UNIT, with_file),
@@ -190,6 +197,24 @@ fn an_etcd_without_a_supervisor_is_not_taken_for_gone() {
             .to_string()
             .contains("process 7")
     );
+}
+
+#[test]
+fn a_stray_process_and_a_specifier_are_named_and_the_units_own_script_is_not() {
+    let reasons = |unit: &str, processes| {
+        let member = read_host(&[(UNIT, unit), ("/e", URLS)], processes).member;
+        let obstacles = member.expect("a member").obstacles().into_iter();
+        String::from_iter(obstacles.map(|one| one.reason))
+    };
+    let unit = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/etcd";
+    assert!(reasons(unit, vec![etcd_process(7, &[])]).contains("process 7"));
+    assert!(reasons(&format!("{unit} --cert-file=/%H.pem"), Vec::new()).contains("%H"));
+    let script = InspectedProcess {
+        unit: Some("etcd.service".to_owned()),
+        executable: "/bin/bash".to_owned(),
+        ..etcd_process(7, &[])
+    };
+    assert_eq!(reasons(unit, vec![script]), "");
 }
 
 #[test]

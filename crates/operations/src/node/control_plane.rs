@@ -103,10 +103,7 @@ pub(crate) async fn stop_disabled_pods(remote: &RemoteHost) -> Result<(), StepFa
             ComponentKind::Etcd => "TERM",
             _ => "KILL",
         };
-        // A runtime whose records aren't known leaves a pod without its process.
-        let unsupervised = machine.unsupervised.iter();
-        let unsupervised =
-            unsupervised.filter(|one| pod.process.is_none() && one.program == pod.kind.program());
+        let unsupervised = machine.unsupervised.iter().filter(|one| pod.may_own(one));
         let pids = pod.process.iter().chain(unsupervised).map(|one| one.pid);
         script.extend(
             pids.filter(|pid| *pid > 1)

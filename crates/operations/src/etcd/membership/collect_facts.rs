@@ -403,6 +403,9 @@ fn check_own_etcd(
     template_member: &TemplateMember,
 ) -> Result<(), StepFailure> {
     let (wanted, peer) = (&template_member.service, &template_member.host);
+    if let Some(obstacle) = own.instance.find_unsupervised() {
+        return Err(StepFailure::new(format!("{host}: {}", obstacle.reason)).hint(obstacle.hint));
+    }
     if own.pod != wanted.pod {
         return Ok(());
     }
