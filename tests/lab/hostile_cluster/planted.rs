@@ -99,6 +99,7 @@ fn start_container(name: &str) -> String {
     format!(
         "ctr -n k8s.io run -d --null-io --rootfs --net-host --cgroup /kubepods.slice/kubepods-pod0b5e55ed_0000_4000_8000_000000000000.slice/{id} \
          --label io.kubernetes.container.name={name} --label io.kubernetes.pod.name={name}-$(hostname) \
+         --label io.kubernetes.pod.uid=0b5e55ed-0000-4000-8000-000000000000 \
          --label io.kubernetes.pod.namespace=default {POD} {id} /usr/local/bin/{name} --decoy"
     )
 }

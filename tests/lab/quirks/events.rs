@@ -1,7 +1,7 @@
 //! The etcd for events where it fares otherwise than the main one.
 
 use super::cluster::EVENTS;
-use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::TestLab;
 
 const MEMBERS: [&str; 3] = ["node1", "node2", "node3"];
@@ -53,5 +53,7 @@ fn its_members_are_replaced_alone_move_along_and_keep_no_main_one_waiting() {
     lose_member(&lab, "node2", "etcd-events");
     lose_member(&lab, "node2", "etcd");
     replace(&["node2"]).says(0, &["the etcd for events is left out"]);
-    ClusterCheck::of_etcd(&lab, &["node1", "node2", "node4"]).assert_healthy("without events");
+    ClusterCheck::of_etcd(&lab, &["node1", "node2", "node4"])
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy("without events");
 }

@@ -62,7 +62,14 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     cluster.lose("node3");
     let inventory = cluster.lab.inventory();
     let text = std::fs::read_to_string(&inventory).expect("an inventory");
-    let other = text.replacen("node3:", "node3:\n      access_ip: 10.99.0.99", 1);
+    let other = text.replace("10.99.0.13", "10.99.0.99");
+    cluster.lab.sh(
+        "node3",
+        "ip addr del 10.99.0.13/24 dev eth0; ip addr add 10.99.0.99/24 dev eth0",
+    );
+    let keys = std::fs::read_to_string(cluster.lab.known_hosts()).expect("host keys");
+    let keys = keys.replace("10.99.0.13", "10.99.0.99");
+    std::fs::write(cluster.lab.known_hosts(), keys).expect("written");
     assert_ne!(text, other);
     std::fs::write(&inventory, &other).expect("written");
     let rename = |from: &str, to: &str| {
@@ -82,7 +89,6 @@ fn certificates_that_would_not_serve_are_refused(cluster: &MemberCluster) {
     );
     assert_eq!(cluster.members("node1"), before);
     rename("/root/key", "/etc/ssl/etcd/ssl/ca-key.pem");
-    cluster.lab.sh("node3", r"ip address add 10.99.0.99/24 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/'); ip route add 10.99.0.8/29 src 10.99.0.99 dev $(ip -o route get 10.99.0.11 | sed 's/.* dev \([^ ]*\).*/\1/')");
     cluster
         .replace("node3", &[])
         .says(0, &["issues new ones", "3 voters, all healthy"]);
