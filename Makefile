@@ -37,6 +37,8 @@ build: builders  ## kopsrun for trying and testing: target/debug/kopsrun, with i
 programs: setup
 	@cargo build --quiet --package xtask
 	@$(TARGET)/debug/xtask agent & agent=$$!; cargo test --workspace --no-run && wait $$agent
+	@# Tests build an agent that is older than any source again, and under nextest cargo then builds much else again too.
+	@touch -c $(TARGET)/debug/kopsrun-agent $(TARGET)/agent/*.packed
 
 release: builders  ## kopsrun for use: target/release/kopsrun, with its agent inside
 	cargo build --release
