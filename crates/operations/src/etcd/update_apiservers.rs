@@ -73,14 +73,8 @@ fn rewrite_list(
         return None;
     }
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
-    Some(
-        [
-            &text[..at],
-            &list.join(&separator.to_string()),
-            &text[at + length..],
-        ]
-        .concat(),
-    )
+    let list = list.join(",").replace(',', &separator.to_string());
+    Some([&text[..at], &list, &text[at + length..]].concat())
 }
 
 async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFailure> {
@@ -92,7 +86,7 @@ async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFa
 }
 
 /// A file of an API server as it should be.
-struct OutdatedFile {
+struct ApiServerEdit {
     remote: RemoteHost,
     path: String,
     content: HostFile,
@@ -149,7 +143,7 @@ impl UpdateApiServers {
         &self,
         host: &str,
         members: &EtcdServers,
-    ) -> Result<Option<OutdatedFile>, StepFailure> {
+    ) -> Result<Option<ApiServerEdit>, StepFailure> {
         let remote = self.site.host(host).await?;
         let machine = read_machine(&remote).await?;
         let mut servers = machine.instances(ComponentKind::ApiServer);
@@ -167,7 +161,7 @@ impl UpdateApiServers {
             return Ok(None);
         };
         let content = list_certs::files(&remote, &[path]).await?.remove(path);
-        Ok(content.map(|content| OutdatedFile {
+        Ok(content.map(|content| ApiServerEdit {
             remote,
             path: path.clone(),
             content,
@@ -193,7 +187,7 @@ impl UpdateApiServers {
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
         for host in self.planes() {
-            let Ok(Some(OutdatedFile {
+            let Ok(Some(ApiServerEdit {
                 remote,
                 path,
                 content,

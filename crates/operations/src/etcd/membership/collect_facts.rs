@@ -548,7 +548,7 @@ fn find_earlier_intent(
         .rev()
         .filter(|r| run_identity::is_try(&r.meta, &[replace::COMMAND, add::COMMAND], me))
         .filter_map(|r| {
-            let text = std::fs::read(root.entry(&r.meta.id).join(file)).ok()?;
+            let text = std::fs::read(root.entry(&r.meta.id).entry(file)).ok()?;
             Some((r, serde_json::from_slice::<MembershipIntent>(&text).ok()?))
         })
         .find(|(_, intent)| intent.node == node);

@@ -184,7 +184,7 @@ async fn run_locked(
     let mut next = Vec::from_iter(
         left_out
             .iter()
-            .map(|why| format!("{why}; when that is mended, run this command again")),
+            .map(|why| format!("{why}; when that is fixed, run this command again")),
     );
     next.extend(next_steps(options, &facts));
     super::status::require_no_split(&ground.etcd).await?;

@@ -108,7 +108,7 @@ fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
             "afterwards, for {}: kopsrun replace-node NODE",
             lost.join(", ")
         ),
-        _ => "it has lost its quorum; set it up anew with its installer, or remove --etcd-servers-overrides from the API servers".to_owned(),
+        _ => "it has lost its quorum; set it up again with its installer, or remove --etcd-servers-overrides from the API servers".to_owned(),
     };
     Some(format!("{} is not restored: {fate}", events::NAME))
 }
