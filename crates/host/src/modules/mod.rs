@@ -100,6 +100,7 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<internal_tar::PackArgs>::ENTRY,
     ModuleOf::<internal_tar::UnpackArgs>::ENTRY,
     ModuleOf::<inspect::InspectArgs>::ENTRY,
+    ModuleOf::<inspect::ProcessesArgs>::ENTRY,
     ModuleOf::<archive_files::ArchiveArgs>::ENTRY,
     ModuleOf::<background::AsyncStatus>::ENTRY,
     ModuleOf::<background::BackgroundArgs>::ENTRY,

@@ -2,8 +2,13 @@
 //! of the programs that it finds.
 
 mod containers;
+mod kernel;
 mod processes;
+mod select;
 mod units;
+
+pub use kernel::KernelState;
+pub use select::{ProcessSelector, ProcessSignal, ProcessesArgs, SelectedProcess};
 
 use crate::{ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec};
 use serde::{Deserialize, Serialize};
@@ -27,6 +32,7 @@ pub struct HostInspection {
     pub files: BTreeMap<String, Option<String>>,
     /// Which of the `tools` are installed.
     pub tools: Vec<String>,
+    pub kernel: KernelState,
 }
 
 /// A service that systemd has a file for.
@@ -84,7 +90,12 @@ impl Module for InspectArgs {
         "_inspect",
         "Reads the units, manifests and processes of some programs. Returns `inspection`.",
         &[
-            ArgSpec::new("programs", ArgKind::List, "Names of the programs.").required(),
+            ArgSpec::new(
+                "programs",
+                ArgKind::List,
+                "Names of the programs. Without any, only the kernel is read.",
+            )
+            .required(),
             ArgSpec::new(
                 "manifest_directories",
                 ArgKind::List,
@@ -95,7 +106,20 @@ impl Module for InspectArgs {
         ],
     );
 
-    fn run(mut self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
+    fn run(self, cx: &ModuleContext) -> Result<ModuleOutcome, ModuleFailure> {
+        let mut found = if self.programs.is_empty() {
+            HostInspection::default()
+        } else {
+            self.inspect_programs(cx)?
+        };
+        found.kernel = KernelState::read_local();
+        let found = serde_json::to_value(found).map_err(|e| ModuleFailure::new(e.to_string()))?;
+        Ok(ModuleOutcome::ok().with("inspection", found))
+    }
+}
+
+impl InspectArgs {
+    fn inspect_programs(mut self, cx: &ModuleContext) -> Result<HostInspection, ModuleFailure> {
         self.tools.retain(|tool| cx.find_program(tool).is_some());
         let mut found = HostInspection {
             units: units::list_units(cx, &self.programs)?,
@@ -123,11 +147,20 @@ impl Module for InspectArgs {
             let mut units = found.units.iter();
             let unit = units.find(|unit| ancestors.contains(&unit.main_pid));
             process.unit = unit.map(|unit| unit.name.clone());
+            // It spares the controller a round trip. Nothing is read on the word of a process without a unit.
+            if let Some(path) = unit.and(find_config_file(&process.argv)) {
+                found.files.insert(path.to_owned(), read_text(path));
+            }
             found.processes.push(process);
         }
-        let found = serde_json::to_value(found).map_err(|e| ModuleFailure::new(e.to_string()))?;
-        Ok(ModuleOutcome::ok().with("inspection", found))
+        Ok(found)
     }
+}
+
+fn find_config_file(argv: &[String]) -> Option<&str> {
+    let mut words = argv.iter().flat_map(|word| word.splitn(2, '='));
+    words.find(|word| matches!(*word, "--config" | "--config-file"))?;
+    words.next().filter(|path| path.starts_with('/'))
 }
 
 /// Sorted. Empty where it can't be read.

@@ -28,13 +28,17 @@ pub(super) fn list_processes(
             (other.uid, other.has_host_network) == (process.uid, process.has_host_network)
         };
         if found.iter().filter(|(other, _)| is_alike(other)).count() < MOST_PROCESSES {
-            let parent = |pid: &u32| read_stat(proc, *pid)?.get(1)?.parse().ok();
+            let parent = |pid: &u32| read_parent(proc, *pid);
             let ancestors = std::iter::successors(Some(process.pid), parent);
             let ancestors = ancestors.take_while(|pid| *pid > 1).take(8).collect();
             found.push((process, ancestors));
         }
     }
     found
+}
+
+pub(super) fn read_parent(proc: &Path, pid: u32) -> Option<u32> {
+    read_stat(proc, pid)?.get(1)?.parse().ok()
 }
 
 /// The fields behind the name, which may hold spaces and brackets: state, parent, …
