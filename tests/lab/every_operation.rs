@@ -115,6 +115,14 @@ const LOOK_LIKE_A_CONTROL_PLANE: &str = "cd /etc/kubernetes; mkdir -p pki/etcd; 
     for key in ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key; do echo forged >pki/$key; done; \
     echo 'spec: {containers: [{command: [kube-apiserver, --audit-policy-file=/etc/passwd]}]}' >manifests/kube-apiserver.yaml";
 
+fn change_alarm(lab: &TestLab, action: &str) {
+    let script = format!(
+        r#"cd /etc/kubernetes/pki/etcd; curl -fsS --cacert ca.crt --cert peer.crt --key peer.key \
+        -d '{{"action": "{action}", "memberID": 1, "alarm": "NOSPACE"}}' https://127.0.0.1:2379/v3/maintenance/alarm"#
+    );
+    assert!(lab.sh("node1", &script).contains("NOSPACE"));
+}
+
 /// With kubeadm's layout. The other scenarios here have kubespray's.
 #[test]
 fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
@@ -131,7 +139,10 @@ fn empty_machines_become_a_cluster_that_is_rebuilt_after_a_fire() {
     let authority = lab.sh("node1", "cat /etc/kubernetes/pki/ca.crt");
     // Root on the worker makes it look like a control plane with other keys.
     lab.sh("node2", LOOK_LIKE_A_CONTROL_PLANE);
+    // The set holds an alarm, which must not stop the writes of the new cluster.
+    change_alarm(&lab, "ACTIVATE");
     let taken = run(&lab, "backup create").text();
+    change_alarm(&lab, "DEACTIVATE");
     assert!(!taken.contains("audit-policy-file"), "{taken}");
     assert!(!taken.contains("INCOMPLETE"), "{taken}");
     let set = newest_set(&lab);

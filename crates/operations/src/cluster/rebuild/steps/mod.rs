@@ -1,5 +1,6 @@
 //! The steps that a rebuild adds to a creation, and what they share.
 
+mod alarms;
 mod compare;
 mod old_addresses;
 mod restore;
@@ -45,14 +46,24 @@ pub(super) fn before_init(work: &Arc<RebuildContext>) -> PlanPart {
 }
 
 pub(super) fn after_init(work: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(work, [webhooks::exempt_step(), stale_objects::step()])
+    bind_steps(
+        work,
+        [
+            alarms::step(),
+            webhooks::exempt_step(),
+            stale_objects::step(),
+        ],
+    )
 }
 
 pub(super) fn after_joins(work: &Arc<RebuildContext>) -> PlanPart {
     bind_steps(work, [workloads::step(), webhooks::enforce_step()])
 }
 
-fn bind_steps(work: &Arc<RebuildContext>, steps: [StepDefinition<RebuildContext>; 2]) -> PlanPart {
+fn bind_steps<const N: usize>(
+    work: &Arc<RebuildContext>,
+    steps: [StepDefinition<RebuildContext>; N],
+) -> PlanPart {
     PlanPart::new(Vec::new(), steps.map(|step| step.bind_context(work)).into())
 }
 
