@@ -253,6 +253,7 @@ impl OperationArgs {
             } else {
                 Arc::new(NoConfirmation)
             },
+            model_caches: Arc::default(),
             pending: PendingHosts::default(),
             etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,

@@ -302,3 +302,24 @@ fn only_parsers_make_trusted_text() {
         "pass a Value, which carries its mark: {wrong:#?}"
     );
 }
+
+/// The agent reads processes (`host/src/modules/inspect`). A script that searches them itself believes their names.
+#[test]
+fn no_script_searches_processes() {
+    let mut grep = Command::new("grep");
+    grep.args([
+        "-rlE",
+        r"/proc/(\[|\*)|\b(pkill|pgrep|pidof|killall) ",
+        "roles",
+        "crates/operations",
+    ]);
+    let found = grep
+        .args(controller_sources())
+        .current_dir(root())
+        .output()
+        .expect("grep");
+    let found = String::from_utf8_lossy(&found.stdout);
+    let files = BTreeSet::from_iter(found.lines().filter_map(|path| path.rsplit("/src/").next()));
+    // The drill's watchdog outlives the agent, and goes by the working directory.
+    assert_eq!(files, BTreeSet::from(["backup/drill_api_server/launch.rs"]));
+}

@@ -9,22 +9,13 @@ use super::encryption::DecryptionKeys;
 use super::error::BackupError;
 use super::node_files::NodeFiles;
 use futures::future::join_all;
-use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
+use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::config::{ComponentConfig, unit_values};
-use kopsrun_cluster::machine::layout::MANIFESTS;
+use kopsrun_cluster::machine::layout::API_SERVER_MANIFEST;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-const PROGRAM: &str = "kube-apiserver";
-const UNIT: &str = "kube-apiserver.service";
-/// In systemd's order of precedence.
-const UNIT_DIRECTORIES: [&str; 4] = [
-    "/etc/systemd/system",
-    "/run/systemd/system",
-    "/usr/lib/systemd/system",
-    "/lib/systemd/system",
-];
 /// An API server with every option names about 40.
 const MOST_FILES: usize = 100;
 /// Each file is read by a process on the host.
@@ -78,12 +69,8 @@ impl ApiServerFiles {
 
     pub(crate) async fn read(node: &NodeFiles<'_>) -> Option<Self> {
         let mut found = Self::default();
-        let pods = [MANIFESTS, MANIFESTS_ASIDE]
-            .map(|directory| format!("{directory}/kube-apiserver.yaml"));
-        let units = UNIT_DIRECTORIES.map(|directory| format!("{directory}/{UNIT}"));
-        let drop_ins = units.clone().map(|unit| format!("{unit}.d/*.conf"));
-        let present = match node.list(&[&pods[..], &units, &drop_ins].concat()).await {
-            Ok(present) => present,
+        let machine = match node.read_model().await {
+            Ok(machine) => machine,
             Err(why) => {
                 found
                     .problems
@@ -91,74 +78,39 @@ impl ApiServerFiles {
                 return Some(found);
             }
         };
-        let pod = pods.iter().find(|pod| present.contains(pod));
-        let unit = units.iter().find(|unit| present.contains(unit));
-        let source = pod.or(unit)?;
-        let mut command = None;
-        if let Some(pod) = pod {
-            let manifest = found.add_setting(node, pod, false).await;
-            command = manifest.and_then(|manifest| ComponentConfig::from_pod(&manifest, PROGRAM));
+        let mut settings = Vec::new();
+        if let Some(server) = machine.component(ComponentKind::ApiServer) {
+            found.command = server.config.clone();
+            settings.extend(server.files.iter().map(|(path, _)| path.clone()));
+            let texts = Vec::from_iter(server.files.iter().map(|(_, text)| text.as_str()));
+            let named = unit_values(&texts.join("\n"), "EnvironmentFile")
+                .into_iter()
+                .take(16);
+            // The model lacks those that are missing, and they are a gap of the set.
+            settings
+                .extend(named.filter(|path| !path.starts_with('-') && server.file(path).is_none()));
+        } else {
+            // So is a manifest that can't be parsed.
+            node.read(&HostPath::new(API_SERVER_MANIFEST)?)
+                .await
+                .ok()??;
+            settings.push(API_SERVER_MANIFEST.to_owned());
         }
-        if let (None, Some(unit)) = (&command, unit) {
-            command = found.read_unit(node, unit, &present).await;
+        for path in &settings {
+            match read_file(node, &ComponentConfig::default(), "", path).await {
+                Ok(Some(file)) => found.files.push(file),
+                Ok(None) => found.add_problem("", path, "it does not exist"),
+                Err(why) => found.add_problem("", path, &why),
+            }
         }
-        match command.filter(|command| !command.flags.is_empty()) {
-            Some(command) => found.command = command,
-            None => found
-                .problems
-                .push(format!("no API server flags were found in {source}")),
+        if found.command.flags.is_empty() {
+            found.problems.push(format!(
+                "no API server flags were found in {}",
+                settings.first()?
+            ));
         }
         found.follow_flags(node).await;
         Some(found)
-    }
-
-    async fn read_unit(
-        &mut self,
-        node: &NodeFiles<'_>,
-        unit: &str,
-        present: &[String],
-    ) -> Option<ComponentConfig> {
-        // By their names; of two with one name, the one in the directory that has precedence.
-        let mut drop_ins = BTreeMap::new();
-        for directory in UNIT_DIRECTORIES {
-            let directory = format!("{directory}/{UNIT}.d/");
-            for path in present {
-                if let Some(name) = path.strip_prefix(&directory) {
-                    drop_ins.entry(name).or_insert(path);
-                }
-            }
-        }
-        let mut text = self.add_setting(node, unit, false).await?;
-        for path in drop_ins.into_values().take(16) {
-            text.push('\n');
-            text.extend(self.add_setting(node, path, false).await);
-        }
-        let mut environment = Vec::new();
-        for file in unit_values(&text, "EnvironmentFile").iter().take(16) {
-            let path = file.trim_start_matches('-');
-            environment.extend(self.add_setting(node, path, file.starts_with('-')).await);
-        }
-        ComponentConfig::from_unit(&text, &environment, PROGRAM)
-    }
-
-    /// The text of a file that says how the API server is started.
-    async fn add_setting(
-        &mut self,
-        node: &NodeFiles<'_>,
-        path: &str,
-        optional: bool,
-    ) -> Option<String> {
-        match read_file(node, &ComponentConfig::default(), "", path).await {
-            Ok(Some(file)) => {
-                let text = String::from_utf8_lossy(file.content.expose()).into_owned();
-                self.files.push(file);
-                return Some(text);
-            }
-            Ok(None) if optional => {}
-            Ok(None) => self.add_problem("", path, "it does not exist"),
-            Err(why) => self.add_problem("", path, &why),
-        }
-        None
     }
 
     fn add_problem(&mut self, flag: &str, path: &str, why: &str) {

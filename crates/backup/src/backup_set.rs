@@ -4,6 +4,7 @@ use super::error::BackupError;
 use super::manifest::SetManifest;
 use super::set_directory::SetDirectory;
 use super::sign::{self, SignatureDoubt};
+use host::modules::inspect::{ProcessSelector, ProcessSignal, ProcessesArgs};
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs::{self, DirBuilder, File};
@@ -170,16 +171,12 @@ fn remove_incomplete_sets(root: &Path, before: fn(&Path)) -> Result<(), BackupEr
 
 /// Ends the throwaway etcd of a process that was killed: what works in this very directory.
 fn end_orphan(dir: &Path) {
-    let (Ok(dir), Ok(processes)) = (fs::canonicalize(dir), fs::read_dir("/proc")) else {
-        return;
-    };
-    for process in processes.flatten() {
-        let id = process.file_name().to_string_lossy().parse().ok();
-        if let Some(id) = id.and_then(rustix::process::Pid::from_raw)
-            && fs::read_link(process.path().join("cwd")).is_ok_and(|at| at == dir)
-        {
-            let _gone_meanwhile = rustix::process::kill_process(id, rustix::process::Signal::KILL);
-        }
+    if let Ok(dir) = fs::canonicalize(dir) {
+        let kill = ProcessesArgs {
+            selector: ProcessSelector::Directory(dir.to_string_lossy().into_owned()),
+            signal: Some(ProcessSignal::Kill),
+        };
+        let _best_effort = kill.run_locally();
     }
 }
 

@@ -3,10 +3,14 @@
 use super::api_server_references::clean_path;
 use super::archive;
 use super::manifest::{EntryKind, NodeArchive};
+use futures::future::BoxFuture;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
+use std::io;
 use std::path::Path;
 
 /// Settings and bundles of certificates are far smaller.
@@ -24,27 +28,12 @@ pub(crate) struct ResolvedFile {
 }
 
 impl NodeFiles<'_> {
-    /// Paths of files, among which are all that match `patterns`: the shell's, from our source.
-    pub(crate) async fn list(&self, patterns: &[String]) -> Result<Vec<String>, String> {
+    /// Of an archive: only its API server.
+    pub(crate) async fn read_model(&self) -> io::Result<MachineModel> {
         match self {
-            Self::Live(remote) => {
-                let patterns = patterns.join(" ");
-                let script =
-                    format!("for f in {patterns}; do [ -f \"$f\" ] && echo \"$f\"; done; exit 0");
-                let found = remote.script(&script).await.map_err(|why| why.message)?;
-                Ok(found.lines().take(256).map(str::to_owned).collect())
-            }
-            Self::Archived(_, archive) => {
-                let files = archive
-                    .files
-                    .iter()
-                    .filter(|file| file.kind == EntryKind::File);
-                let named = archive.named_files.iter().map(|named| &named.path);
-                Ok(files
-                    .map(|file| &file.path)
-                    .chain(named)
-                    .map(ToString::to_string)
-                    .collect())
+            Self::Live(remote) => MachineModel::read(*remote).await,
+            Self::Archived(tar, archive) => {
+                MachineModel::read(&ArchivedApiServer(tar, archive)).await
             }
         }
     }
@@ -70,6 +59,45 @@ impl NodeFiles<'_> {
                 }
             }
         }
+    }
+}
+
+struct ArchivedApiServer<'a>(&'a Path, &'a NodeArchive);
+
+impl HostAccess for ArchivedApiServer<'_> {
+    fn host(&self) -> &str {
+        &self.1.node
+    }
+
+    fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
+        Box::pin(async move {
+            let Some(path) = HostPath::new(path) else {
+                return Ok(None);
+            };
+            let file = NodeFiles::Archived(self.0, self.1).read(&path).await;
+            Ok(file.map_err(io::Error::other)?.map(|file| file.content))
+        })
+    }
+
+    fn list_configuration(&self) -> Vec<String> {
+        let settings = self
+            .1
+            .named_files
+            .iter()
+            .filter(|named| named.flag.is_empty());
+        let listed = Vec::from_iter(settings.map(|named| named.path.to_string()));
+        if !listed.is_empty() {
+            return listed;
+        }
+        // Older sets have no list.
+        let paths = self.1.files.iter().map(|file| file.path.to_string());
+        paths
+            .filter(|path| path.contains("/kube-apiserver."))
+            .collect()
+    }
+
+    fn connect_port<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<HostTunnel>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
     }
 }
 

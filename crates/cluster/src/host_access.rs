@@ -2,12 +2,14 @@
 //! and local files in tests.
 
 use crate::etcd::etcd_instance::EtcdClusterKind;
+use crate::machine::MachineModel;
 use futures::future::BoxFuture;
 use host::ModuleOutcome;
 use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value;
 use std::io;
+use tokio::sync::OnceCell;
 
 /// A host that can be entered.
 pub trait HostAccess: Send + Sync {
@@ -25,6 +27,11 @@ pub trait HostAccess: Send + Sync {
     /// Runs the module `_inspect` with these arguments. `None` where there are only files, as in an archive.
     fn inspect(&self, _args: Value) -> BoxFuture<'_, io::Result<Option<ModuleOutcome>>> {
         Box::pin(async { Ok(None) })
+    }
+
+    /// Where its model is kept, for a report that reads it only once.
+    fn model_cache(&self) -> Option<&OnceCell<MachineModel>> {
+        None
     }
 
     /// Where there are only files: those that are known to configure a component.

@@ -2,6 +2,7 @@
 
 use crate::etcd::etcd_instance::EtcdClusterKind;
 use crate::host_access::HostAccess;
+use crate::machine::MachineModel;
 use base64::Engine as _;
 use futures::future::BoxFuture;
 use indexmap::IndexMap;
@@ -11,6 +12,8 @@ use serde_json::{Map, Value, json};
 use sha1::{Digest, Sha1};
 use std::io::{self, Read as _};
 use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
 
 /// Why a host didn't do what it was asked.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +69,8 @@ pub struct RemoteHost {
     pub link: HostLink,
     pub escalate: Option<host::BecomeUser>,
     pub etcd_cluster: EtcdClusterKind,
+    /// None: the model is read live each time, as every change needs it.
+    pub model_cache: Option<Arc<OnceCell<MachineModel>>>,
 }
 
 impl RemoteHost {
@@ -190,6 +195,10 @@ impl HostAccess for RemoteHost {
 
     fn etcd_cluster(&self) -> EtcdClusterKind {
         self.etcd_cluster
+    }
+
+    fn model_cache(&self) -> Option<&OnceCell<MachineModel>> {
+        self.model_cache.as_deref()
     }
 
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {

@@ -5,7 +5,8 @@
 
 use super::settings::{ApiDown, HealMode, HealSettings};
 use futures::future::join_all;
-use kopsrun_cluster::{RemoteHost, holder};
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::{RemoteHost, holder, quote};
 use kopsrun_journal::LockHolder;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::etcd::status;
@@ -17,12 +18,20 @@ const EVERY: Duration = Duration::from_secs(5);
 /// For one host, and for the API server, to answer.
 const ANSWER: Duration = Duration::from_secs(8);
 
-/// Units that are enabled and don't run, those first that others need; `serves` for an API server that runs; `rests` where a service was
-/// started within the last ten minutes, by whichever daemon.
-const LOOK: &str = "for u in containerd crio cri-docker docker kubelet kube-apiserver; do \
+/// Prints the container runtimes that are enabled and don't run, and `rests` where any daemon has started a service within ten minutes.
+const STOPPED_RUNTIMES: &str = "for u in containerd crio cri-docker docker; do \
     systemctl is-enabled -q $u 2>/dev/null || continue; \
-    case $(systemctl is-active $u) in failed|inactive) echo $u ;; active) [ $u != kube-apiserver ] || echo serves ;; esac; done; \
+    case $(systemctl is-active $u) in failed|inactive) echo $u ;; esac; done; \
     find /run/kopsrun-revived -mmin -10 2>/dev/null | sed 's/.*/rests/'; exit 0";
+
+/// The enabled units of one control-plane node.
+struct PlaneServices {
+    remote: RemoteHost,
+    /// Of those that don't run, the one that the others need.
+    stopped: Option<String>,
+    api_server: Option<String>,
+    was_restarted: bool,
+}
 
 /// Watches the API servers until it is dropped. Returns at once where the settings don't ask for it.
 pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
@@ -61,21 +70,18 @@ async fn answers(site: &ClusterSite) -> bool {
 async fn start_one(site: &ClusterSite) -> Result<String, String> {
     let planes = node::planes(site);
     let hosts = join_all(planes.iter().map(|host| find_stopped_parts(site, host))).await;
-    let hosts: Vec<(RemoteHost, String)> = hosts.into_iter().flatten().collect();
+    let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
     if hosts.len() * 2 <= planes.len() {
         return Err(
             "at least half of the control-plane nodes are unreachable: the problem may be the controller's own network"
                 .to_owned(),
         );
     }
-    if hosts.iter().any(|(_, said)| said.contains("rests")) {
+    if hosts.iter().any(|host| host.was_restarted) {
         return Err("a service was already restarted less than ten minutes ago".to_owned());
     }
     check_no_operation(site).await?;
-    let stopped = |(remote, said): &(RemoteHost, String)| {
-        let unit = said.lines().find(|line| *line != "serves")?.to_owned();
-        Some((remote.clone(), unit))
-    };
+    let stopped = |host: &PlaneServices| Some((host.remote.clone(), host.stopped.clone()?));
     let (remote, unit) = match hosts.iter().find_map(stopped) {
         Some(found) => found,
         None => find_hung_apiserver(site, &hosts)
@@ -83,8 +89,10 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
             .ok_or("no control-plane service is stopped")?,
     };
     let script = format!(
-        "touch /run/kopsrun-revived; systemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}"
+        "touch /run/kopsrun-revived; systemctl reset-failed {0} 2>/dev/null; systemctl restart {0}",
+        quote(&unit)
     );
+    let unit = unit.trim_end_matches(".service");
     match timeout(ANSWER * 4, remote.script(&script)).await {
         Ok(Ok(_)) => Ok(format!("restarted {unit} on {}", remote.name)),
         Ok(Err(error)) => Err(error.message),
@@ -95,11 +103,30 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     }
 }
 
-async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<(RemoteHost, String)> {
+async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<PlaneServices> {
     let look = async {
         let remote = site.host(host).await.ok()?;
-        let said = remote.script(LOOK).await.ok()?;
-        Some((remote, said))
+        let (runtimes, machine) =
+            tokio::join!(remote.script(STOPPED_RUNTIMES), MachineModel::read(&remote));
+        let (runtimes, machine) = (runtimes.ok()?, machine.ok()?);
+        let kubelet = machine
+            .kubelet_unit()
+            .filter(|unit| unit.is_enabled && !unit.is_active);
+        let server = machine
+            .component(ComponentKind::ApiServer)
+            .filter(|one| one.is_enabled);
+        let stopped = (runtimes.lines().find(|line| *line != "rests"))
+            .or(kubelet.map(|unit| unit.name.as_str()))
+            .or_else(|| server.filter(|one| !one.is_active)?.supervisor.unit());
+        let running = server.filter(|one| one.process.is_some());
+        Some(PlaneServices {
+            stopped: stopped.map(str::to_owned),
+            api_server: running
+                .and_then(|one| one.supervisor.unit())
+                .map(str::to_owned),
+            was_restarted: runtimes.contains("rests"),
+            remote,
+        })
     };
     timeout(ANSWER, look).await.ok()?
 }
@@ -129,16 +156,18 @@ async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
 /// An API server that runs and doesn't answer.
 async fn find_hung_apiserver(
     site: &ClusterSite,
-    hosts: &[(RemoteHost, String)],
+    hosts: &[PlaneServices],
 ) -> Option<(RemoteHost, String)> {
-    for (remote, said) in hosts {
-        let runs = said.lines().any(|line| line == "serves");
-        if runs
+    for PlaneServices {
+        remote, api_server, ..
+    } in hosts
+    {
+        if let Some(unit) = api_server
             && !timeout(ANSWER, api::answers(site, &remote.name))
                 .await
                 .unwrap_or(false)
         {
-            return Some((remote.clone(), "kube-apiserver".to_owned()));
+            return Some((remote.clone(), unit.clone()));
         }
     }
     None

@@ -1,6 +1,6 @@
 //! One file a check, for `doctor`, the preconditions of operations, and healing.
 //!
-//! A check of a machine is a line of shell, what reads its output, and its limits. Callers join the lines that they need into one
+//! A check of a clock or disk is a line of shell, what reads its output, and its limits. Callers join the lines that they need into one
 //! script, so a host is asked once. Nodes and etcd members are judged where they are read: `kube::ready` and `MemberHealth` of the crate
 //! `cluster`.
 

@@ -1,7 +1,5 @@
 //! Memory that programs can still get.
 
-pub const SCRIPT: &str =
-    r#"awk '/^MemTotal/ { all = $2 } /^MemAvailable/ { print "memory", $2, all }' /proc/meminfo"#;
 /// Below this kubelets evict pods.
 pub const LIMIT_MIB: u64 = 100;
 
@@ -12,11 +10,11 @@ pub struct MemoryUse {
     pub share: f64,
 }
 
-pub fn read(output: &str) -> Option<MemoryUse> {
-    let (free, all) = crate::readings(output, "memory").next()?.split_once(' ')?;
-    let free: u64 = free.parse().ok()?;
-    Some(MemoryUse {
-        free_mib: free / 1024,
-        share: crate::share([all.parse().ok()?, free]),
-    })
+impl MemoryUse {
+    pub fn from_kib([all, free]: [u64; 2]) -> Self {
+        Self {
+            free_mib: free / 1024,
+            share: crate::share([all, free]),
+        }
+    }
 }

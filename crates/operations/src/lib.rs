@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod dashboard;
 pub mod engine;
 pub mod etcd;
+mod machine;
 pub mod node;
 pub mod recovery;
 mod saved_files;

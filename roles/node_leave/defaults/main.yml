@@ -3,3 +3,5 @@
 node_leaves: [kubelet]
 # Static pods to stop.
 node_leaves_pods: []
+# The kubelet's --kubeconfig.
+node_kubeconfig: /etc/kubernetes/kubelet.conf

@@ -13,11 +13,11 @@
 
 - name: Remove the kubelet's credentials
   file:
-    path: "/etc/kubernetes/{{ item }}"
+    path: "{{ item }}"
     state: absent
   loop:
-    - kubelet.conf
-    - bootstrap-kubelet.conf
+    - "{{ node_kubeconfig }}"
+    - /etc/kubernetes/bootstrap-kubelet.conf
 
 - name: Remove the record of active services
   file:

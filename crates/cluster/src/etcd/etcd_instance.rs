@@ -5,9 +5,9 @@ use super::etcd_flags::{EtcdFlagClass, classify_flag, flag_of_setting, setting_o
 use super::etcd_settings::EtcdSettings;
 use crate::host_access::HostAccess;
 use crate::machine::config::parse_yaml;
-use crate::machine::layout::ETCD_UNIT;
 use crate::machine::{
-    ComponentConfig, ComponentKind, ComponentState, ComponentSupervisor, MachineModel, edit,
+    ComponentConfig, ComponentKind, ComponentState, ComponentSupervisor, LayoutObstacle,
+    MachineModel, edit,
 };
 use kopsrun_language::yaml::YamlNode;
 use kopsrun_safe_types::foreign::HostPath;
@@ -60,16 +60,6 @@ pub struct EtcdInstances {
     pub machine: Arc<MachineModel>,
 }
 
-/// Why operations don't stop, start or copy a member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EtcdObstacle {
-    /// A sentence about the host's etcd, which names the setting or the file.
-    pub reason: String,
-    pub hint: String,
-    /// A new member can't be made from this one either.
-    pub spoils_copy: bool,
-}
-
 impl EtcdInstances {
     /// # Errors
     /// The host can't be read.
@@ -91,7 +81,7 @@ impl EtcdInstances {
             let is_aside = one.state.is_pod() && !one.state.is_enabled;
             (
                 one.cluster_kind() != kind,
-                !one.has_usual_name(),
+                !one.state.has_usual_name(),
                 !one.state.is_active,
                 !one.state.is_enabled,
                 !is_aside,
@@ -99,10 +89,10 @@ impl EtcdInstances {
         });
         let mut all = all.into_iter().peekable();
         let mut member = all.next_if(|one| one.cluster_kind() == kind);
-        let others: Vec<EtcdInstance> = all.filter(EtcdInstance::is_in_use).collect();
+        let others: Vec<EtcdInstance> = all.filter(|one| one.state.is_in_use()).collect();
         if let Some(member) = member
             .as_mut()
-            .filter(|one| !(one.has_usual_name() && one.is_in_use()))
+            .filter(|one| !(one.state.has_usual_name() && one.state.is_in_use()))
         {
             let rival = others.iter().find(|other| other.cluster_kind() == kind);
             member.rival = rival.map(|other| other.state.supervisor.clone());
@@ -166,34 +156,18 @@ impl EtcdInstance {
         }
     }
 
-    fn source(&self) -> &str {
-        match &self.state.supervisor {
-            ComponentSupervisor::StaticPod(path) => path.rsplit('/').next().unwrap_or(path),
-            ComponentSupervisor::Unit(unit) | ComponentSupervisor::ContainerOf(unit) => unit,
-        }
-    }
-
     pub fn cluster_kind(&self) -> EtcdClusterKind {
-        match self.source().contains("events") {
+        match self.state.supervisor.file_name().contains("events") {
             true => EtcdClusterKind::Events,
             false => EtcdClusterKind::Main,
         }
     }
 
-    fn has_usual_name(&self) -> bool {
-        [ETCD_UNIT, "etcd.yaml"].contains(&self.source())
-    }
-
-    /// It runs, or would after a restart of the machine.
-    pub fn is_in_use(&self) -> bool {
-        self.state.is_active || self.state.is_enabled
-    }
-
     /// An etcd beside this one that nothing known has started, and so nothing would stop.
-    pub fn find_unsupervised(&self) -> Option<EtcdObstacle> {
+    fn find_unsupervised(&self) -> Option<LayoutObstacle> {
         let mut all = self.machine.unsupervised.iter();
         let process = all.find(|one| one.program == "etcd" && !self.state.may_own(one))?;
-        Some(EtcdObstacle {
+        Some(LayoutObstacle {
             reason: format!(
                 "an etcd runs as process {}, which {} has not started",
                 process.pid, self.state.supervisor
@@ -203,6 +177,7 @@ impl EtcdInstance {
                 process.pid, self.state.supervisor
             ),
             spoils_copy: false,
+            prevents_stop: true,
         })
     }
 
@@ -222,14 +197,25 @@ impl EtcdInstance {
         })
     }
 
-    pub fn obstacles(&self) -> Vec<EtcdObstacle> {
+    pub fn obstacles(&self) -> Vec<LayoutObstacle> {
         let (file, state) = (&self.configured.file, &self.state);
         let mut found = Vec::from_iter(self.find_unsupervised());
+        found.extend(self.machine.supervisor_obstacles(state));
+        found.extend(self.rival.as_ref().map(|rival| LayoutObstacle {
+            reason: format!(
+                "both {} and {rival} are an etcd, and either may be the cluster's member",
+                state.supervisor
+            ),
+            hint: "remove the one that is no longer needed, or enable the member".to_owned(),
+            spoils_copy: true,
+            prevents_stop: true,
+        }));
         let mut add = |reason: String, hint: String, spoils_copy| {
-            found.push(EtcdObstacle {
+            found.push(LayoutObstacle {
                 reason,
                 hint,
                 spoils_copy,
+                prevents_stop: false,
             });
         };
         if self.configured.is_on("FORCE_NEW_CLUSTER") {
@@ -258,34 +244,6 @@ impl EtcdInstance {
                     "write its value in place of {specifier} in the files of {}",
                     state.supervisor
                 ),
-                true,
-            );
-        }
-        for copy in &state.copies {
-            add(
-                format!("the kubelet also reads {copy}, and would run etcd from it"),
-                format!("move {copy} out of that directory"),
-                false,
-            );
-        }
-        if state.is_pod() && self.source() != "etcd.yaml" {
-            add(
-                format!(
-                    "etcd's manifest is {}, and kopsrun moves only etcd.yaml",
-                    self.source()
-                ),
-                "rename it to etcd.yaml".to_owned(),
-                true,
-            );
-        }
-        if let Some(rival) = &self.rival {
-            let reason = format!(
-                "both {} and {rival} are an etcd, and either may be the cluster's member",
-                state.supervisor
-            );
-            add(
-                reason,
-                "remove the one that is no longer needed, or enable the member".to_owned(),
                 true,
             );
         }

@@ -104,13 +104,10 @@ pub async fn credentials(
     settings: &EtcdSettings,
 ) -> io::Result<Option<EtcdCredentials>> {
     for [ca, certificate, key] in candidates(host_access.host(), settings) {
-        let Some(ca) = host_access.read(&ca).await? else {
-            continue;
-        };
-        let Some(certificate) = host_access.read(&certificate).await? else {
-            continue;
-        };
-        let Some(key) = host_access.read(&key).await? else {
+        let read = |path| host_access.read(path);
+        let (Some(ca), Some(certificate), Some(key)) =
+            tokio::try_join!(read(&ca), read(&certificate), read(&key))?
+        else {
             continue;
         };
         return Ok(Some(EtcdCredentials {

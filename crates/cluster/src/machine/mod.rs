@@ -5,25 +5,23 @@
 pub mod config;
 pub mod edit;
 pub mod layout;
+mod obstacles;
+mod processes;
 pub mod programs;
+mod read;
 mod recognise;
 mod script;
 #[cfg(test)]
 mod tests;
 
 pub use config::ComponentConfig;
+pub use host::modules::inspect::{KernelState, ProcessSelector, ProcessSignal};
+pub use obstacles::LayoutObstacle;
+pub use processes::process_root;
 
-use crate::host_access::HostAccess;
-use futures::future::try_join_all;
-use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit, LARGEST_FILE};
+use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit};
 use kopsrun_safe_types::foreign::HostPath;
-use layout::{ETCD_ENVIRONMENT_FILES, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE, UNIT_DIRECTORY};
-use serde_json::json;
-use std::{fmt, io};
-
-/// A unit names a script, that a file with variables, and one of those a configuration file.
-const MOST_ROUNDS: usize = 4;
-const MOST_ENTRIES: usize = 512;
+use std::fmt;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ComponentKind {
@@ -70,6 +68,14 @@ pub enum ComponentSupervisor {
 }
 
 impl ComponentSupervisor {
+    /// Of the unit or the manifest.
+    pub fn file_name(&self) -> &str {
+        match self {
+            Self::StaticPod(path) => path.rsplit('/').next().unwrap_or(path),
+            Self::Unit(unit) | Self::ContainerOf(unit) => unit,
+        }
+    }
+
     pub fn unit(&self) -> Option<&str> {
         match self {
             Self::Unit(unit) | Self::ContainerOf(unit) => Some(unit),
@@ -117,6 +123,33 @@ impl ComponentState {
         matches!(self.supervisor, ComponentSupervisor::StaticPod(_))
     }
 
+    /// It runs, or would after a restart of the machine.
+    pub fn is_in_use(&self) -> bool {
+        self.is_active || self.is_enabled
+    }
+
+    /// Its unit or manifest is called after its program, as kubeadm and kubespray do it.
+    pub fn has_usual_name(&self) -> bool {
+        self.supervisor.file_name() == self.usual_name()
+    }
+
+    fn usual_name(&self) -> String {
+        let extension = if self.is_pod() { "yaml" } else { "service" };
+        format!("{}.{extension}", self.kind.program())
+    }
+
+    /// What its process got; without one, what it would get.
+    pub fn current_config(&self) -> ComponentConfig {
+        self.running_config().unwrap_or_else(|| self.config.clone())
+    }
+
+    /// The file of its flag `--kubeconfig`, as the host sees it.
+    pub fn kubeconfig(&self) -> Option<String> {
+        let config = self.current_config();
+        let path = config.host_path(config.flag("kubeconfig")?);
+        path.filter(|path| HostPath::new(path).is_some())
+    }
+
     /// A runtime whose records aren't known leaves a pod without its process, and the process without a container.
     pub fn may_own(&self, unsupervised: &InspectedProcess) -> bool {
         self.is_pod()
@@ -151,8 +184,7 @@ impl ComponentState {
             .as_ref()
             .filter(|process| process.executable.starts_with('/'));
         if self.config.image.is_some() {
-            return running
-                .map(|process| format!("/proc/{}/root{}", process.pid, process.executable));
+            return running.map(|process| process_root(process.pid) + &process.executable);
         }
         let configured = self
             .config
@@ -175,51 +207,78 @@ pub struct MachineModel {
 }
 
 impl MachineModel {
-    /// One round trip, and one more for each level of files that a script or `--config-file` names.
-    ///
-    /// # Errors
-    /// The host can't be reached, or its answer is no inspection.
-    pub async fn read(host_access: &dyn HostAccess) -> io::Result<Self> {
-        let mut inspection = match inspect_host(host_access).await? {
-            Some(inspection) => inspection,
-            None => inspect_files(host_access).await?,
-        };
-        for _ in 0..MOST_ROUNDS {
-            let (model, unread) = recognise::recognise(inspection);
-            if unread.is_empty() {
-                return Ok(model);
-            }
-            inspection = model.inspection;
-            read_files(host_access, unread.into_iter().take(32), &mut inspection).await?;
-        }
-        Ok(recognise::recognise(inspection).0)
+    pub fn kernel(&self) -> &KernelState {
+        &self.inspection.kernel
+    }
+
+    /// The one of this kind that runs, else one that would. For etcd, see `EtcdInstances`.
+    pub fn component(&self, kind: ComponentKind) -> Option<&ComponentState> {
+        self.instances(kind).min_by_key(|one| {
+            (
+                one.process.is_none(),
+                !one.is_in_use(),
+                !one.is_pod(),
+                !one.has_usual_name(),
+            )
+        })
     }
 
     pub fn instances(&self, kind: ComponentKind) -> impl Iterator<Item = &ComponentState> {
         self.components.iter().filter(move |one| one.kind == kind)
     }
 
-    pub fn has_kubelet(&self) -> bool {
+    /// Also one whose command isn't understood.
+    pub fn kubelet_unit(&self) -> Option<&InspectedUnit> {
+        let kubelet = self.component(ComponentKind::Kubelet);
+        let name = kubelet.and_then(|one| one.supervisor.unit());
         let mut units = self.inspection.units.iter();
-        units.any(|unit| unit.name == "kubelet.service")
-            || self.instances(ComponentKind::Kubelet).next().is_some()
+        units.find(|unit| unit.name == name.unwrap_or(layout::KUBELET_UNIT))
     }
 
-    /// What the kubelet's process got; without one, what it would get.
-    pub fn kubelet_config(&self) -> Option<ComponentConfig> {
-        let kubelets = || self.instances(ComponentKind::Kubelet);
-        let running = kubelets().find_map(ComponentState::running_config);
-        running.or_else(|| kubelets().next().map(|one| one.config.clone()))
+    pub fn has_kubelet(&self) -> bool {
+        self.kubelet_unit().is_some()
+    }
+
+    pub fn is_kubelet_running(&self) -> bool {
+        self.kubelet_unit().is_some_and(|unit| unit.main_pid != 0)
     }
 
     /// The file by which the kubelet reaches the API server.
     pub fn kubelet_kubeconfig(&self) -> String {
-        let config = self.kubelet_config().unwrap_or_default();
-        let path = config
-            .flag("kubeconfig")
-            .and_then(|path| config.host_path(path));
-        let path = path.filter(|path| HostPath::new(path).is_some());
+        let path = self
+            .component(ComponentKind::Kubelet)
+            .and_then(ComponentState::kubeconfig);
         path.unwrap_or_else(|| layout::KUBELET_KUBECONFIG.to_owned())
+    }
+
+    /// The kubelet's `staticPodPath`, if that is not [`layout::MANIFESTS`].
+    pub fn unusual_pod_path(&self) -> Option<String> {
+        let kubelet = self.component(ComponentKind::Kubelet)?;
+        let file = kubelet.config_file.as_ref();
+        let file = file.and_then(|path| config::parse_yaml(kubelet.file(path)?));
+        let command = kubelet.current_config();
+        let of_file = || config::text(file.as_ref()?, "staticPodPath");
+        let path = command
+            .flag("pod-manifest-path")
+            .or_else(of_file)?
+            .trim_end_matches('/');
+        (path != layout::MANIFESTS && HostPath::new(path).is_some()).then(|| path.to_owned())
+    }
+
+    /// Processes of this kind in pods of `kube-system`, by the runtime's records: of a DaemonSet, or of a manifest that is gone.
+    pub fn system_pod_processes(
+        &self,
+        kind: ComponentKind,
+    ) -> impl Iterator<Item = &InspectedProcess> {
+        self.inspection.processes.iter().filter(move |process| {
+            let mut known = self.instances(kind).filter_map(|one| one.process.as_ref());
+            process.program == kind.program()
+                && process.has_host_network
+                && process.container.as_ref().is_some_and(|one| {
+                    one.pod_namespace == "kube-system" && one.name == kind.program()
+                })
+                && known.all(|one| one.pid != process.pid)
+        })
     }
 
     /// What a stopped machine would be that had these files in place of the host's.
@@ -232,95 +291,4 @@ impl MachineModel {
         inspection.files.extend(files);
         recognise::recognise(inspection).0
     }
-}
-
-async fn inspect_host(host_access: &dyn HostAccess) -> io::Result<Option<HostInspection>> {
-    let args = json!({
-        "programs": ComponentKind::ALL.map(ComponentKind::program),
-        "manifest_directories": [MANIFESTS, MANIFESTS_ASIDE],
-        "tools": ["docker"],
-    });
-    let Some(mut outcome) = host_access.inspect(args).await? else {
-        return Ok(None);
-    };
-    let Some(answer) = outcome.data.remove("inspection") else {
-        let why = outcome.data.get("msg").and_then(|why| why.as_str());
-        let why = why.unwrap_or("no answer");
-        return Err(io::Error::other(format!(
-            "its services can't be read: {why:.300}"
-        )));
-    };
-    let found: HostInspection = serde_json::from_value(answer).map_err(io::Error::other)?;
-    let counts = [
-        found.units.len(),
-        found.manifests.len(),
-        found.processes.len(),
-        found.files.len(),
-    ];
-    let mut texts = found.files.values().flatten();
-    if counts.iter().any(|count| *count > MOST_ENTRIES)
-        || texts.any(|text| text.len() > LARGEST_FILE)
-    {
-        return Err(io::Error::other("its list of services is too long"));
-    }
-    Ok(Some(found))
-}
-
-/// The etcd of an archive: in the files that it lists, or where kubespray and kubeadm have it.
-async fn inspect_files(host_access: &dyn HostAccess) -> io::Result<HostInspection> {
-    let usual_unit = format!("{UNIT_DIRECTORY}/{ETCD_UNIT}");
-    let mut paths = host_access.list_configuration();
-    if paths.is_empty() {
-        paths
-            .extend([MANIFESTS, MANIFESTS_ASIDE].map(|directory| format!("{directory}/etcd.yaml")));
-        paths.extend(ETCD_ENVIRONMENT_FILES.map(str::to_owned));
-        paths.push(usual_unit.clone());
-    }
-    paths.truncate(32);
-    let mut found = HostInspection::default();
-    read_files(host_access, paths.iter().cloned(), &mut found).await?;
-    paths.retain(|path| matches!(found.files.get(path), Some(Some(_))));
-    let is_manifest =
-        |path: &&String| path.starts_with(MANIFESTS) || path.starts_with(MANIFESTS_ASIDE);
-    found.manifests = paths.iter().filter(is_manifest).cloned().collect();
-    let has_unit = paths.iter().any(|path| path.ends_with(".service"));
-    let environment = paths
-        .iter()
-        .find(|path| ETCD_ENVIRONMENT_FILES.contains(&path.as_str()));
-    // Older sets lack a unit that a package had installed. Its environment file still says who the member was.
-    if let Some(file) = environment.filter(|_| !has_unit) {
-        let unit = format!("[Service]\nEnvironmentFile={file}\nExecStart=/usr/local/bin/etcd\n");
-        found.files.insert(usual_unit.clone(), Some(unit));
-        paths.push(usual_unit);
-    }
-    for path in paths.iter().filter(|path| path.ends_with(".service")) {
-        let name = path.rsplit('/').next().unwrap_or_default();
-        let drop_ins = paths
-            .iter()
-            .filter(|other| other.contains(&format!("/{name}.d/")));
-        found.units.push(InspectedUnit {
-            name: name.to_owned(),
-            paths: [path].into_iter().chain(drop_ins).cloned().collect(),
-            is_enabled: true,
-            ..InspectedUnit::default()
-        });
-    }
-    Ok(found)
-}
-
-async fn read_files(
-    host_access: &dyn HostAccess,
-    paths: impl Iterator<Item = String>,
-    into: &mut HostInspection,
-) -> io::Result<()> {
-    let reads = paths.map(|path| async move {
-        let content = host_access.read(&path).await?;
-        let bytes = content.as_ref().map(|content| content.expose());
-        let bytes = bytes.filter(|bytes| bytes.len() <= LARGEST_FILE);
-        let text = bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        Ok::<_, io::Error>((path, text))
-    });
-    let reads: Vec<_> = reads.collect();
-    into.files.extend(try_join_all(reads).await?);
-    Ok(())
 }

@@ -42,7 +42,7 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
             found.extend(recognise_unit(&inspection, &mut unread, unit, kind));
         }
         found.extend(recognise_pods(&inspection, kind));
-        for state in found.iter_mut().filter(|_| kind == ComponentKind::Etcd) {
+        for state in &mut found {
             let mut files = FileCollector {
                 inspection: &inspection,
                 unread: &mut unread,
@@ -53,10 +53,12 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
                 .environment
                 .get("ETCD_CONFIG_FILE")
                 .map(String::as_str);
-            let path = config
-                .flag("config-file")
-                .or(variable)
-                .filter(|path| !path.is_empty());
+            let path = match kind {
+                ComponentKind::Etcd => config.flag("config-file").or(variable),
+                ComponentKind::Kubelet => config.flag("config"),
+                _ => None,
+            };
+            let path = path.filter(|path| !path.is_empty());
             state.config_file = path.and_then(|path| config.host_path(path));
             state
                 .config_file
@@ -155,7 +157,11 @@ fn recognise_unit(
     let process = find_process(inspection, program, is_own).filter(|process| {
         config::find_program(&process.argv, program).is_some() || process.argv.is_empty()
     });
-    let is_component = config.program.is_some() || process.is_some() && unit.name.contains(program);
+    // A job such as `mkdir /var/lib/kubelet` or `systemctl restart etcd` only names the program.
+    let is_job =
+        config.image.is_none() && unit_values(&whole, "Type").pop().as_deref() == Some("oneshot");
+    let is_component =
+        config.program.is_some() && !is_job || process.is_some() && unit.name.contains(program);
     let used = files.used;
     if !is_component {
         return None;

@@ -1,3 +1,4 @@
+use super::ComponentKind;
 use super::recognise::recognise;
 use crate::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use host::modules::inspect::{HostInspection, InspectedContainer, InspectedProcess, InspectedUnit};
@@ -280,4 +281,57 @@ fn obstacles_are_named() {
             "{name}: {obstacles:?}"
         );
     }
+}
+
+#[test]
+fn a_control_plane_that_step_files_would_miss_is_named() {
+    let pod = POD.replace("etcd", "kube-apiserver");
+    let [usual, copy, old] = ["yaml", "yaml.bak", "manifest"]
+        .map(|end| format!("/etc/kubernetes/manifests/kube-apiserver.{end}"));
+    let kubelet = ("/u/kubelet.service", "ExecStart=/bin/kubelet --config /k");
+    let reasons = |files: &[(&str, &str)]| {
+        let found = read_host(files, Vec::new())
+            .machine
+            .obstacles(&ComponentKind::CONTROL_PLANE);
+        String::from_iter(found.into_iter().map(|one| one.reason))
+    };
+    assert_eq!(
+        reasons(&[
+            (&usual, &pod),
+            kubelet,
+            ("/k", "staticPodPath: /etc/kubernetes/manifests/")
+        ]),
+        ""
+    );
+    assert!(
+        reasons(&[(&usual, &pod), kubelet, ("/k", "staticPodPath: /pods")]).contains("is /pods")
+    );
+    assert!(reasons(&[(&usual, &pod), (&copy, &pod)]).contains(&copy));
+    assert!(reasons(&[(&old, &pod)]).contains("kube-apiserver.manifest"));
+    assert!(
+        reasons(&[("/u/api.service", "ExecStart=/bin/kube-apiserver")]).contains("api.service")
+    );
+}
+
+#[test]
+fn a_job_that_names_a_program_is_no_component() {
+    let job = "Type=oneshot\nExecStart=/bin/mkdir -p /var/lib/kubelet /var/lib/etcd";
+    assert_eq!(
+        read_host(&[("/u/disks.service", job)], Vec::new())
+            .machine
+            .components,
+        []
+    );
+}
+
+#[test]
+fn a_system_pod_is_known_by_the_runtimes_record() {
+    let processes = vec![
+        etcd_process(2, &[]),
+        in_pod(3, "default", "0-1"),
+        in_pod(4, "kube-system", "0-1"),
+    ];
+    let machine = read_host(&[], processes).machine;
+    let found = machine.system_pod_processes(ComponentKind::Etcd);
+    assert_eq!(Vec::from_iter(found.map(|one| one.pid)), [4]);
 }

@@ -1,12 +1,14 @@
-//! What the host itself says, as root over SSH: one script for everything that is quick, one more for each program of the user's.
+//! What the host itself says, as root over SSH: its model, one script for the quick checks, one more for each program of the user's.
 
 use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
+use futures::future::try_join;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::{clock, disk, memory};
 use kopsrun_operations::node::api_route::{host_and_port, is_ready};
+use kopsrun_operations::node::kubelet::read_kubeconfig_value;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -18,11 +20,6 @@ const GLANCE: Duration = Duration::from_secs(10);
 const API: Duration = Duration::from_secs(4);
 /// What a program may print to standard error before it is cut off.
 const WORDS: usize = 400;
-
-/// Which boot, and whether the kubelet runs.
-const ALWAYS: &str = "echo boot=$(cat /proc/sys/kernel/random/boot_id)
-echo kubelet=$(systemctl is-active kubelet.service 2>/dev/null)
-";
 
 /// What the script printed.
 #[derive(Debug, Default)]
@@ -39,7 +36,7 @@ pub(super) async fn probe_host(
     rule: &HealingRule,
     suspicious: bool,
 ) -> (SshStatus, HostReadings) {
-    let mut script = ALWAYS.to_owned();
+    let mut script = String::new();
     for check in &rule.checks {
         let _infallible = match &check.probe {
             ProbeKind::Unit { unit } => {
@@ -52,48 +49,47 @@ pub(super) async fn probe_host(
             ProbeKind::Disk { path, .. } => {
                 writeln!(script, "{}; disk {}", disk::FUNCTION, quote(path))
             }
-            ProbeKind::Memory { .. } => writeln!(script, "{}", memory::SCRIPT),
             ProbeKind::Clock { .. } => writeln!(script, "{}", clock::SCRIPT),
             _ => Ok(()),
         };
     }
-    let asked = Timestamp::now();
-    let said = match timeout(GLANCE, remote.script(&script)).await {
-        Ok(Ok(said)) => said,
-        Ok(Err(error)) => return (SshStatus::Closed(error.message), HostReadings::default()),
-        Err(_) => {
-            let why = format!("no answer within {} s", GLANCE.as_secs());
-            return (SshStatus::Closed(why), HostReadings::default());
+    let run_checks = async {
+        if script.is_empty() {
+            return Ok(HostReadings::default());
+        }
+        let asked = Timestamp::now();
+        let said = remote.script(&script).await?;
+        Ok(HostReadings::read(&said, [asked, Timestamp::now()]))
+    };
+    let read_model = async {
+        match MachineModel::read(remote).await {
+            Ok(machine) => Ok((machine.kernel().clone(), machine)),
+            // A host whose systemd is broken is still reachable.
+            Err(_) => (remote.read_kernel().await).map(|kernel| (kernel, MachineModel::default())),
         }
     };
-    let facts = HostReadings::read(&said, [asked, Timestamp::now()]);
-    let value = |key: &str| {
-        facts
-            .values
-            .get(key)
-            .map(String::as_str)
-            .unwrap_or_default()
-    };
+    let (mut facts, (kernel, machine)) =
+        match timeout(GLANCE, try_join(run_checks, read_model)).await {
+            Ok(Ok(read)) => read,
+            Ok(Err(error)) => return (SshStatus::Closed(error.message), HostReadings::default()),
+            Err(_) => {
+                let why = format!("no answer within {} s", GLANCE.as_secs());
+                return (SshStatus::Closed(why), HostReadings::default());
+            }
+        };
+    facts.memory = kernel.memory.map(memory::MemoryUse::from_kib);
     let ssh = SshStatus::Open {
-        boot: value("boot").to_owned(),
-        kubelet: value("kubelet") == "active",
-        reaches_api: !suspicious || reaches_api(remote).await,
+        boot: kernel.boot_id,
+        kubelet: machine.is_kubelet_running(),
+        reaches_api: !suspicious || reaches_api(remote, &machine).await,
     };
     (ssh, facts)
 }
 
-/// Where the kubelet asks for the API server.
-async fn read_server(remote: &RemoteHost) -> Option<(String, u16)> {
-    let path = MachineModel::read(remote).await.ok()?.kubelet_kubeconfig();
-    // Only the address leaves the host.
-    let script = format!("sed -n 's/^ *server: *//p' {} | head -n 1", quote(&path));
-    let server = remote.script(&script).await.ok()?;
-    host_and_port(server.trim().trim_matches(['"', '\'']))
-}
-
 /// Through TLS: a local balancer takes every connection, whatever is behind it.
-async fn reaches_api(remote: &RemoteHost) -> bool {
-    let Ok(Some((host, port))) = timeout(GLANCE, read_server(remote)).await else {
+async fn reaches_api(remote: &RemoteHost, machine: &MachineModel) -> bool {
+    let server = timeout(GLANCE, read_kubeconfig_value(remote, machine, "server")).await;
+    let Some((host, port)) = server.ok().and_then(|server| host_and_port(&server.ok()?)) else {
         return false;
     };
     timeout(API, is_ready(remote, &host, port))
@@ -111,7 +107,7 @@ impl HostReadings {
             values,
             off_by: clock::offset(said, asked),
             disks: disk::read(said),
-            memory: memory::read(said),
+            memory: None,
         }
     }
 
@@ -229,8 +225,10 @@ mod tests {
     #[test]
     fn facts_are_read_from_what_the_script_prints() {
         let now = Timestamp::from_second(1000).expect("a time");
-        let said = "boot=abc\nkubelet=active\ntime 1007.5\nunit:a=b.service=failed\ndisk / 1 100 4 9 9\ndisk /srv 2 100 90 100 1\nmemory 60 100\n";
-        let facts = HostReadings::read(said, [now; 2]);
+        let said =
+            "time 1007.5\nunit:a=b.service=failed\ndisk / 1 100 4 9 9\ndisk /srv 2 100 90 100 1\n";
+        let mut facts = HostReadings::read(said, [now; 2]);
+        facts.memory = Some(memory::MemoryUse::from_kib([100, 60]));
         let open = SshStatus::Open {
             boot: "abc".to_owned(),
             kubelet: true,

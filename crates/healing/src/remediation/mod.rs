@@ -37,7 +37,6 @@ const DOWN: Duration = Duration::from_secs(90);
 /// For what should be quick, and for playbooks and operations of kopsrun.
 const SHORT: Duration = Duration::from_mins(6);
 const PROCESS: SignedDuration = SignedDuration::from_hours(3);
-const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
 /// What the node service checker notes on a node that it has drained.
 const COMPAT: &str = "node-svc-checker-drain-state";
 
@@ -339,7 +338,7 @@ impl Remediator {
                 .map_err(|e| StepFailure::new(e.to_string()))?;
             return Ok(ActionResult::Done);
         };
-        let boot = remote.script(BOOT).await?.trim().to_owned();
+        let boot = remote.read_kernel().await?.boot_id;
         if sick_node
             .record
             .boot
@@ -355,8 +354,8 @@ impl Remediator {
         let begin = Instant::now();
         while begin.elapsed() < DOWN {
             sleep(PAUSE).await;
-            match timeout(PAUSE * 3, remote.script(BOOT)).await {
-                Ok(Ok(now)) if now.trim() == boot => {}
+            match timeout(PAUSE * 3, remote.read_kernel()).await {
+                Ok(Ok(now)) if now.boot_id == boot => {}
                 _ => return Ok(ActionResult::Done),
             }
         }

@@ -104,7 +104,7 @@ pub struct RunningOperation {
 
 /// Look at everything at once. Changes nothing and needs no lock.
 pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
-    with_certificates(site).await.0
+    with_certificates(&site.for_report()).await.0
 }
 
 /// The same, and every certificate that was seen.

@@ -6,12 +6,14 @@ use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_connection::{ConnectionPool, ConnectionTarget, LinkError};
 use kopsrun_language::inventory::Inventory;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use tokio::sync::OnceCell;
 
 /// From a host's name to the way to it.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
@@ -70,6 +72,8 @@ pub struct ClusterSite {
     pub pending: PendingHosts,
     /// The etcd that is read and changed through its hosts.
     pub etcd_cluster: EtcdClusterKind,
+    /// By host. Empty except in [`Self::for_report`].
+    pub model_caches: Arc<BTreeMap<String, Arc<OnceCell<MachineModel>>>>,
 }
 
 /// The hosts that [`ClusterSite::host`] is connecting to. Clones share them.
@@ -142,6 +146,17 @@ impl ClusterSite {
         site
     }
 
+    /// The same site, where the model of each host is read only once. Nothing that changes a host or waits for one may use it.
+    #[must_use]
+    pub fn for_report(&self) -> Self {
+        let hosts = self.inventory.hosts();
+        let caches = hosts.iter().map(|host| (host.to_string(), Arc::default()));
+        Self {
+            model_caches: Arc::new(caches.collect()),
+            ..self.clone()
+        }
+    }
+
     /// A host of the inventory, connected.
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;
@@ -152,6 +167,7 @@ impl ClusterSite {
             link,
             escalate: (self.escalate)(name),
             etcd_cluster: self.etcd_cluster,
+            model_cache: self.model_caches.get(name).cloned(),
         })
     }
 

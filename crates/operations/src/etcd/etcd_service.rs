@@ -2,13 +2,12 @@
 
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
+use crate::machine::refuse_obstacles;
 use indexmap::IndexMap;
-use kopsrun_cluster::etcd::etcd_instance::{
-    EtcdClusterKind, EtcdInstance, EtcdInstances, EtcdObstacle,
-};
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS_ASIDE};
+use kopsrun_cluster::machine::layout::{ETCD_DATA, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE};
 use kopsrun_cluster::quote;
 use kopsrun_language::value::Value;
 use serde_json::json;
@@ -147,6 +146,12 @@ impl EtcdService {
         refuse_obstacles(host, all.filter(|one| one.spoils_copy).collect())
     }
 
+    /// The same for stopping it for good.
+    pub(crate) fn check_stop(&self, host: &str) -> Result<(), StepFailure> {
+        let all = self.instance.obstacles().into_iter();
+        refuse_obstacles(host, all.filter(|one| one.prevents_stop).collect())
+    }
+
     /// What the role `etcd_service` is told.
     pub(crate) fn vars(&self) -> IndexMap<String, Value> {
         let container = self.instance.state.config.container.as_deref();
@@ -211,17 +216,7 @@ pub(crate) fn no_kubelet(host: &str) -> StepFailure {
         "{host} has no kubelet to run etcd as a static pod"
     ))
     .hint("install the container runtime and the kubelet as on the other control-plane nodes, then run this command again")
-}
-
-fn refuse_obstacles(host: &str, obstacles: Vec<EtcdObstacle>) -> Result<(), StepFailure> {
-    if obstacles.is_empty() {
-        return Ok(());
-    }
-    let reasons: Vec<&str> = obstacles.iter().map(|one| one.reason.as_str()).collect();
-    Err(StepFailure {
-        message: format!("{host}: {}", reasons.join("; ")),
-        hints: obstacles.into_iter().map(|one| one.hint).collect(),
-    })
+    .hint(format!("a kubelet counts only if its staticPodPath is {MANIFESTS}"))
 }
 
 /// A sentence for each etcd of the host that belongs to another cluster, such as a network add-on's.

@@ -33,7 +33,7 @@ pub(crate) fn select_host(remote: &RemoteHost) -> RemoteHost {
 /// A host's member for events, if it is in use.
 pub(crate) fn find_member(instances: &EtcdInstances) -> Option<&EtcdInstance> {
     let mut all = instances.member.iter().chain(&instances.others);
-    all.find(|one| one.cluster_kind() == EtcdClusterKind::Events && one.is_in_use())
+    all.find(|one| one.cluster_kind() == EtcdClusterKind::Events && one.state.is_in_use())
 }
 
 /// None: none of these hosts has a member for events.

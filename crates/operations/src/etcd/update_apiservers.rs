@@ -6,8 +6,8 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::machine::read_machine;
 use crate::node::api_route;
-use crate::node::control_plane::read_machine;
 use crate::node::{self, api};
 use crate::wording::count_of;
 use indexmap::IndexMap;
@@ -146,8 +146,10 @@ impl UpdateApiServers {
     ) -> Result<Option<ApiServerEdit>, StepFailure> {
         let remote = self.site.host(host).await?;
         let machine = read_machine(&remote).await?;
-        let mut servers = machine.instances(ComponentKind::ApiServer);
-        let Some(server) = servers.find(|one| one.is_enabled || one.is_active) else {
+        let Some(server) = machine
+            .component(ComponentKind::ApiServer)
+            .filter(|one| one.is_in_use())
+        else {
             return Ok(None);
         };
         // A later file overrides an earlier one.

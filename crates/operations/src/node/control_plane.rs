@@ -2,10 +2,13 @@
 
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
+use crate::machine::{read_machine, refuse_obstacles};
 use kopsrun_cluster::kube::{KubeClient, KubeError};
-use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::machine::{
+    ComponentConfig, ComponentKind, ComponentState, MachineModel, ProcessSignal,
+};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_cluster::{RemoteHost, pki::port_certificate, quote};
+use kopsrun_cluster::{RemoteHost, pki::port_certificate};
 use kopsrun_health::api_server;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,99 +22,90 @@ const LOCAL: &str = "127.0.0.1";
 const PORT: u16 = 6443;
 pub(crate) const API_SERVER: &str = "kube-apiserver";
 
-/// What runs there and what should.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct ControlPlane {
-    /// Parts that a restart of the machine would start and that don't run now, with their unit where they have one.
-    pub(crate) ended: Vec<(String, Option<String>)>,
-    /// Where the API server listens that runs there.
-    pub(crate) api: Option<(String, u16)>,
+/// Components that a restart of the machine would start, and that don't run now.
+fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {
+    let kinds = ComponentKind::CONTROL_PLANE.into_iter();
+    let all = kinds.filter_map(|kind| machine.component(kind));
+    all.filter(|one| {
+        one.process.is_none() && one.is_enabled && (!one.is_pod() || machine.has_kubelet())
+    })
+    .collect()
 }
 
-pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
-    let machine = MachineModel::read(remote).await;
-    machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
+/// Where the API server listens that runs there.
+pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
+    let running = machine
+        .component(ComponentKind::ApiServer)?
+        .running_config()?;
+    Some(listen_address(&running))
 }
 
-impl ControlPlane {
-    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let machine = read_machine(remote).await?;
-        let mut found = Self::default();
-        for kind in ComponentKind::CONTROL_PLANE {
-            if machine.instances(kind).all(|one| one.process.is_none()) {
-                let mut all = machine.instances(kind);
-                let ended =
-                    all.find(|one| one.is_enabled && (!one.is_pod() || machine.has_kubelet()));
-                found.ended.extend(ended.map(|one| {
-                    (
-                        kind.program().to_owned(),
-                        one.supervisor.unit().map(str::to_owned),
-                    )
-                }));
-            }
+/// Starts what systemd should run. Static pods are the kubelet's.
+pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
+    for component in list_stopped(&read_machine(remote).await?) {
+        if let Some(unit) = component.supervisor.unit() {
+            remote.control_unit("start", unit).await?;
         }
-        let running = machine
-            .instances(ComponentKind::ApiServer)
-            .find_map(ComponentState::running_config);
-        found.api = running.as_ref().map(listen_address);
-        Ok(found)
     }
+    Ok(())
+}
 
-    /// Start what systemd runs; static pods are the kubelet's.
-    pub(crate) async fn start(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
-        for unit in self.ended.iter().filter_map(|(_, unit)| unit.as_ref()) {
-            let start = format!("systemctl start -- {}", quote(unit));
-            remote.script(&start).await?;
-        }
-        Ok(())
-    }
+/// The certificate that its API server shows.
+pub(crate) async fn served_certificate(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Option<IssuedCertificate> {
+    let (address, port) = api_address(machine)?;
+    IssuedCertificate::der(&port_certificate::server_certificate(remote, &address, port).await?)
+}
 
-    /// Why it isn't at work; none: it is, or there is none.
-    pub(crate) async fn why_not_serving(&self, remote: &RemoteHost) -> Option<String> {
-        if let Some((name, _)) = self.ended.first() {
-            return Some(format!("{name} is not running"));
-        }
-        let (address, port) = self.api.as_ref()?;
-        let status = port_certificate::status(remote, address, *port, api_server::PATH).await;
-        let why = match api_server::is_refusal(status) {
-            true => why_not_ready_for_admin(&readyz_as_admin(remote).await.err()?),
-            false => api_server::why_not_ready(status),
-        };
-        why.map(|why| format!("the API server on port {port} {why}"))
-    }
+/// A process of the control plane that no known supervisor has: its program and its id.
+fn find_unsupervised(machine: &MachineModel) -> Option<(&'static str, u32)> {
+    ComponentKind::CONTROL_PLANE.into_iter().find_map(|kind| {
+        let mut named = machine
+            .unsupervised
+            .iter()
+            .filter(|one| one.program == kind.program());
+        let process = named.find(|one| machine.instances(kind).all(|own| !own.may_own(one)))?;
+        Some((kind.program(), process.pid))
+    })
+}
 
-    /// The certificate that its API server shows.
-    pub(crate) async fn served_certificate(
-        &self,
-        remote: &RemoteHost,
-    ) -> Option<IssuedCertificate> {
-        let (address, port) = self.api.as_ref()?;
-        IssuedCertificate::der(&port_certificate::server_certificate(remote, address, *port).await?)
-    }
+/// Refuses by name what a restore couldn't stop.
+pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
+    let machine = read_machine(remote).await?;
+    refuse_obstacles(
+        &remote.name,
+        machine.obstacles(&ComponentKind::CONTROL_PLANE),
+    )?;
+    find_unsupervised(&machine).map_or(Ok(()), |(program, pid)| {
+        Err(StepFailure::new(format!(
+            "{}: {program} runs as process {pid}, which no systemd unit or static pod has started",
+            remote.name
+        ))
+        .hint("stop it yourself, and start it again after the restore"))
+    })
 }
 
 /// Ends the static pods whose manifests were moved aside: their kubelet may be down, or may not stop pods (see the role `etcd_service`).
 /// An API server without etcd only exits on SIGKILL, which is safe for all but etcd: they are stateless.
-pub(crate) async fn stop_disabled_pods(remote: &RemoteHost) -> Result<(), StepFailure> {
-    let machine = read_machine(remote).await?;
-    let mut script = String::new();
+pub(crate) async fn stop_disabled_pods(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<(), StepFailure> {
     for pod in &machine.components {
         if !pod.is_pod() || pod.is_enabled {
             continue;
         }
         let signal = match pod.kind {
-            ComponentKind::Etcd => "TERM",
-            _ => "KILL",
+            ComponentKind::Etcd => ProcessSignal::Term,
+            _ => ProcessSignal::Kill,
         };
         let unsupervised = machine.unsupervised.iter().filter(|one| pod.may_own(one));
         let pids = pod.process.iter().chain(unsupervised).map(|one| one.pid);
-        script.extend(
-            pids.filter(|pid| *pid > 1)
-                .map(|pid| format!("kill -{signal} {pid} 2>/dev/null; ")),
-        );
-    }
-    if !script.is_empty() {
-        remote.script(&(script + "exit 0")).await?;
+        for pid in Vec::from_iter(pids) {
+            remote.signal_process(pid, signal).await?;
+        }
     }
     Ok(())
 }
@@ -145,10 +139,22 @@ fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
 
 /// Why the control plane of this host isn't at work; none: it is, or there is none.
 pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
-    Ok(ControlPlane::read_from_host(remote)
-        .await?
-        .why_not_serving(remote)
-        .await)
+    Ok(find_fault(remote, &read_machine(remote).await?).await)
+}
+
+/// The same for a caller that has read the model.
+pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> Option<String> {
+    if let Some(stopped) = list_stopped(machine).first() {
+        return Some(format!("{} is not running", stopped.kind.program()));
+    }
+    let (address, port) = api_address(machine)?;
+    let status = port_certificate::status(remote, &address, port, api_server::PATH).await;
+    let why = if api_server::is_refusal(status) {
+        why_not_ready_for_admin(&readyz_as_admin(remote).await.err()?)
+    } else {
+        api_server::why_not_ready(status)
+    };
+    why.map(|why| format!("the API server on port {port} {why}"))
 }
 
 /// Start what should run and doesn't, and wait until it is at work.
@@ -156,10 +162,7 @@ pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
-    ControlPlane::read_from_host(remote)
-        .await?
-        .start(remote)
-        .await?;
+    start_units(remote).await?;
     let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
     let late = |why| {
         StepFailure::new(format!(

@@ -13,6 +13,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
 };
+use kopsrun_cluster::machine::{ProcessSelector, process_root};
 use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::json;
@@ -36,11 +37,9 @@ const PAUSE: Duration = Duration::from_millis(700);
 
 /// Prints what fails. /etc is covered in a mount namespace that ends with the question. `ahosts` asks for both address families at once.
 /// `hosts` would first go through all search domains for IPv6, and wait for a DNS server outside of the cluster.
-const ASK: &str = r#"p=$(grep -lszxF "KOPSRUN_PROBE=$mark" /proc/[0-9]*/environ | head -n 1); p=${p%/environ}
-[ "$p" ] || { echo "doesn't start"; exit 0; }
-[ -z "$other" ] || nsenter --net=$p/ns/net timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
-[ "$dns" = false ] || nsenter --net=$p/ns/net unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/root/etc/resolv.conf >/etc/resolv.conf &&
-  timeout 4 getent -s dns ahosts kubernetes.default.svc' $p >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
+const ASK: &str = r#"[ -z "$other" ] || nsenter -n -t $pid timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
+[ "$dns" = false ] || nsenter -n -t $pid unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/etc/resolv.conf >/etc/resolv.conf &&
+  timeout 4 getent -s dns ahosts kubernetes.default.svc' $root >/dev/null 2>&1 || echo "doesn't resolve kubernetes.default.svc"
 exit 0"#;
 
 pub(crate) struct PodProbe<'a> {
@@ -242,8 +241,14 @@ impl PodProbe<'_> {
             .iter()
             .filter(|pod| node_of(pod) != Some(node))
             .find_map(|pod| pod.status.as_ref()?.pod_ip.as_deref());
+        let marked = ProcessSelector::Variable(format!("KOPSRUN_PROBE={mark}"));
+        let Some(process) = remote.select_processes(marked, None).await?.pop() else {
+            return Err(StepFailure::new("a test pod doesn't start"));
+        };
         let script = format!(
-            "mark={mark}; dns={}; other={}; {ASK}",
+            "pid={}; root={}; dns={}; other={}; {ASK}",
+            process.pid,
+            process_root(process.pid),
             !dns.is_empty(),
             quote(other.unwrap_or_default())
         );

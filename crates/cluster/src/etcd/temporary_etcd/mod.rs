@@ -176,7 +176,7 @@ impl TemporaryEtcdHost {
                 .await
                 .map(|etcd| TrialResult::Here(Box::new(etcd))),
             Self::Node(mut node) => match node.start(snapshot).await {
-                Ok(()) => Ok(TrialResult::Node(node)),
+                Ok(()) => Ok(TrialResult::Node(Box::new(node))),
                 Err(why) => {
                     node.stop().await;
                     Err(why.into())
@@ -198,7 +198,7 @@ impl fmt::Display for TemporaryEtcdHost {
 /// A throwaway etcd that serves.
 pub enum TrialResult {
     Here(Box<TemporaryEtcd>),
-    Node(NodeEtcd),
+    Node(Box<NodeEtcd>),
 }
 
 impl TrialResult {

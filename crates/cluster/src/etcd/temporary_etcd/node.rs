@@ -7,6 +7,7 @@ use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{EtcdVersion, PEER, QUOTA, SOCKET};
 use crate::machine::layout::TEMPORARY_ETCD;
 use crate::machine::programs::find_programs_script;
+use crate::machine::{ProcessSelector, ProcessSignal};
 use crate::{RemoteHost, RemoteHostError, quote};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
@@ -21,7 +22,7 @@ const LOG: u64 = 512 << 20;
 pub struct NodeEtcd {
     pub remote: RemoteHost,
     pub version: EtcdVersion,
-    dir: String,
+    pub dir: String,
     /// Bytes that are free where the directory is.
     free: u64,
 }
@@ -57,7 +58,10 @@ impl NodeEtcd {
             return Ok(None);
         };
         // It is removed later.
-        if !dir.starts_with(&prefix) {
+        if dir
+            .strip_prefix(&prefix)
+            .is_none_or(|rest| rest.contains('/'))
+        {
             return Ok(None);
         }
         let found = Self {
@@ -238,12 +242,19 @@ impl NodeEtcd {
 
     /// End whatever works in its directory, and remove that.
     pub async fn stop(&self) {
-        let script = format!(
-            "d={}; for p in /proc/[0-9]*; do \
-             [ \"$(readlink $p/cwd)\" != \"$d\" ] || kill -KILL ${{p#/proc/}}; done; rm -rf \"$d\"",
-            quote(&self.dir)
-        );
-        let _swept_later = self.remote.script(&script).await;
+        let inside = ProcessSelector::Directory(self.dir.clone());
+        // Else the next run finds the processes by their directory.
+        if self
+            .remote
+            .select_processes(inside, Some(ProcessSignal::Kill))
+            .await
+            .is_ok()
+        {
+            let _swept_later = self
+                .remote
+                .script(&format!("rm -rf {}", quote(&self.dir)))
+                .await;
+        }
     }
 
     async fn run_in_directory(&self, script: &str) -> Result<String, RemoteHostError> {

@@ -13,7 +13,6 @@ use std::process::Stdio;
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-const ON_NODES: &str = "/var/lib/kopsrun-etcd.";
 const LOOPBACK: &str = "127.0.0.1";
 
 #[derive(Clone)]
@@ -33,17 +32,8 @@ impl EtcdDirectory {
         Self::Controller(path.to_owned())
     }
 
-    /// Its name has the id of this process. An older one with the same id was left by a killed run.
-    pub(super) async fn on_node(etcd: &NodeEtcd) -> Result<Self, RemoteHostError> {
-        let script = format!("ls -dt {ON_NODES}*.{}.* | head -n 1", std::process::id());
-        let path = etcd.remote.script(&script).await?.trim().to_owned();
-        match path.strip_prefix(ON_NODES) {
-            Some(rest) if !rest.contains('/') => Ok(Self::Node(etcd.remote.clone(), path)),
-            _ => Err(RemoteHostError::new(format!(
-                "{}: the directory of the temporary etcd is gone",
-                etcd.remote.name
-            ))),
-        }
+    pub(super) fn on_node(etcd: &NodeEtcd) -> Self {
+        Self::Node(etcd.remote.clone(), etcd.dir.clone())
     }
 
     pub(super) fn host_name(&self) -> &str {

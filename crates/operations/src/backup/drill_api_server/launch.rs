@@ -6,6 +6,7 @@ use super::etcd_directory::EtcdDirectory;
 use super::find_program::ApiServerProgram;
 use crate::engine::StepFailure;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::machine::KernelState;
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::secret::Secret;
 use std::convert::Infallible;
@@ -53,6 +54,7 @@ const FLAGS: &[&str] = &[
 
 /// Runs the API server, and cleans up for a controller that was killed: one that lives creates `api.alive` again and again.
 /// The program has another name, so that nothing takes it for the node's API server. It is the first to go when memory is short.
+/// This is shell because it has to outlive the agent.
 const SUPERVISE: &str = "echo 1000 >/proc/self/oom_score_adj; \
     { nice -n 19 ./drill-apiserver \"$@\"; echo $? >api.ended; } & \
     while rm api.alive; do sleep 60; done; d=$(pwd -P); cd /; \
@@ -80,9 +82,11 @@ pub(super) async fn check_memory(
     directory: &EtcdDirectory,
     snapshot_size: u64,
 ) -> Result<(), ApiDrillError> {
-    let script = "sed -n 's/^MemAvailable: *\\([0-9]*\\).*/\\1/p' /proc/meminfo";
-    let kilobytes = directory.run_script(script).await?.trim().parse::<u64>();
-    let free = kilobytes.unwrap_or(0).saturating_mul(1024);
+    let kernel = match directory {
+        EtcdDirectory::Controller(_) => KernelState::read_local(),
+        EtcdDirectory::Node(remote, _) => remote.read_kernel().await?,
+    };
+    let free = kernel.memory.map_or(0, |[_, kib]| kib.saturating_mul(1024));
     let needed = snapshot_size.saturating_mul(3).saturating_add(BASE_MEMORY);
     match free >= needed {
         true => Ok(()),

@@ -94,7 +94,7 @@ impl ApiServerDrill<'_> {
             TrialResult::Node(etcd) if planes.contains(&etcd.remote.name) => {
                 planes.retain(|host| *host != etcd.remote.name);
                 if let Some(program) = self.find_on_node(&etcd.remote).await {
-                    let directory = EtcdDirectory::on_node(etcd).await?;
+                    let directory = EtcdDirectory::on_node(etcd);
                     return self.read_in(&directory, &program, config).await;
                 }
             }
@@ -140,11 +140,8 @@ impl ApiServerDrill<'_> {
             Ok(TrialResult::Here(_)) => return Ok(None),
             Err(why) => return Err(ApiDrillError::Unavailable(why.to_string())),
         };
-        let reads = async {
-            let directory = EtcdDirectory::on_node(&etcd).await?;
-            self.read_in(&directory, &program, config).await
-        };
-        let reads = reads.await;
+        let directory = EtcdDirectory::on_node(&etcd);
+        let reads = self.read_in(&directory, &program, config).await;
         etcd.stop().await;
         reads.map(Some)
     }

@@ -5,11 +5,10 @@ use super::renew_context::RenewContext;
 use crate::certs::kubelet_files::is_client_certificate;
 use crate::engine::StepFailure;
 use crate::engine::poll::poll_until;
-use indexmap::IndexMap;
+use crate::machine::read_machine;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use serde_json::json;
 use std::time::Duration;
 
 const READY: Duration = Duration::from_secs(120);
@@ -41,8 +40,9 @@ impl RenewContext {
     pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), StepFailure> {
         if self.needs_kubelet_restart(host).await {
             let remote = self.remote(host)?;
-            let task = remote.task("systemd", json!({"name": "kubelet", "state": "restarted"}));
-            remote.run(task, IndexMap::new()).await?;
+            if let Some(unit) = read_machine(remote).await?.kubelet_unit() {
+                remote.control_unit("restart", &unit.name).await?;
+            }
             self.restarted_kubelets.lock().await.insert(host.to_owned());
         }
         Ok(())

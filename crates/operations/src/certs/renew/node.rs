@@ -6,7 +6,8 @@ use super::processes;
 use super::renew_context::RenewContext;
 use crate::certs::list_certs::tls_address;
 use crate::engine::StepFailure;
-use crate::node::control_plane::{self, ControlPlane};
+use crate::machine::read_machine;
+use crate::node::control_plane;
 use jiff::Timestamp;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -79,21 +80,24 @@ impl RenewContext {
         if let Some(url) = self.stale_endpoint(remote).await? {
             return Ok(Some(format!("{url} still serves an old certificate")));
         }
-        let old = processes::find_stale_processes(remote, &self.paths(host)).await?;
+        let machine = read_machine(remote).await?;
+        let old = processes::find_stale_processes(remote, &machine, &self.paths(host)).await?;
         if let Some(old) = old.first() {
-            return Ok(Some(format!("{} still uses the old certificate", old.name)));
+            return Ok(Some(format!(
+                "{} still uses the old certificate",
+                old.kind.program()
+            )));
         }
         if !self.has_control_plane(host) {
             return Ok(None);
         }
-        let there = ControlPlane::read_from_host(remote).await?;
         // Without etcd no API server gets ready: then all are looked at in the end.
         if !self.health.comes_later()
-            && let Some(why) = there.why_not_serving(remote).await
+            && let Some(why) = control_plane::find_fault(remote, &machine).await
         {
             return Ok(Some(why));
         }
-        let shown = there.served_certificate(remote).await;
+        let shown = control_plane::served_certificate(remote, &machine).await;
         let is_old = |shown: &IssuedCertificate| {
             let renewed = |(target, _): (&RenewTarget, _)| target.issued.identity == shown.identity;
             !self.is_new(shown) && self.places(host).any(renewed)

@@ -2,8 +2,10 @@
 //! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
 
 use crate::engine::StepFailure;
-use crate::node::control_plane::{self, API_SERVER, ControlPlane};
+use crate::machine::read_machine;
+use crate::node::control_plane::{self, API_SERVER};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::{ComponentState, MachineModel};
 use kopsrun_cluster::quote;
 use std::time::Duration;
 
@@ -24,96 +26,48 @@ pub(super) fn reader(path: &str) -> Option<&'static str> {
     }
 }
 
-/// A process that is older than a certificate that it reads.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct StaleProcess {
-    pub(super) name: String,
-    pid: u32,
-    /// Its unit, where systemd runs it.
-    unit: Option<String>,
-}
-
-impl StaleProcess {
-    /// What has it start again. To systemd an end on request may be what was wished, and it leaves it at that; a kubelet starts
-    /// its pods whatever ended them.
-    fn restart(&self) -> String {
-        match &self.unit {
-            Some(unit) => format!("systemctl restart -- {}", quote(unit)),
-            None => format!("kill {} 2>/dev/null; exit 0", self.pid),
-        }
-    }
-}
-
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
 pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
+    machine: &MachineModel,
     paths: &[&str],
-) -> Result<Vec<StaleProcess>, StepFailure> {
-    let read: Vec<(&str, &str)> = paths
-        .iter()
-        .filter_map(|&path| Some((path, reader(path)?)))
-        .collect();
-    if read.is_empty() {
+) -> Result<Vec<ComponentState>, StepFailure> {
+    let read = paths.iter().filter(|path| reader(path).is_some());
+    let files: Vec<String> = read.map(|path| quote(path)).collect();
+    if files.is_empty() {
         return Ok(Vec::new());
     }
-    let files: Vec<String> = read.iter().map(|(path, _)| quote(path)).collect();
     let script = format!(
         r#"for f in {}; do [ -e "$f" ] && echo "$(stat -c %Y "$f") $f"; done; exit 0"#,
         files.join(" ")
     );
     let times = remote.script(&script).await?;
-    let machine = control_plane::read_machine(remote).await?;
-    let processes = machine.components.iter().filter_map(|one| {
-        let process = one.process.as_ref()?;
-        let unit = one.supervisor.unit().map(str::to_owned);
-        Some((
-            StaleProcess {
-                name: one.kind.program().to_owned(),
-                pid: process.pid,
-                unit,
-            },
-            process.started,
-        ))
+    let stale = machine.components.iter().filter(|one| {
+        (one.process.as_ref())
+            .is_some_and(|process| is_stale(one.kind.program(), process.started, &times))
     });
-    Ok(stale_processes(processes.collect(), &times, &read))
+    Ok(stale.cloned().collect())
 }
 
-/// `processes` have the second of their start, and `times` is a line for each file: the second of its last change, and its path.
-fn stale_processes(
-    processes: Vec<(StaleProcess, i64)>,
-    times: &str,
-    read: &[(&str, &str)],
-) -> Vec<StaleProcess> {
-    let files = times.lines().filter_map(|line| line.split_once(' '));
-    let files: Vec<(&str, i64)> = files
-        .filter_map(|(at, path)| Some((path, at.parse().ok()?)))
-        .collect();
-    let newest = |name: &str| {
-        let of = |path: &str| read.iter().any(|(p, n)| *p == path && *n == name);
-        files
-            .iter()
-            .filter(|(path, _)| of(path))
-            .map(|(_, at)| *at)
-            .max()
-    };
-    processes
-        .into_iter()
-        .filter(|(process, started)| newest(&process.name).is_some_and(|at| *started <= at + BLUR))
-        .map(|(process, _)| process)
-        .collect()
+/// `started` is a second, and `times` a line for each file: the second of its last change, and its path.
+fn is_stale(program: &str, started: i64, times: &str) -> bool {
+    let mut files = times.lines().filter_map(|line| line.split_once(' '));
+    files.any(|(changed, path)| {
+        reader(path) == Some(program)
+            && changed
+                .parse()
+                .is_ok_and(|at: i64| started <= at.saturating_add(BLUR))
+    })
 }
 
 /// Have them start again, and with them what should run and doesn't. Returns without waiting until they serve.
 pub(super) async fn restart(remote: &RemoteHost, paths: &[&str]) -> Result<(), StepFailure> {
     // A process that starts now would look older than the files.
     tokio::time::sleep(Duration::from_secs(BLUR.unsigned_abs() + 2)).await;
-    for process in find_stale_processes(remote, paths).await? {
-        remote.script(&process.restart()).await?;
+    for component in find_stale_processes(remote, &read_machine(remote).await?, paths).await? {
+        remote.restart_component(&component).await?;
     }
-    ControlPlane::read_from_host(remote)
-        .await?
-        .start(remote)
-        .await
+    control_plane::start_units(remote).await
 }
 
 #[cfg(test)]
@@ -122,27 +76,12 @@ mod tests {
 
     #[test]
     fn processes_older_than_their_files_are_found() {
-        let read = [
-            ("/etc/kubernetes/ssl/apiserver.crt", API_SERVER),
-            ("/etc/kubernetes/scheduler.conf", "kube-scheduler"),
-        ];
-        let processes = |unit: Option<&str>| {
-            let names = [API_SERVER, "kube-scheduler", "kube-controller-manager"];
-            let process = |name: &str| StaleProcess {
-                name: name.to_owned(),
-                pid: 10,
-                unit: unit.map(str::to_owned),
-            };
-            Vec::from(names.map(|name| (process(name), 1000)))
-        };
         let text = "1100 /etc/kubernetes/ssl/apiserver.crt\n900 /etc/kubernetes/scheduler.conf\n";
-        let old = stale_processes(processes(Some("api.service")), text, &read);
-        assert_eq!(old.len(), 1);
-        assert_eq!(old[0].name, API_SERVER);
-        assert_eq!(old[0].restart(), "systemctl restart -- 'api.service'");
-        let pod = stale_processes(processes(None), text, &read);
-        assert!(pod[0].restart().starts_with("kill 10 "));
-        assert!(stale_processes(Vec::new(), text, &read).is_empty());
+        let names = [API_SERVER, "kube-scheduler", "kube-controller-manager"];
+        assert_eq!(
+            names.map(|name| is_stale(name, 1000, text)),
+            [true, false, false]
+        );
     }
 
     #[test]

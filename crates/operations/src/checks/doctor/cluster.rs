@@ -218,10 +218,12 @@ fn members(etcd: &EtcdStatus, entered: impl Fn(&str) -> bool) -> Vec<DoctorFindi
     }
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
         let told = format!("no access to etcd: {}", without_host(host, why));
-        findings.push(
-            DoctorFinding::new(host, "etcd", FindingState::Bad, told)
-                .advise("check the host's certificates: kopsrun certs check NODE"),
-        );
+        let advice = if why.contains("certificate") {
+            "check the host's certificates: kopsrun certs check NODE"
+        } else {
+            "see this host's layout line; if its machine is new: kopsrun replace-node NODE"
+        };
+        findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, told).advise(advice));
     }
     if findings.is_empty() {
         let told = format!("{} voters, all healthy", voters.total);

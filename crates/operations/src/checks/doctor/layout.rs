@@ -32,6 +32,27 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
     let mut findings: Vec<_> = others
         .map(|text| finding(FindingState::Warning, text))
         .collect();
+    for (kinds, more) in [
+        (&[ComponentKind::Kubelet][..], ""),
+        (
+            &ComponentKind::CONTROL_PLANE,
+            "restore etcd, etcd recover, ",
+        ),
+    ] {
+        findings.extend(
+            instances
+                .machine
+                .obstacles(kinds)
+                .into_iter()
+                .map(|obstacle| {
+                    let text = format!(
+                        "{}; refused because of it: {more}to upgrade, remove or copy this node",
+                        obstacle.reason
+                    );
+                    finding(FindingState::Bad, text).advise(obstacle.hint)
+                }),
+        );
+    }
     let components = instances
         .machine
         .components
@@ -60,13 +81,19 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
                 ),
             );
             findings.extend(member.obstacles().into_iter().map(|obstacle| {
-                let refused = if obstacle.spoils_copy { "replace-node, add-node" } else { "replace-node of this host" };
-                let text = format!("{}; refused because of it: {refused}, restore etcd, etcd recover, etcd coldstart, etcd upgrade", obstacle.reason);
+                let refused = match (obstacle.spoils_copy, obstacle.prevents_stop) {
+                    (true, _) => "replace-node, add-node, ",
+                    (false, true) => "replace-node of this host, ",
+                    (false, false) => "",
+                };
+                let text = format!("{}; refused because of it: {refused}restore etcd, etcd recover, etcd coldstart, etcd upgrade", obstacle.reason);
                 finding(FindingState::Bad, text).advise(obstacle.hint)
             }));
         }
         Ok(None) => {}
-        Err(why) => findings.push(finding(FindingState::Bad, why.to_string())),
+        Err(why) => findings.push(finding(FindingState::Bad, why.to_string()).advise(
+            "write a systemd unit with its command line, end the process, then start the unit",
+        )),
     }
     findings.extend((!parts.is_empty()).then(|| finding(FindingState::Fine, parts.join(", "))));
     LayoutFindings {

@@ -43,16 +43,17 @@ pub(super) struct MachineReadings {
 impl MachineReadings {
     pub(super) async fn read_machine(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let told = remote
-            .script(&[clock::SCRIPT, memory::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))
-            .await?;
-        Ok(Self::read(&told, before, Timestamp::now()))
+        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
+        let (output, kernel) = tokio::try_join!(remote.script(&script), remote.read_kernel())?;
+        Ok(Self {
+            memory: kernel.memory.map(memory::MemoryUse::from_kib),
+            ..Self::read(&output, before, Timestamp::now())
+        })
     }
 
     fn read(told: &str, before: Timestamp, after: Timestamp) -> Self {
         let mut machine = Self {
             ahead: clock::offset(told, [before, after]),
-            memory: memory::read(told),
             disks: disk::read(told),
             ..Self::default()
         };
@@ -224,7 +225,7 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
 mod tests {
     use super::*;
 
-    const TOLD: &str = "time 1766300000\nuser 0\nid 0af\nname node1\nsynchronized yes\nmemory 512000 900000\n\
+    const TOLD: &str = "time 1766300000\nuser 0\nid 0af\nname node1\nsynchronized yes\n\
         disk /var 1 1000000 500000 65536 60000\ndisk /tmp 2 1000000 500000 65536 60000\n";
 
     fn at(seconds: i64) -> Timestamp {
@@ -233,7 +234,12 @@ mod tests {
 
     /// What isn't fine of a machine that tells this.
     fn wrong(told: &str) -> Vec<String> {
-        let machine = MachineReadings::read(told, at(1_766_300_000), at(1_766_300_001));
+        wrong_with_memory(told, 512_000)
+    }
+
+    fn wrong_with_memory(told: &str, free_kib: u64) -> Vec<String> {
+        let mut machine = MachineReadings::read(told, at(1_766_300_000), at(1_766_300_001));
+        machine.memory = Some(memory::MemoryUse::from_kib([900_000, free_kib]));
         let findings = check_machine("node1", &machine).into_iter();
         findings
             .filter(|finding| finding.state > FindingState::Fine)
@@ -248,6 +254,10 @@ mod tests {
 
     #[test]
     fn each_fault_is_named() {
+        assert_eq!(
+            wrong_with_memory(TOLD, 51_200),
+            ["Warning memory: only 50 MiB of memory is available"]
+        );
         for (from, to, expected) in [
             ("user 0", "user 1000", "Bad root: tasks don't run as root"),
             (
@@ -264,11 +274,6 @@ mod tests {
                 "synchronized yes",
                 "synchronized no",
                 "Warning clock: time synchronisation is off (the clock happens to be correct)",
-            ),
-            (
-                "memory 512000",
-                "memory 51200",
-                "Warning memory: only 50 MiB of memory is available",
             ),
             (
                 "disk /var 1 1000000 500000",

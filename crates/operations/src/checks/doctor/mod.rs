@@ -13,10 +13,8 @@ use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::etcd;
 use crate::node::api_route::{self, NodeRoute};
 use crate::node::{self, api};
-use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::ClusterView;
-use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_connection::LinkError;
 pub use layout::LAYOUT;
 use machine::MachineReadings;
@@ -89,6 +87,7 @@ fn without_host<'a>(host: &str, message: &'a str) -> &'a str {
 
 /// Look at all hosts and the cluster at once. The worst comes first.
 pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
+    let site = &site.for_report();
     let hosts = site.inventory.hosts();
     let machines = join_all(hosts.iter().map(|host| machine(site, host)));
     let planes = node::planes(site);
@@ -154,8 +153,11 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     ));
     if let Some(etcd) = &overview.etcd {
         let hosts: Vec<&str> = seen.iter().map(|(host, _)| host.as_str()).collect();
-        findings.extend(stored_learner::check(site, &etcd.view, &hosts).await);
-        findings.extend(check_etcd_data(site, &etcd.view, &hosts).await);
+        let (learner, data) = tokio::join!(
+            stored_learner::check(site, &etcd.view, &hosts),
+            check_etcd_data(site, &etcd.view, &hosts)
+        );
+        findings.extend(learner.into_iter().chain(data));
     }
     findings.sort_by(|a, b| (b.state, &a.about, a.what).cmp(&(a.state, &b.about, b.what)));
     findings
@@ -204,7 +206,7 @@ async fn check_route(
         let told = format!(
             "no API server is ready at the address that the kubelet uses: {host}, port {port}"
         );
-        return Some(finding(FindingState::Bad, told).advise(concat!("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in ", KUBELET_KUBECONFIG)));
+        return Some(finding(FindingState::Bad, told).advise(format!("if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in {}", route.kubeconfig)));
     }
     let told = route.balancer_problem(site, serving)?;
     Some(

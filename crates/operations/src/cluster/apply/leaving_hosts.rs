@@ -244,7 +244,10 @@ async fn is_same_machine(
     if stored.is_some() && (host.member_id.is_some() || !host.is_plane) {
         return Ok(stored == host.member_id);
     }
-    if remove::is_of_another(&remote.script(remove::AUTHORITY).await?, kube.authorities()) {
+    if remove::is_of_another(
+        &crate::node::kubelet::read_authority(remote).await?,
+        kube.authorities(),
+    ) {
         return Ok(false);
     }
     Ok(match &host.machine_id {

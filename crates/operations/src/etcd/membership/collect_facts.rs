@@ -403,9 +403,7 @@ fn check_own_etcd(
     template_member: &TemplateMember,
 ) -> Result<(), StepFailure> {
     let (wanted, peer) = (&template_member.service, &template_member.host);
-    if let Some(obstacle) = own.instance.find_unsupervised() {
-        return Err(StepFailure::new(format!("{host}: {}", obstacle.reason)).hint(obstacle.hint));
-    }
+    own.check_stop(host)?;
     if own.pod != wanted.pod {
         return Ok(());
     }
@@ -414,13 +412,7 @@ fn check_own_etcd(
     let drop_in = own.files().into_iter().find(|(path, text)| {
         is_left(path) && (text.contains("ETCD_") || text.contains("ExecStart"))
     });
-    if let Some(path) = own
-        .instance
-        .state
-        .copies
-        .first()
-        .or(drop_in.as_ref().map(|(path, _)| path))
-    {
+    if let Some((path, _)) = drop_in {
         return Err(StepFailure::new(format!(
             "{host}: {path} would still start or configure etcd beside the new member's files"
         ))

@@ -67,7 +67,8 @@ exit 0"#,
         running: instances.may_run(),
         unit: own.is_some_and(|own| own.supervisor.unit() == Some(service.unit())),
         has_runtime: if service.pod {
-            machine.has_kubelet()
+            // For a member that is there, another directory is an obstacle with its own words.
+            machine.has_kubelet() && (own.is_some() || machine.unusual_pod_path().is_none())
         } else {
             machine.has_docker || !service.is_in_docker()
         },

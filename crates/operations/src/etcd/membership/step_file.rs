@@ -42,9 +42,9 @@ impl MembershipContext {
 
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
+        let vars = self.vars(&[]).await?;
         for part in ["fence", "aside", "prepare", "start"] {
-            let vars = self.vars(&[]).await?;
-            self.parts().check(&self.home.host, part, vars)?;
+            self.parts().check(&self.home.host, part, vars.clone())?;
         }
         Ok(())
     }
@@ -61,8 +61,9 @@ impl MembershipContext {
         all.extend(names.filter(|(name, _)| name == "etcd_unit_name" || name == "etcd_container"));
         self.parts().run(&remote.name, "fence", all.clone()).await?;
         let has_ended = async || {
-            Ok(if read_instances(remote).await?.may_run() {
-                control_plane::stop_disabled_pods(remote).await?;
+            let instances = read_instances(remote).await?;
+            Ok(if instances.may_run() {
+                control_plane::stop_disabled_pods(remote, &instances.machine).await?;
                 Err(String::new())
             } else {
                 Ok(())

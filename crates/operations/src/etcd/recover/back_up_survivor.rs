@@ -7,6 +7,7 @@ use crate::backup::{self, CreateBackupOptions};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::StepFileRun;
+use crate::etcd::etcd_service::read_instances;
 use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
 use kopsrun_backup::snapshot::{FILE, check};
@@ -59,7 +60,9 @@ pub(super) async fn rescue(
     .await?;
     run_playbook_tag(site, run, survivor, "stop").await?;
     let begin = Instant::now();
-    while survivor.host.running_processes().await?.etcd {
+    while let instances = read_instances(&survivor.host.remote).await?
+        && instances.may_run()
+    {
         if begin.elapsed() > ENDING {
             return Err(StepFailure::new(format!(
                 "etcd is still running on {name} {} s after it was stopped",
@@ -67,7 +70,8 @@ pub(super) async fn rescue(
             ))
             .hint(survivor.host.service.advice()));
         }
-        crate::node::control_plane::stop_disabled_pods(&survivor.host.remote).await?;
+        crate::node::control_plane::stop_disabled_pods(&survivor.host.remote, &instances.machine)
+            .await?;
         tokio::time::sleep(PAUSE).await;
     }
     let scratch = UnpackDirectory::new(&site.backups)?;
@@ -90,7 +94,7 @@ pub(super) async fn rescue(
                 .start_from_data_dir(&survivor.host.data_dir, &survivor.host.service.wal_dir())
                 .await
             {
-                Ok(()) => TrialResult::Node(node),
+                Ok(()) => TrialResult::Node(Box::new(node)),
                 Err(error) => {
                     node.stop().await;
                     return Err(failed(&error));

@@ -45,6 +45,7 @@ pub(super) async fn choose_hosts(
             host => {
                 let host = host?;
                 host.service.check_restart(name)?;
+                crate::node::control_plane::check_stop(remote).await?;
                 hosts.push(host);
                 continue;
             }

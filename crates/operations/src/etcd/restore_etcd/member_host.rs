@@ -7,6 +7,7 @@ use crate::etcd::membership::DataDirState;
 use crate::etcd::membership::inspect_machine;
 use crate::node::control_plane;
 use futures::future::join_all;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::machine::ComponentKind;
@@ -38,44 +39,30 @@ pub(crate) struct RestoreHost {
     pub(crate) machine: RestoreMachine,
 }
 
-/// What runs there now.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct RunningProcesses {
-    pub(crate) etcd: bool,
-    /// Parts of Kubernetes' control plane.
-    pub(crate) control_plane: Vec<String>,
-    /// Manifests of these and of etcd that a kubelet has: it may start them at any moment, also when it pauses after a crash.
-    pub(crate) manifests: Vec<String>,
-}
-
-impl RunningProcesses {
-    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let instances = read_instances(remote).await?;
-        let components = instances.machine.components.iter();
-        let control_plane =
-            components.filter(|one| ComponentKind::CONTROL_PLANE.contains(&one.kind));
-        let member = instances.member.iter().map(|member| &member.state);
-        let with_manifest = member
-            .chain(control_plane.clone())
-            .filter(|one| one.is_pod() && (one.is_enabled || !one.copies.is_empty()));
-        let running = control_plane
-            .filter_map(|one| one.process.as_ref())
-            .chain(&instances.machine.unsupervised);
-        let running = running.map(|process| process.program.clone());
-        Ok(Self {
-            etcd: instances.may_run(),
-            control_plane: running
-                .filter(|name| {
-                    ComponentKind::CONTROL_PLANE
-                        .iter()
-                        .any(|kind| kind.program() == name)
-                })
-                .collect(),
-            manifests: with_manifest
-                .map(|one| one.kind.program().to_owned())
-                .collect(),
-        })
+/// Something that still runs there, or has a manifest: a kubelet may start that at any moment, also when it pauses after a crash.
+/// An etcd on a host without a member is another cluster's.
+pub(super) fn describe_running(instances: &EtcdInstances, has_member: bool) -> Option<String> {
+    if has_member && instances.may_run() {
+        return Some("etcd is running".to_owned());
     }
+    let machine = &instances.machine;
+    let kinds = ComponentKind::CONTROL_PLANE.into_iter();
+    let is_running = |kind: &ComponentKind| {
+        machine.instances(*kind).any(|one| one.process.is_some())
+            || machine
+                .unsupervised
+                .iter()
+                .any(|one| one.program == kind.program())
+    };
+    if let Some(kind) = kinds.clone().find(is_running) {
+        return Some(format!("{} is running", kind.program()));
+    }
+    let member = instances.member.iter().filter(|_| has_member);
+    let mut all = member
+        .map(|one| &one.state)
+        .chain(kinds.flat_map(|kind| machine.instances(kind)));
+    let pod = all.find(|one| one.is_pod() && (one.is_enabled || !one.copies.is_empty()))?;
+    Some(format!("the {} manifest is active", pod.kind.program()))
 }
 
 pub(crate) async fn read_member_host(
@@ -180,8 +167,8 @@ impl RestoreHost {
         Ok(look.data())
     }
 
-    pub(crate) async fn running_processes(&self) -> Result<RunningProcesses, StepFailure> {
-        RunningProcesses::read_from_host(&self.remote).await
+    pub(crate) async fn may_run_etcd(&self) -> Result<bool, StepFailure> {
+        Ok(read_instances(&self.remote).await?.may_run())
     }
 
     /// Ports of the member on which somebody still listens, as this host sees it.

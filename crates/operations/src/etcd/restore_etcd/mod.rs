@@ -24,8 +24,10 @@ use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::etcd::{GROUP, separate_planes, status};
+use crate::node::control_plane;
 use crate::wording::count_of;
 use futures::future::join_all;
+use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::{LockHolder, RecordedRun};
@@ -89,7 +91,7 @@ pub async fn run(
         ))
         .into());
     }
-    let (planes, unreached) = connect_planes(site).await;
+    let (planes, unreached) = connect_planes(site).await?;
     let work = Arc::new(restore_context::RestoreContext {
         site: site.clone(),
         run: Arc::clone(run),
@@ -145,12 +147,13 @@ pub async fn run(
 }
 
 /// The control-plane nodes without a member that can be reached, and a warning for each of the others.
-async fn connect_planes(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
+async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
     let (planes, unreached) = separate_planes::connect(site).await;
+    try_join_all(planes.iter().map(control_plane::check_stop)).await?;
     let warnings = unreached.iter().map(|name| {
         format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
     });
-    (planes, warnings.collect())
+    Ok((planes, warnings.collect()))
 }
 
 /// What a restore of data of this version and size would refuse or warn of, before there is a set of them.
@@ -173,7 +176,7 @@ pub(crate) async fn preview_restore(
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));
     notes.extend(chosen.notes);
-    notes.extend(connect_planes(site).await.1);
+    notes.extend(connect_planes(site).await?.1);
     Ok(notes)
 }
 

@@ -1,11 +1,12 @@
 //! What all steps share.
 
 use super::facts::RestoreIntent;
-use super::member_host::{self, RestoreHost, RunningProcesses};
+use super::member_host::{self, RestoreHost};
 use crate::backup::drill;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::etcd::etcd_service::read_instances;
 use crate::etcd::membership::DataDirState;
 use crate::etcd::separate_planes;
 use futures::future::{join_all, try_join_all};
@@ -210,22 +211,11 @@ impl RestoreContext {
     /// Somebody who runs, in words.
     pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
         let remotes = self.all_remotes();
-        let running = try_join_all(remotes.iter().map(RunningProcesses::read_from_host)).await?;
-        for (index, (remote, mut running)) in remotes.iter().zip(running).enumerate() {
-            let name = &remote.name;
-            // An etcd on a host that has no member is another cluster's.
-            if index >= self.hosts.len() {
-                running.etcd = false;
-                running.manifests.retain(|part| part != "etcd");
-            }
-            if running.etcd {
-                return Ok(Some(format!("etcd is running on {name}")));
-            }
-            if let Some(part) = running.control_plane.first() {
-                return Ok(Some(format!("{part} is running on {name}")));
-            }
-            if let Some(part) = running.manifests.first() {
-                return Ok(Some(format!("the {part} manifest is active on {name}")));
+        let found = try_join_all(remotes.iter().map(|remote| read_instances(remote))).await?;
+        for (index, (remote, instances)) in remotes.iter().zip(found).enumerate() {
+            if let Some(what) = member_host::describe_running(&instances, index < self.hosts.len())
+            {
+                return Ok(Some(format!("{what} on {}", remote.name)));
             }
         }
         let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;

@@ -59,7 +59,11 @@ pub(super) async fn choose_template(
         };
         match reading.await {
             Ok(peer) => read.push((peer, node.clone())),
-            Err(why) => closed.push(format!("{host}: {}", why.message)),
+            Err(why) => {
+                let reason = why.message.trim_start_matches(&format!("{host}: "));
+                closed.push(format!("{host}: {reason}"));
+                closed.extend(why.hints);
+            }
         }
         // Control-plane nodes differ by right, and who has one has the cluster anyway.
         let is_confirmed = choose(&read).is_some_and(|choice| {

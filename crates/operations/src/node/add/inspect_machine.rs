@@ -3,12 +3,10 @@
 use crate::engine::StepFailure;
 use crate::node;
 use crate::node::api_route;
-use constcat::concat;
 use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{Node, machine_id};
-use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_health::{clock, disk};
 use std::time::Duration;
 
@@ -30,24 +28,24 @@ pub(crate) struct NewMachineInspection {
     pub(super) authority: String,
 }
 
-const SCRIPT: &str = concat!(
-    "kubeconfig=",
-    KUBELET_KUBECONFIG,
-    "\n",
-    r#"echo "id $(cat /etc/machine-id)"; disk /var
-[ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
-[ ! -d /run/systemd/system ] || echo systemd
-sed -n 's/^ *certificate-authority-data: */authority /p' $kubeconfig 2>/dev/null
-exit 0"#
-);
+const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
+[ ! -d /run/systemd/system ] || echo systemd"#;
 
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
         let before = Timestamp::now();
-        let text = remote
-            .script(&[clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n"))
-            .await?;
-        Ok(Self::read(&text, [before, Timestamp::now()]))
+        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
+        let (text, kernel, authority) = tokio::join!(
+            remote.script(&script),
+            remote.read_kernel(),
+            node::kubelet::read_authority(remote)
+        );
+        let readings = Self::read(&text?, [before, Timestamp::now()]);
+        Ok(Self {
+            swap: kernel?.has_swap,
+            authority: authority?,
+            ..readings
+        })
     }
 
     fn read(text: &str, asked: [Timestamp; 2]) -> Self {
@@ -62,9 +60,7 @@ impl NewMachineInspection {
             let (word, value) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "id" => look.id = value.to_owned(),
-                "swap" => look.swap = true,
                 "systemd" => look.systemd = true,
-                "authority" => look.authority = value.to_owned(),
                 _ => {}
             }
         }
@@ -136,9 +132,10 @@ mod tests {
 
     #[test]
     fn a_machine_that_would_not_work_is_told_before_it_is_touched() {
-        let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nswap\nsystemd\n";
-        let look =
+        let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nsystemd\n";
+        let mut look =
             NewMachineInspection::read(text, [Timestamp::from_second(1100).expect("a time"); 2]);
+        look.swap = true;
         assert_eq!((look.skew, look.free), (99, 100));
         let twin: Node = serde_json::from_value(serde_json::json!({
             "metadata": { "name": "node4" },

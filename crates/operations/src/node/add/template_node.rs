@@ -3,8 +3,8 @@
 
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
+use crate::machine::{check_node_layout, read_machine};
 use crate::node::api_route::move_endpoint::EndpointChange;
-use crate::node::control_plane;
 use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
 use constcat::concat;
@@ -132,7 +132,8 @@ impl TemplateNode {
             true => PLANE.iter().chain(NODE).copied().collect(),
             false => NODE.to_vec(),
         };
-        let machine = control_plane::read_machine(&remote).await?;
+        let machine = read_machine(&remote).await?;
+        check_node_layout(&remote.name, &machine, plane)?;
         let is_service = |one: &&ComponentState| {
             let unit = one
                 .supervisor
@@ -197,7 +198,7 @@ impl TemplateNode {
             programs: look.programs,
             links: look.links,
             runtime: ContainerRuntime::of_node(node),
-            swaps: look.swaps,
+            swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,
             who: super::node_names::of_node(node),
@@ -264,7 +265,6 @@ for x in {programs} "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; don
 done
 for f in {MANIFESTS}/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
 [ ! -L {KUBEADM_PKI} ] || echo "link {KUBEADM_PKI} $(readlink {KUBEADM_PKI})"
-[ "$(wc -l </proc/swaps)" -lt 2 ] || echo swap
 exit 0"#
     )
 }
@@ -274,7 +274,6 @@ struct NodeReadings {
     files: BTreeSet<String>,
     programs: BTreeSet<NodeProgram>,
     links: BTreeSet<(String, String)>,
-    swaps: bool,
 }
 
 impl NodeReadings {
@@ -284,7 +283,6 @@ impl NodeReadings {
             let mut words = line.split_whitespace().map(str::to_owned);
             match (words.next().as_deref(), words.next(), words.next()) {
                 (Some("file"), Some(path), _) => drop(look.files.insert(path)),
-                (Some("swap"), ..) => look.swaps = true,
                 (Some("link"), Some(path), Some(to)) => drop(look.links.insert((path, to))),
                 (Some("program"), Some(path), Some(sha256)) => {
                     look.programs

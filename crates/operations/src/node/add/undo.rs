@@ -3,12 +3,8 @@
 use super::join_context::{JoinContext, NewNode};
 use super::template_node::PLANE;
 use crate::engine::StepFailure;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::node::drain;
-use serde_json::json;
-
-/// The part of `remove-node.yml` that stops a kubelet.
-const LEAVE: &str = "remove-node.yml";
+use crate::engine::tagged_playbook::StepFileRun;
+use crate::node::{drain, leave};
 
 impl JoinContext {
     /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
@@ -56,20 +52,15 @@ impl JoinContext {
                 ));
             }
         }
-        let leave = StepFileRun {
+        let file = StepFileRun {
             site: &self.site,
             run: &self.run,
-            file: LEAVE,
+            file: leave::STEP_FILE,
         };
         let pods = if self.plane { PLANE } else { &[] };
         let services: Vec<&str> = ["kubelet"].iter().chain(pods).copied().collect();
-        for part in ["stop", "end"] {
-            let services = vars([
-                ("node_leaves", json!(services)),
-                ("node_leaves_pods", json!(pods)),
-            ]);
-            leave.run(host, part, services).await?;
-        }
+        leave::stop_components(file, &new_node.remote, pods, &services).await?;
+        leave::end_pods(&new_node.remote).await?;
         if node.is_some() {
             self.kube.delete_node(name).await?;
         }

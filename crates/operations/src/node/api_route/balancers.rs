@@ -10,6 +10,7 @@ use crate::node;
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::PORT;
+use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
 use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,19 +22,6 @@ use std::time::{Duration, Instant};
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 /// Variables of the inventory by which balancers may know a host, as kubespray chooses them.
 pub(super) const KINDS: [&str; 5] = ["access_ip", "ip", "access_ip6", "ip6", "ansible_host"];
-/// Gives `$file` the content of `$new`. It stays the same file, because a pod may have it and not its directory. Both balancers read their
-/// settings anew on a signal to their first process, and keep the connections that they have. Of those in containers only the ones
-/// that read this very file are meant.
-const RELOAD: &str = r#"cat "$new" >"$file" && rm "$new" || exit 1
-text=$(cat "$file")
-for c in /proc/[0-9]*/comm; do n=; read -r n 2>/dev/null <"$c"; p=${c%/comm}
-case $n in
-nginx) signal=HUP; at=$file;;
-haproxy) signal=USR2; at=/usr/local/etc/haproxy/haproxy.cfg;;
-*) continue;; esac
-parent=$(sed 's/.*) //' "$p/stat" | cut -d' ' -f2); [ "$(cat "/proc/$parent/comm")" != "$n" ] || continue
-[ "$(cat "$p/root$at")" = "$text" ] || [ "$(cat "$p/root$file")" = "$text" ] || continue
-kill -$signal "${p#/proc/}"; done 2>/dev/null; exit 0"#;
 /// How long a balancer may take until it answers with its new settings.
 const ANSWERS: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
@@ -75,6 +63,11 @@ struct ServerLine<'a> {
     port: &'a str,
     kind: usize,
     plane: &'a BackendHost,
+}
+
+/// New settings lie here until the balancer was told of them, so that a later run tells it if this one is killed.
+fn pending_path(path: &str) -> String {
+    format!("{path}.kopsrun")
 }
 
 fn is_api_port(word: &str) -> bool {
@@ -230,7 +223,14 @@ impl UpdateBalancers {
         hosts.retain(|host| Some(host) != self.without.as_ref());
         let look = hosts.iter().map(async |host| {
             let route = NodeRoute::read(self.site.host(host).await?).await?;
-            let files = list_certs::files(&route.remote, FILES).await?;
+            let pending = Vec::from_iter(FILES.iter().copied().map(pending_path));
+            let paths = Vec::from_iter(
+                pending
+                    .iter()
+                    .map(String::as_str)
+                    .chain(FILES.iter().copied()),
+            );
+            let files = list_certs::files(&route.remote, &paths).await?;
             Ok::<_, StepFailure>((route, files))
         });
         let (mut routes, mut files, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
@@ -256,10 +256,14 @@ impl UpdateBalancers {
             addresses: vec![String::new(), address.clone()],
         }));
         let mut behind = Vec::new();
-        for (route, files) in routes.iter().zip(files) {
-            behind.extend(files.into_iter().filter_map(|(path, file)| {
+        for (route, mut files) in routes.iter().zip(files) {
+            behind.extend(FILES.iter().filter_map(|&path| {
+                let (path, file) = files.remove_entry(path)?;
                 let before = String::from_utf8_lossy(file.bytes.expose());
-                let text = rewrite_upstreams(&before, &known, &wanted)?;
+                let unloaded = files
+                    .contains_key(&pending_path(&path))
+                    .then(|| before.to_string());
+                let text = rewrite_upstreams(&before, &known, &wanted).or(unloaded)?;
                 Some(OutdatedFile {
                     route: route.clone(),
                     path,
@@ -315,13 +319,31 @@ impl OutdatedFile {
 
     /// New settings, which the balancer reads at once.
     async fn put(&self, text: &[u8]) -> Result<(), StepFailure> {
-        let (remote, new) = (&self.route.remote, format!("{}.kopsrun", self.path));
+        let (remote, new) = (&self.route.remote, pending_path(&self.path));
         let [mode, owner, group] = &self.file.rights();
         remote
             .write(&new, text, [mode, owner, group], false)
             .await?;
-        let script = format!("file={}; new={}; {RELOAD}", quote(&self.path), quote(&new));
-        Ok(remote.script(&script).await.map(drop)?)
+        // It stays the same file, because a pod may have it and not its directory.
+        let (file, new) = (quote(&self.path), quote(&new));
+        remote.script(&format!("cat {new} >{file}")).await?;
+        // On this signal to their first process both read their settings, and keep their connections.
+        let (program, mounted_at, signal) = if self.path == FILES[0] {
+            ("nginx", FILES[0], ProcessSignal::Hup)
+        } else {
+            (
+                "haproxy",
+                "/usr/local/etc/haproxy/haproxy.cfg",
+                ProcessSignal::Usr2,
+            )
+        };
+        let reader = ProcessSelector::Reader {
+            program: program.to_owned(),
+            file: self.path.clone(),
+            mounted_at: mounted_at.to_owned(),
+        };
+        remote.select_processes(reader, Some(signal)).await?;
+        Ok(remote.script(&format!("rm {new}")).await.map(drop)?)
     }
 }
 

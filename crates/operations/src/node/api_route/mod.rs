@@ -8,33 +8,29 @@ mod virtual_address;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::machine::read_machine;
 use crate::node;
-use constcat::concat;
 use futures::future::join_all;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, PORT};
-use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBELET_KUBECONFIG};
+use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::{ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
+use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::api_server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// Prints addresses only: the keys in kubeconfigs stay on their host.
-const READ: &str = concat!(
-    "kubeconfig=",
-    KUBELET_KUBECONFIG,
-    "; kube_dir=",
-    KUBE_DIR,
-    "\n",
-    r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
-for f in $kube_dir/*.conf; do echo "server $(server "$f")"; done
-s=$(server $kubeconfig); echo "kubelet $s"; s=${s#*://}
+const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
+for f; do echo "server $(server "$f")"; done
+s=$(server "$1"); echo "kubelet $s"; s=${s#*://}
 s=${s%:*}; s=${s#\[}; getent ahosts "${s%]}" | sed 's/ .*//; s/^/resolves /'
 sed -nE 's/^\s*server\s+(\S+\s+)?(\S+:[0-9]+).*/backend \2/p' /etc/nginx/nginx.conf /etc/haproxy/haproxy.cfg 2>/dev/null
-[ ! -e /run/kopsrun-endpoint ] || echo "restart due"
-exit 0"#
-);
+[ ! -e $due ] || echo "restart due"
+exit 0"#;
+/// Lists the kubeconfigs that were changed, until their readers have restarted.
+const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
 /// For a host to connect, and again to answer, where its route is only shown.
 const PATIENCE: Duration = Duration::from_secs(4);
@@ -43,6 +39,8 @@ const PATIENCE: Duration = Duration::from_secs(4);
 #[derive(Clone)]
 pub(crate) struct NodeRoute {
     pub(crate) remote: RemoteHost,
+    /// The path of its kubelet's.
+    pub(crate) kubeconfig: String,
     /// Where its kubelet asks; none: the machine is no node.
     pub(crate) kubelet: Option<(String, u16)>,
     /// The addresses behind that: of its local balancer, or what the name resolves to there.
@@ -103,9 +101,21 @@ pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
     api_server::why_not_ready(status).is_none()
 }
 
+/// Sets `$due`, and makes the machine's kubeconfigs the script's arguments. The kubelet's is the first.
+fn begin_script(machine: &MachineModel) -> String {
+    let named = machine
+        .components
+        .iter()
+        .filter_map(ComponentState::kubeconfig);
+    let paths = [machine.kubelet_kubeconfig()].into_iter().chain(named);
+    let paths = Vec::from_iter(paths.map(|path| quote(&path))).join(" ");
+    format!("due={CHANGED_KUBECONFIGS}; set -- {paths} {KUBE_DIR}/*.conf\n")
+}
+
 impl NodeRoute {
     pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
-        let text = remote.script(READ).await?;
+        let machine = read_machine(&remote).await?;
+        let text = remote.script(&(begin_script(&machine) + READ)).await?;
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
@@ -125,6 +135,7 @@ impl NodeRoute {
                 .map(|(host, _)| host)
                 .collect(),
             restart_due: all("restart ").next().is_some(),
+            kubeconfig: machine.kubelet_kubeconfig(),
             remote,
             kubelet,
             targets,

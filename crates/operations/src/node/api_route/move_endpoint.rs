@@ -3,17 +3,18 @@
 
 use super::url_host;
 use super::virtual_address;
+use super::{CHANGED_KUBECONFIGS, begin_script};
 use super::{NodeRoute, cluster_endpoint, host_and_port, is_ready, names_of, read_all};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::machine::read_machine;
 use crate::node::{self, api, control_plane};
-use constcat::concat;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient};
-use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::quote;
 use std::collections::BTreeSet;
@@ -31,20 +32,19 @@ const RESTART_DUE: &str = "kopsrun.io/restart-due";
 /// Pause and limit for a restarted kubelet to renew its lease.
 const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
 
-/// Replaces the server `$old` (a pattern) by `$new`. What has to restart is noted first, so that a later run does it if this one is killed.
-const REWRITE: &str = concat!(
-    "kube_dir=",
-    KUBE_DIR,
-    "\n",
-    r#"set -e; due=/run/kopsrun-endpoint; line="^( *server: *[\"']?https://)($old):"
-for f in /root/.kube/config $kube_dir/*.conf; do grep -qsE "$line" "$f" || continue
-  echo "${f##*/}" >>$due; sed -i --follow-symlinks -E "s#$line#\1$new:#" "$f"; sync "$f"; done
-for part in kubelet kube-proxy kube-controller-manager kube-scheduler; do
-  grep -qsx -e "$part.conf" -e "${part#kube-}.conf" $due || continue
-  if systemctl is-active -q $part; then systemctl restart $part; echo $part
-  else pkill --ns 1 --nslist net -x "$(printf %.15s $part)" || true; fi; done
-rm -f $due"#
-);
+/// Replaces the server `$old` (a pattern) by `$new`, and prints the files. Each is noted first, so that a later run restarts its reader
+/// if this one is killed.
+const REWRITE: &str = r#"set -e; line="^( *server: *[\"']?https://)($old):"
+for f in /root/.kube/config "$@"; do grep -qsE "$line" "$f" || continue
+  echo "$f" >>$due; sed -i --follow-symlinks -E "s#$line#\1$new:#" "$f"; sync "$f"; done
+[ ! -e $due ] || cat $due"#;
+
+/// A kubeconfig that only a configuration file names is known by its usual name, such as `scheduler.conf`.
+fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
+    let name = component.kind.program().trim_start_matches("kube-");
+    component.kubeconfig().as_deref() == Some(path)
+        || component.kind != ComponentKind::Etcd && path.ends_with(&format!("{name}.conf"))
+}
 
 /// A control-plane node whose address leaves.
 #[derive(Clone, Copy)]
@@ -86,8 +86,8 @@ impl EndpointChange {
         {
             if let Some(new) = node::address(site, &host)
                 && let Ok(remote) = site.host(&host).await
-                && let Ok(plane) = control_plane::ControlPlane::read_from_host(&remote).await
-                && let Some((_, port)) = plane.api
+                && let Ok(machine) = read_machine(&remote).await
+                && let Some((_, port)) = control_plane::api_address(&machine)
                 && is_ready(&remote, &new, port).await
                 && let Some(shown) = port_certificate::server_certificate(&remote, &new, port).await
                 && CertificateInfo::der(&shown)
@@ -367,13 +367,33 @@ impl EndpointMove {
             .iter()
             .map(|host| url_host(host).replace('[', r"\[").replace('.', r"\."))
             .collect();
+        let machine = read_machine(remote).await?;
         let script = format!(
-            "old={}; new={}; {REWRITE}",
+            "{}old={}; new={}; {REWRITE}",
+            begin_script(&machine),
             quote(&old.join("|")),
             quote(&url_host(new))
         );
-        let restarted = remote.script(&script).await?;
-        if let Some(node) = node.filter(|_| restarted.contains("kubelet")) {
+        let changed = remote.script(&script).await?;
+        let is_changed = |path: &str| changed.lines().any(|line| line == path);
+        let kubelet = machine
+            .kubelet_unit()
+            .filter(|unit| unit.is_active && is_changed(&route.kubeconfig));
+        if let Some(unit) = kubelet {
+            remote.control_unit("restart", &unit.name).await?;
+        }
+        for one in &machine.components {
+            if one.kind != ComponentKind::Kubelet
+                && one.is_active
+                && changed.lines().any(|path| reads_kubeconfig(one, path))
+            {
+                remote.restart_component(one).await?;
+            }
+        }
+        remote
+            .script(&format!("rm -f {CHANGED_KUBECONFIGS}"))
+            .await?;
+        if let Some(node) = kubelet.and(node) {
             let before = self.kube.heartbeat(node).await?;
             let look = async || {
                 Ok((self.kube.heartbeat(node).await? != before)

@@ -4,9 +4,11 @@ use super::PatchOptions;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::ProcessSelector;
 use kopsrun_cluster::quote;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 const FUNCTIONS: &str = include_str!("packages.sh");
 /// They have commands of their own, which keep to the rules for versions.
@@ -118,7 +120,10 @@ impl HostPackages {
                 "[ ! -d $state ] || flock -w 3600 $state true; {functions}; boot"
             ))
             .await?;
-        let mut state = SystemState::default();
+        let mut state = SystemState {
+            boot_id: self.remote.read_kernel().await?.boot_id,
+            ..SystemState::default()
+        };
         for line in output.lines() {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["update", name, from, to] if self.is_left_out(name, from, to) => {
@@ -131,12 +136,26 @@ impl HostPackages {
                 }),
                 ["kept", name] => state.kept.push(name.to_owned()),
                 ["has", name] => state.has.push(name.to_owned()),
-                ["boot", id] => id.clone_into(&mut state.boot_id),
                 ["reboot"] => state.wants_reboot = true,
                 _ => {}
             }
         }
         Ok(state)
+    }
+
+    /// A line `restarted UNIT` or `stale UNIT` for each service that uses a replaced program or library.
+    pub(super) async fn restart_services(&self) -> Result<String, StepFailure> {
+        let processes = self
+            .remote
+            .select_processes(ProcessSelector::ReplacedCode, None)
+            .await?;
+        let units = BTreeSet::from_iter(
+            processes
+                .iter()
+                .filter_map(|one| one.unit.as_deref().map(quote)),
+        );
+        self.call(&format!("restart {}", Vec::from_iter(units).join(" ")))
+            .await
     }
 
     fn is_left_out(&self, package: &str, from: &str, to: &str) -> bool {

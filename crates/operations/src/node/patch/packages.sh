@@ -51,7 +51,6 @@ has_security_update() { # package, installed version
 }
 
 boot() {
-  echo "boot $(cat /proc/sys/kernel/random/boot_id)"
   # Debian asks for a reboot only where unattended-upgrades is installed. This socket is as old as the boot.
   if [ -e /run/reboot-required ] || [ "$(find /boot -maxdepth 1 -name 'vmlinuz-*' -cnewer /run/systemd/notify 2>/dev/null)" ] ||
     { [ $manager = dnf ] && dnf -C needs-restarting -r 2>/dev/null | grep -q 'Reboot is required'; }; then echo reboot; fi
@@ -99,9 +98,8 @@ may_restart() { # unit
 }
 
 # Services that use a program or library which was replaced. An unknown one may carry the network or disks, and gets it at the next boot.
-restart() {
-  grep -lsE ' r-xp .* /(usr|lib|lib64|bin|sbin|opt)/.* \(deleted\)$' /proc/[0-9]*/maps | sed 's/maps$/cgroup/' | xargs -r cat 2>/dev/null |
-    sed -nE 's,^(0:|[0-9]+:name=systemd):.*/system\.slice/([^/]*\.slice/)*([^/]*\.service)$,\3,p' | sort -u | while read -r unit; do
+restart() { # units
+  for unit; do
     if may_restart "$unit"; then systemctl try-restart -- "$unit" </dev/null; echo "restarted $unit"; else echo "stale $unit"; fi
   done
 }

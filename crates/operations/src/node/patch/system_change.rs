@@ -89,13 +89,13 @@ impl SystemChange {
         if self.must_reboot(host, &now) {
             reboot(work, packages, &now.boot_id).await?;
         } else {
-            let said = packages.call("restart").await?;
+            let said = packages.restart_services().await?;
             self.record(&work.run, host, |done| {
                 done.restarted.extend(words_after(&said, "restarted "));
                 done.stale = words_after(&said, "stale ");
             })?;
         }
-        let boot_id = packages.state("true").await?.boot_id;
+        let boot_id = packages.remote.read_kernel().await?.boot_id;
         wait(work, host, async || {
             if is_member
                 && !members::of_host(&work.site, &status::etcd(&work.site).await?.view, host)
@@ -177,11 +177,10 @@ async fn reboot(
         .script("setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &")
         .await?;
     wait(work, &remote.name, async || {
-        let now =
-            tokio::time::timeout(ANSWER, remote.script("cat /proc/sys/kernel/random/boot_id"))
-                .await
-                .map_err(|_| StepFailure::new("it is unreachable"))??;
-        match now == boot_id {
+        let now = tokio::time::timeout(ANSWER, remote.read_kernel())
+            .await
+            .map_err(|_| StepFailure::new("it is unreachable"))??;
+        match now.boot_id == boot_id {
             true => Err(StepFailure::new("it hasn't rebooted")),
             false => Ok(()),
         }

@@ -16,9 +16,11 @@ use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::etcd::etcd_service::read_instances;
 use crate::etcd::events;
 use crate::etcd::membership::remove_member;
 use crate::etcd::update_apiservers::UpdateApiServers;
+use crate::machine::check_node_layout;
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::keepalived_peers;
 use crate::node::api_route::move_endpoint::{self, LeavingPlane};
@@ -27,13 +29,11 @@ use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
 use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
-use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -200,10 +200,14 @@ pub(crate) async fn build_steps(
         None => None,
     };
     let remote = remote.filter(|_| !facts.machine_is_gone());
-    let etcd_units = match remote.as_ref().filter(|_| facts.member) {
-        Some(remote) => remove_context::list_etcd_units(remote, for_events.is_some()).await?,
-        None => Vec::new(),
-    };
+    let mut etcd_units = Vec::new();
+    if let Some(remote) = &remote {
+        let instances = read_instances(remote).await?;
+        check_node_layout(&remote.name, &instances.machine, facts.plane)?;
+        if facts.member {
+            etcd_units = remove_context::list_etcd_units(&instances, for_events.is_some());
+        }
+    }
     let node = facts.node.clone();
     let work = Arc::new(RemoveContext {
         site: site.clone(),
@@ -388,13 +392,6 @@ fn is_etcd(pod: &Pod) -> bool {
         && drain::label(pod).starts_with("kube-system/etcd-")
 }
 
-/// The authority of the cluster that a kubelet there has access to, in base64.
-pub(crate) const AUTHORITY: &str = concat!(
-    "sed -n 's/^ *certificate-authority-data: *//p' ",
-    KUBELET_KUBECONFIG,
-    " 2>/dev/null; exit 0"
-);
-
 /// Kubernetes may know the machine by a name and an address that the inventory hasn't: then it is at work, and wouldn't be drained. Or
 /// another cluster has it by now.
 async fn is_no_other(
@@ -403,7 +400,10 @@ async fn is_no_other(
     machine: &RemoteHost,
     kube: &KubeClient,
 ) -> Result<(), StepFailure> {
-    if is_of_another(&machine.script(AUTHORITY).await?, kube.authorities()) {
+    if is_of_another(
+        &node::kubelet::read_authority(machine).await?,
+        kube.authorities(),
+    ) {
         return Err(StepFailure::new(format!(
             "the machine of {} belongs to another cluster; nothing was changed on it",
             machine.name

@@ -3,17 +3,17 @@
 use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
-use crate::etcd::etcd_service::read_instances;
 use crate::etcd::events;
+use crate::machine::read_machine;
 use crate::node;
+use crate::node::leave::{self, STEP_FILE};
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{Node, is_unreachable};
 use serde_json::json;
 use std::time::Duration;
 
-/// The name of the step file.
-const STEP_FILE: &str = "remove-node.yml";
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// Services of a control plane. A worker has the first; the others may be static pods.
 const PLANE: &[&str] = &[
@@ -25,19 +25,15 @@ const PLANE: &[&str] = &[
 ];
 
 /// Whatever they are called, without `.service`.
-pub(super) async fn list_etcd_units(
-    remote: &RemoteHost,
-    with_events: bool,
-) -> Result<Vec<String>, StepFailure> {
-    let instances = read_instances(remote).await?;
-    let for_events = events::find_member(&instances).filter(|_| with_events);
+pub(super) fn list_etcd_units(instances: &EtcdInstances, with_events: bool) -> Vec<String> {
+    let for_events = events::find_member(instances).filter(|_| with_events);
     let members = instances.member.iter().chain(for_events);
     let units = members.filter_map(|one| one.state.supervisor.unit()?.strip_suffix(".service"));
     // A backslash would mean something to the shell.
-    Ok(units
+    units
         .filter(|unit| !unit.contains('\\'))
         .map(str::to_owned)
-        .collect())
+        .collect()
 }
 
 impl RemoveContext {
@@ -51,12 +47,27 @@ impl RemoveContext {
 
     /// Run one part of the step file on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
-        let pods = if self.plane { &PLANE[1..] } else { &[] };
+        let kubeconfig = read_machine(self.machine()?).await?.kubelet_kubeconfig();
         let told = vars([
             ("node_leaves", json!(self.services())),
-            ("node_leaves_pods", json!(pods)),
+            ("node_leaves_pods", json!(self.static_pods())),
+            ("node_kubeconfig", json!(kubeconfig)),
         ]);
         self.parts().run(&self.host, part, told).await
+    }
+
+    pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
+        leave::stop_components(
+            self.parts(),
+            self.machine()?,
+            self.static_pods(),
+            &self.services(),
+        )
+        .await
+    }
+
+    fn static_pods(&self) -> &[&str] {
+        if self.plane { &PLANE[1..] } else { &[] }
     }
 
     /// What ends with the node.
@@ -70,7 +81,7 @@ impl RemoveContext {
     /// Find what is wrong with the step file while nothing has been changed yet.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
         if self.remote.is_some() {
-            for part in ["stop", "start", "end", "reset"] {
+            for part in ["stop-pods", "stop", "start", "reset"] {
                 self.parts().check(&self.host, part, IndexMap::new())?;
             }
         }

@@ -4,11 +4,13 @@ use super::kubernetes_change::UpgradeTarget;
 use super::machine_rules::{self, KubeletMachine};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::machine::{check_node_layout, read_machine};
 use crate::node;
 use crate::node::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,13 +46,22 @@ pub(super) async fn check(
     let shared = shared
         .and_then(|map| map.data?.remove("kubelet"))
         .unwrap_or_default();
-    let shared = &shared;
+    let (shared, planes) = (&shared, &node::planes(site));
     let read = targets.values().map(|target| async move {
         let host = target.node.host.as_str();
         let info = node::find(site, nodes, host)
             .and_then(|node| node.status.as_ref()?.node_info.clone())
             .unwrap_or_default();
-        let found = read_findings(&site.host(host).await?).await?;
+        let remote = site.host(host).await?;
+        let machine = read_machine(&remote).await?;
+        // Other playbooks may know other names.
+        if !matches!(
+            target.provisioner,
+            NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
+        ) {
+            check_node_layout(host, &machine, planes.contains(&remote.name))?;
+        }
+        let found = read_findings(&remote, &machine).await?;
         let has = |finding: &str| found.lines().any(|line| line == finding);
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
@@ -84,9 +95,11 @@ pub(super) async fn check(
 }
 
 /// The lines of [`READ`], and those of the kubelet that runs.
-async fn read_findings(remote: &RemoteHost) -> Result<String, StepFailure> {
-    let machine = node::control_plane::read_machine(remote).await?;
-    let kubelet = machine.kubelet_config().unwrap_or_default();
+async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<String, StepFailure> {
+    let kubelet = machine.component(ComponentKind::Kubelet);
+    let kubelet = kubelet
+        .map(ComponentState::current_config)
+        .unwrap_or_default();
     let paths = ["config", "config-dir"].map(|name| kubelet.flag(name));
     let paths = paths
         .into_iter()

@@ -7,6 +7,7 @@ use crate::certs::renew::renew_context::RenewContext;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
+use crate::machine::read_machine;
 use crate::saved_files::COPY_WHOLE;
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
@@ -73,9 +74,9 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
     };
     poll_until(look, (PAUSE, SHOWN), &CancellationToken::new(), late).await?;
     let paths = work.paths(host);
-    let old = processes::find_stale_processes(remote, &paths).await?;
+    let old = processes::find_stale_processes(remote, &read_machine(remote).await?, &paths).await?;
     if !old.is_empty() {
-        let names: Vec<&str> = old.iter().map(|old| old.name.as_str()).collect();
+        let names: Vec<&str> = old.iter().map(|old| old.kind.program()).collect();
         work.run.emit(RunEvent::Note {
             level: MessageLevel::Info,
             text: format!("restarting {}", names.join(", ")),

@@ -3,18 +3,14 @@
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::etcd::restore_etcd::restore_context::RestoreContext;
+use crate::machine::read_machine;
 use crate::node;
 use crate::wording::count_of;
 use futures::future::join_all;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel, ProcessSignal};
 use kopsrun_journal::MessageLevel;
 use std::collections::BTreeSet;
-
-/// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
-/// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
-const RESTART: &str = "systemctl is-active -q kubelet || exit 0
-failed=0
-if systemctl is-active -q kube-proxy; then systemctl restart kube-proxy || failed=1; else pkill --ns 1 --nslist net -x kube-proxy; fi
-systemctl restart kubelet && echo yes && exit $failed";
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "restart kubelet and kube-proxy, whose caches are from before the restore; pods keep running";
@@ -30,7 +26,13 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
     let restart = names.iter().map(async |name| {
         let remote = work.site.host(name).await.map_err(StepFailure::from)?;
-        Ok::<_, StepFailure>(remote.script(RESTART).await?.trim() == "yes")
+        let machine = read_machine(&remote).await?;
+        let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
+            return Ok(false);
+        };
+        let proxy = restart_proxy(&remote, &machine).await;
+        remote.control_unit("restart", &kubelet.name).await?;
+        proxy.map(|()| true)
     });
     let mut count = 0;
     for (name, restarted) in names.iter().zip(join_all(restart).await) {
@@ -57,6 +59,23 @@ async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
         );
     }
     Ok(format!("restarted on {}", count_of(count, "node")))
+}
+
+/// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
+/// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
+async fn restart_proxy(remote: &RemoteHost, machine: &MachineModel) -> Result<(), StepFailure> {
+    if let Some(proxy) = machine
+        .component(ComponentKind::KubeProxy)
+        .filter(|one| one.is_active)
+    {
+        remote.restart_component(proxy).await?;
+    }
+    for process in machine.system_pod_processes(ComponentKind::KubeProxy) {
+        remote
+            .signal_process(process.pid, ProcessSignal::Term)
+            .await?;
+    }
+    Ok(())
 }
 
 /// Such as those of an autoscaler.

@@ -24,9 +24,9 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let members = work.members();
-    let running = members.iter().copied().map(RestoreHost::running_processes);
+    let running = members.iter().copied().map(RestoreHost::may_run_etcd);
     let running = try_join_all(running).await?;
-    if running.iter().any(|r| !r.etcd) {
+    if running.contains(&false) {
         return Ok(StepCheck::Needed);
     }
     let healthy = format!("{} healthy", count_of(members.len(), "member"));

@@ -6,6 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::DataDirState;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use crate::machine::read_machine;
 use crate::node::control_plane;
 use futures::future::try_join_all;
 use std::time::Duration;
@@ -39,7 +40,10 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.run_part_everywhere("stop").await?;
     let remotes = work.all_remotes();
     let look = async || {
-        try_join_all(remotes.iter().map(control_plane::stop_disabled_pods)).await?;
+        try_join_all(remotes.iter().map(|remote| async move {
+            control_plane::stop_disabled_pods(remote, &read_machine(remote).await?).await
+        }))
+        .await?;
         Ok(work.still_running().await?.map_or(Ok(()), Err))
     };
     let late = |who| {

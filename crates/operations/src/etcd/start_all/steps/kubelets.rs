@@ -25,7 +25,7 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
     try_join_all(
         stopped
             .iter()
-            .map(|remote| remote.script("systemctl start kubelet")),
+            .map(|(remote, unit)| remote.control_unit("start", unit)),
     )
     .await?;
     Ok(())

@@ -52,8 +52,8 @@ async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
 }
 
 async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
-    let running = try_join_all(work.hosts.iter().map(RestoreHost::running_processes)).await?;
-    if running.iter().any(|running| !running.etcd) {
+    let running = try_join_all(work.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
+    if running.contains(&false) {
         return Ok(StepCheck::Needed);
     }
     Ok(match why_not_formed(work).await {

@@ -38,7 +38,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         )));
     } else {
         // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
-        work.run_playbook_tag("end").await?;
+        crate::node::leave::end_pods(work.machine()?).await?;
     }
     work.kube.delete_node(&work.node).await?;
     let look = async || {

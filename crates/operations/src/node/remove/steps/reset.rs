@@ -2,8 +2,8 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::machine::read_machine;
 use crate::node::remove::RemoveContext;
-use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!(
@@ -17,7 +17,8 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 /// Without its kubeconfig no kubelet comes back.
 async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure> {
     use kopsrun_cluster::host_access::HostAccess;
-    let there = work.machine()?.read(KUBELET_KUBECONFIG).await;
+    let path = read_machine(work.machine()?).await?.kubelet_kubeconfig();
+    let there = work.machine()?.read(&path).await;
     let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", work.node)))?;
     Ok(match there {
         None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),

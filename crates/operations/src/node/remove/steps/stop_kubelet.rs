@@ -32,7 +32,7 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    work.run_playbook_tag("stop").await
+    work.stop_components().await
 }
 
 async fn undo(work: &RemoveContext) -> Result<String, StepFailure> {

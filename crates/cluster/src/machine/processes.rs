@@ -1,0 +1,72 @@
+//! Finds, signals and restarts processes of a host.
+
+use super::{ComponentState, ProcessSelector, ProcessSignal};
+use crate::{RemoteHost, RemoteHostError};
+use host::modules::inspect::{ProcessesArgs, SelectedProcess};
+use indexmap::IndexMap;
+use serde_json::json;
+
+/// Where root on the host sees the files of a process, which may be in a container.
+pub fn process_root(pid: u32) -> String {
+    format!("/proc/{pid}/root")
+}
+
+impl RemoteHost {
+    /// The processes that are meant. Each gets the `signal`, if there is one.
+    ///
+    /// # Errors
+    /// The host can't be reached, or doesn't permit the signal.
+    pub async fn select_processes(
+        &self,
+        selector: ProcessSelector,
+        signal: Option<ProcessSignal>,
+    ) -> Result<Vec<SelectedProcess>, RemoteHostError> {
+        let task = self.task("_processes", json!(ProcessesArgs { selector, signal }));
+        let mut outcome = self.run(task, IndexMap::new()).await?;
+        serde_json::from_value(outcome.data.remove("processes").unwrap_or_default()).map_err(|_| {
+            RemoteHostError::new(format!(
+                "{}: its list of processes can't be read",
+                self.name
+            ))
+        })
+    }
+
+    /// # Errors
+    /// As [`Self::select_processes`]. A process that has ended already is no error.
+    pub async fn signal_process(
+        &self,
+        pid: u32,
+        signal: ProcessSignal,
+    ) -> Result<(), RemoteHostError> {
+        self.select_processes(ProcessSelector::Id(pid), Some(signal))
+            .await
+            .map(drop)
+    }
+
+    /// `systemctl start`, `restart` and the like.
+    ///
+    /// # Errors
+    /// The host can't be reached, or systemd reports a failure.
+    pub async fn control_unit(&self, verb: &str, unit: &str) -> Result<(), RemoteHostError> {
+        let args =
+            json!({ "argv": ["systemctl", verb, "--", unit], "expand_argument_vars": false });
+        self.run(self.task("command", args), IndexMap::new())
+            .await
+            .map(drop)
+    }
+
+    /// Doesn't wait until it serves. A kubelet starts its pods whatever ended them, but systemd may take a signal for a wish to stop.
+    ///
+    /// # Errors
+    /// As [`Self::control_unit`].
+    pub async fn restart_component(
+        &self,
+        component: &ComponentState,
+    ) -> Result<(), RemoteHostError> {
+        match (component.supervisor.unit(), &component.process) {
+            (Some(unit), _) => self.control_unit("restart", unit).await,
+            (None, Some(process)) => self.signal_process(process.pid, ProcessSignal::Term).await,
+            (None, None) => Ok(()),
+        }
+    }
+}

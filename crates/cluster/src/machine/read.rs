@@ -1,0 +1,160 @@
+//! From a host, or from its archive, to its model.
+
+use super::layout::{
+    ETCD_ENVIRONMENT_FILES, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE, UNIT_DIRECTORY,
+};
+use super::recognise::recognise;
+use super::{ComponentKind, KernelState, MachineModel};
+use crate::host_access::HostAccess;
+use crate::{RemoteHost, RemoteHostError};
+use futures::future::try_join_all;
+use host::modules::inspect::{HostInspection, InspectedUnit, LARGEST_FILE};
+use serde_json::json;
+use std::io;
+
+/// A unit names a script, that a file with variables, and one of those a configuration file.
+const MOST_ROUNDS: usize = 4;
+const MOST_ENTRIES: usize = 512;
+
+impl MachineModel {
+    /// One round trip. Files that a script or a stopped component names take more, and so does an unusual `staticPodPath`.
+    ///
+    /// # Errors
+    /// The host can't be reached, or its answer is no inspection.
+    pub async fn read(host_access: &dyn HostAccess) -> io::Result<Self> {
+        let read = || async {
+            let model = read_model(host_access, MANIFESTS).await?;
+            match model.unusual_pod_path() {
+                Some(path) => read_model(host_access, &path).await,
+                None => Ok(model),
+            }
+        };
+        match host_access.model_cache() {
+            Some(cache) => cache.get_or_try_init(read).await.cloned(),
+            None => read().await,
+        }
+    }
+}
+
+impl RemoteHost {
+    /// Only this part of the model. It needs no systemd and starts no process.
+    ///
+    /// # Errors
+    /// The host can't be reached, or its answer is no inspection.
+    pub async fn read_kernel(&self) -> Result<KernelState, RemoteHostError> {
+        let found = inspect_host(self, &[], &[]).await?;
+        Ok(found.unwrap_or_default().kernel)
+    }
+}
+
+async fn read_model(host_access: &dyn HostAccess, manifests: &str) -> io::Result<MachineModel> {
+    let programs = ComponentKind::ALL.map(ComponentKind::program);
+    let mut inspection =
+        match inspect_host(host_access, &programs, &[manifests, MANIFESTS_ASIDE]).await? {
+            Some(inspection) => inspection,
+            None => inspect_files(host_access).await?,
+        };
+    for _ in 0..MOST_ROUNDS {
+        let (model, unread) = recognise(inspection);
+        if unread.is_empty() {
+            return Ok(model);
+        }
+        inspection = model.inspection;
+        read_files(host_access, unread.into_iter().take(32), &mut inspection).await?;
+    }
+    Ok(recognise(inspection).0)
+}
+
+async fn inspect_host(
+    host_access: &dyn HostAccess,
+    programs: &[&str],
+    manifest_directories: &[&str],
+) -> io::Result<Option<HostInspection>> {
+    let args = json!({
+        "programs": programs,
+        "manifest_directories": manifest_directories,
+        "tools": ["docker"],
+    });
+    let Some(mut outcome) = host_access.inspect(args).await? else {
+        return Ok(None);
+    };
+    let Some(answer) = outcome.data.remove("inspection") else {
+        let why = outcome.data.get("msg").and_then(|why| why.as_str());
+        let why = why.unwrap_or("no answer");
+        return Err(io::Error::other(format!(
+            "its services can't be read: {why:.300}"
+        )));
+    };
+    let found: HostInspection = serde_json::from_value(answer).map_err(io::Error::other)?;
+    let counts = [
+        found.units.len(),
+        found.manifests.len(),
+        found.processes.len(),
+        found.files.len(),
+    ];
+    let mut texts = found.files.values().flatten();
+    if counts.iter().any(|count| *count > MOST_ENTRIES)
+        || texts.any(|text| text.len() > LARGEST_FILE)
+    {
+        return Err(io::Error::other("its list of services is too long"));
+    }
+    Ok(Some(found))
+}
+
+/// The components of an archive, in the files that it lists. Without a list: etcd, where kubespray and kubeadm have it.
+async fn inspect_files(host_access: &dyn HostAccess) -> io::Result<HostInspection> {
+    let usual_unit = format!("{UNIT_DIRECTORY}/{ETCD_UNIT}");
+    let mut paths = host_access.list_configuration();
+    if paths.is_empty() {
+        paths
+            .extend([MANIFESTS, MANIFESTS_ASIDE].map(|directory| format!("{directory}/etcd.yaml")));
+        paths.extend(ETCD_ENVIRONMENT_FILES.map(str::to_owned));
+        paths.push(usual_unit.clone());
+    }
+    paths.truncate(32);
+    let mut found = HostInspection::default();
+    read_files(host_access, paths.iter().cloned(), &mut found).await?;
+    paths.retain(|path| matches!(found.files.get(path), Some(Some(_))));
+    // Those that are no pod are passed over.
+    found.manifests.clone_from(&paths);
+    let has_unit = paths.iter().any(|path| path.ends_with(".service"));
+    let environment = paths
+        .iter()
+        .find(|path| ETCD_ENVIRONMENT_FILES.contains(&path.as_str()));
+    // Older sets lack a unit that a package had installed. Its environment file still says who the member was.
+    if let Some(file) = environment.filter(|_| !has_unit) {
+        let unit = format!("[Service]\nEnvironmentFile={file}\nExecStart=/usr/local/bin/etcd\n");
+        found.files.insert(usual_unit.clone(), Some(unit));
+        paths.push(usual_unit);
+    }
+    for path in paths.iter().filter(|path| path.ends_with(".service")) {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let drop_ins = paths
+            .iter()
+            .filter(|other| other.contains(&format!("/{name}.d/")));
+        found.units.push(InspectedUnit {
+            name: name.to_owned(),
+            paths: [path].into_iter().chain(drop_ins).cloned().collect(),
+            is_enabled: true,
+            ..InspectedUnit::default()
+        });
+    }
+    Ok(found)
+}
+
+async fn read_files(
+    host_access: &dyn HostAccess,
+    paths: impl Iterator<Item = String>,
+    into: &mut HostInspection,
+) -> io::Result<()> {
+    let reads = paths.map(|path| async move {
+        let content = host_access.read(&path).await?;
+        let bytes = content.as_ref().map(|content| content.expose());
+        let bytes = bytes.filter(|bytes| bytes.len() <= LARGEST_FILE);
+        let text = bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        Ok::<_, io::Error>((path, text))
+    });
+    let reads: Vec<_> = reads.collect();
+    into.files.extend(try_join_all(reads).await?);
+    Ok(())
+}
