@@ -10,6 +10,7 @@ wal-dir            The write-ahead log has a directory of its own, /fast/wal.
 data-dir-drop-in   A drop-in moves the data to /data/etcd; the environment file still names the old place, where stale data lie.
 data-dir-link      The data directory is a link to /disk/etcd.
 data-dir-mount     The data directory is a mount point, with lost+found.
+fsync              etcd syncs its writes to the disk. The lab's other clusters don't, to be quick.
 env-file           The settings are in /etc/etcd/etcd.conf, in quotes, and the unit is below /usr/lib, as Red Hat's package has it.
 flags              The settings are flags in ExecStart.
 config-file        The settings are in /etc/etcd/etcd.yml, which --config-file names.
@@ -22,10 +23,12 @@ docker             etcd runs in Docker, as with kubespray's etcd_deployment_type
 events-etcd        A second etcd, for events, runs on the same hosts, as with kubespray's etcd_events_cluster_setup.
 force-new-cluster  force-new-cluster was left in the settings after a recovery by hand; etcd hasn't restarted since.
 discovery          The settings still name the discovery service by which the members met, and no initial cluster.
-static-pod         etcd is a static pod in kubeadm's layout; the next three quirks begin with this one.
+static-pod         etcd is a static pod in kubeadm's layout; the next five quirks begin with this one.
 host-path          The pod's hostPath is /var/lib/etcd-from-backup; stale data lie in /var/lib/etcd.
 pod-args           The pod's flags are under args, not under command.
 manifest-copy      A copy of the manifest, etcd.yaml.bak, lies beside it, and the kubelet reads both.
+manifest-name      The manifest is called etcd.manifest.
+pod-path           The kubelet's staticPodPath is /etc/kubelet.d.
 url-names          URLs have names and the ports 7001 and 7002; the members' certificates have that name and no address.
 two-client-urls    Members advertise a second client URL, with the port 4001.
 metrics-url        Metrics are served at the member's own address.

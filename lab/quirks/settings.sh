@@ -16,7 +16,7 @@ first_file() { # host, paths
   return 1
 }
 
-manifest_of() { first_file "$1" $MANIFEST $MANIFEST_ASIDE; }
+manifest_of() { first_file "$1" $MANIFEST $MANIFEST_ASIDE ${MANIFEST%.yaml}.manifest /etc/kubelet.d/etcd.yaml; }
 unit_of() { first_file "$1" {/etc,/usr/lib}/systemd/system/{etcd-member,etcd}.service; }
 is_pod() { manifest_of "$1" >/dev/null; }
 
@@ -168,7 +168,7 @@ start_member() {
 
 # while_stopped FUNCTION HOST...: the function changes each host while none of these members runs.
 while_stopped() {
-  need_without manifest-copy "${@:2}"
+  need_without "manifest-copy manifest-name pod-path" "${@:2}"
   at_once stop_member "${@:2}"
   each "$@"
   at_once start_member "${@:2}"

@@ -153,3 +153,15 @@ quirk_manifest_copy() {
   quirk_static_pod "$@"
   for host; do inside "$host" cp -p $MANIFEST $MANIFEST.bak; done
 }
+
+quirk_manifest_name() { quirk_static_pod "$@"; at_once stop_member "$@"; each rename_manifest "$@"; }
+rename_manifest() { inside "$1" mv $MANIFEST_ASIDE ${MANIFEST%.yaml}.manifest; }
+
+quirk_pod_path() { quirk_static_pod "$@"; at_once stop_member "$@"; each move_pod_path "$@"; }
+move_pod_path() {
+  sed -i 's|^staticPodPath:.*|staticPodPath: /etc/kubelet.d|' "$(root_of "$1")$KUBELET_SETTINGS"
+  inside "$1" sh -c "mv ${MANIFEST%/*} /etc/kubelet.d && mv $MANIFEST_ASIDE /etc/kubelet.d/ && systemctl restart kubelet"
+}
+
+quirk_fsync() { need_service "$@"; need_without docker "$@"; while_stopped sync_writes "$@"; }
+sync_writes() { sed -i /UNSAFE_NO_FSYNC/d "$(unit_of "$1")"; }

@@ -18,7 +18,7 @@ for one in $(pgrep -x etcd); do ! has_open "$one" "$data/member/snap/db" || pid=
 has_open "$pid" "$wal"/*.wal || echo "etcd's log isn't in $wal"
 holds >/dev/null 2>&1 || echo "the row's condition doesn't hold"
 
-if [ -e /etc/kubernetes/manifests/etcd.yaml ]; then
+if grep -q kubepods "/proc/$pid/cgroup"; then
   systemctl -q is-active kubelet || echo "the kubelet doesn't run"
 else
   unit=etcd

@@ -9,6 +9,7 @@
 mod cells;
 mod cluster;
 mod events;
+mod kubernetes;
 mod page;
 mod table;
 

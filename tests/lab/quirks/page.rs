@@ -19,6 +19,10 @@ Look up how your etcd is set up. Each row is a real cluster in the [lab](contrib
 - **works**: the command succeeds. Afterwards every member serves the right data from the right place, under its old name and URLs.
 - **refused**: the plan stops and names the cause. Nothing is changed.
 
+The control plane and the kubelet need their usual names, such as `kube-apiserver.service` or `/etc/kubernetes/manifests/kube-apiserver.yaml`.
+With another name, or a copy beside the manifest, backups work. But that node is not upgraded, removed or copied, and such a control plane is
+not stopped for a restore. `kopsrun doctor` says what it has recognised on your hosts, and what would be refused.
+
 | column | command |
 |---|---|
 ";

@@ -80,6 +80,7 @@ rows! {
     data_dir_drop_in { quirks: &["data-dir-drop-in"], data: "/data/etcd" }
     data_dir_link { quirks: &["data-dir-link"], data: "/disk/etcd", holds: "[ -L /var/lib/etcd ]" }
     data_dir_mount { quirks: &["data-dir-mount"], data: "/srv/volumes/etcd", holds: "[ -d /var/lib/etcd/lost+found ]" }
+    fsync { quirks: &["fsync"], holds: "! grep -q NO_FSYNC /proc/$pid/environ" }
 
     env_file { quirks: &["env-file"], holds: "grep -q ^ETCD_NAME= /etc/etcd/etcd.conf && [ ! -e /etc/etcd.env ]" }
     flags { quirks: &["flags"], holds: "started_with --advertise-client-urls && [ ! -e /etc/etcd.env ]" }
@@ -113,6 +114,16 @@ rows! {
         finding: Some("etcd.yaml.bak"),
         // The kubelet would keep the pod of the copy running.
         refused: &[(Upgrade, "etcd.yaml.bak"), (ReplaceInPlace, "etcd.yaml.bak"), (Restore, "etcd.yaml.bak")],
+    }
+    manifest_name {
+        quirks: &["static-pod", "manifest-name"],
+        finding: Some("etcd.manifest"),
+        refused: &[(ReplaceMachine, "etcd.manifest"), (Upgrade, "etcd.manifest"), (ReplaceInPlace, "etcd.manifest"), (Restore, "etcd.manifest")],
+    }
+    pod_path {
+        quirks: &["static-pod", "pod-path"],
+        finding: Some("staticpodpath"),
+        refused: &[(ReplaceMachine, "staticpodpath"), (Upgrade, "staticpodpath"), (ReplaceInPlace, "staticpodpath"), (Restore, "staticpodpath")],
     }
 
     url_names { quirks: &["url-names"] }

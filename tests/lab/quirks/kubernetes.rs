@@ -1,0 +1,62 @@
+//! Quirks that need an API server and kubelets.
+
+use crate::cluster_check::ClusterCheck;
+use crate::disasters::newest_set;
+use crate::machines::TestLab;
+use crate::machines::kubernetes::KubeCluster;
+use crate::nodes::arrange;
+
+/// As "Kubernetes the hard way" has it.
+const MOVE_KUBECONFIG: &str = "set -e; mv /etc/kubernetes/kubelet.conf /var/lib/kubelet/kubeconfig
+sed -i s,kubeconfig=/etc/kubernetes/kubelet.conf,kubeconfig=/var/lib/kubelet/kubeconfig, /etc/systemd/system/kubelet.service
+systemctl daemon-reload; systemctl restart kubelet";
+
+fn rename_unit(lab: &TestLab, host: &str, old: &str, new: &str) {
+    lab.sh(host, &format!(
+        "set -e; cd /etc/systemd/system; systemctl kill -s KILL {old}; systemctl disable -q --now {old}; systemctl reset-failed
+         mv {old}.service {new}.service; systemctl daemon-reload; systemctl enable -q --now {new}"
+    ));
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn untidy_nodes_work_or_are_refused_by_name() {
+    let mut cluster = KubeCluster::with_one_plane("q-nodes");
+    cluster.0.more(&["node7"]);
+    let lab = &cluster.0;
+    lab.run(&["quirk", "no-forwarding", "node1", "node7"]);
+    lab.run(&["quirk", "secure-path", "node1", "node4", "node7"]);
+    lab.run(&["quirk", "capitals", "node7"]);
+    let new = "Node7.Corp.example.test";
+    arrange(lab, &["node1"], &["node4", "node5", "node6", new], &[]);
+    lab.succeed(&["add-node", new, "--yes"]);
+    let node = cluster.kubectl(&["get", "node", &new.to_lowercase()]);
+    assert!(node.contains(" Ready "), "{node}");
+    lab.succeed(&["remove-node", new, "--yes"]);
+
+    lab.sh("node6", MOVE_KUBECONFIG);
+    rename_unit(lab, "node6", "kubelet", "agent");
+    let remove = ["remove-node", "node6", "--yes"];
+    lab.kopsrun(&remove).says(5, &["agent.service"]);
+    assert!(!cluster.cordoned("node6"));
+    rename_unit(lab, "node6", "agent", "kubelet");
+    lab.succeed(&remove);
+    lab.sh("node6", "[ ! -e /var/lib/kubelet/kubeconfig ]");
+    arrange(lab, &["node1"], &["node4", "node5"], &[]);
+
+    rename_unit(lab, "node1", "kube-apiserver", "api");
+    cluster.kubectl(&["get", "--raw", "/readyz"]);
+    lab.kopsrun(&["doctor"])
+        .says(2, &["started by api.service", "restore etcd"]);
+    let taken = lab.succeed(&["backup", "create"]).text();
+    assert!(!taken.contains("INCOMPLETE"), "{taken}");
+    lab.succeed(&["backup", "drill"])
+        .says(0, &["VERIFIED", "API server"]);
+    lab.sh("node1", "systemctl stop etcd");
+    let restore = ["restore", "etcd", &newest_set(lab), "--yes"];
+    lab.kopsrun(&restore).says(5, &["api.service"]);
+    rename_unit(lab, "node1", "api", "kube-apiserver");
+    lab.succeed(&restore);
+    ClusterCheck::new(&cluster, &["node1"], &["node1", "node4", "node5"])
+        .assert_healthy("a restore");
+}
