@@ -19,6 +19,8 @@ impl EtcdCluster {
     ///
     /// Another cluster's id is left to [`Self::describe_other_clusters`]: replacing such a member is the repair.
     pub async fn describe_split(&self) -> Option<String> {
+        // That opens a connection to each member, once for all callers.
+        self.hosts_of_other_clusters().await;
         let mut lists = Vec::new();
         // A member may just be behind, and a read through its quorum ends that. The last round is for a removal between two answers.
         for is_confirmed in [false, true, true] {

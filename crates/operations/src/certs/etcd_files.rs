@@ -81,6 +81,21 @@ impl EtcdFiles {
         })
     }
 
+    /// Whether etcd's settings lead to more than these regular `files`, which include all of the usual directories.
+    pub(super) async fn names_other_files(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+        files: &BTreeMap<String, HostFile>,
+    ) -> Result<bool, StepFailure> {
+        if site.roles()(&remote.name).is_worker() {
+            return Ok(false);
+        }
+        let instances = read_instances(remote).await?;
+        let all = instances.member.iter().chain(&instances.others);
+        let mut named = all.flat_map(|one| named_paths(&one.settings));
+        Ok(named.any(|path| !is_in_usual_directory(&path) || !files.contains_key(&path)))
+    }
+
     pub(crate) async fn read_for(
         remote: &RemoteHost,
         instances: &[EtcdSettings],

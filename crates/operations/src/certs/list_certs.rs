@@ -205,14 +205,21 @@ async fn list_host_certificates(
     more: &[String],
 ) -> Result<(Vec<FoundCertificate>, Vec<String>), StepFailure> {
     let remote = site.host(host).await?;
-    let etcd = EtcdFiles::read(site, &remote).await?;
-    let paths: Vec<&str> = PATHS
+    let mut paths: Vec<&str> = PATHS
         .iter()
         .chain(MORE)
         .copied()
-        .chain(more.iter().chain(etcd.files.keys()).map(String::as_str))
+        .chain(more.iter().map(String::as_str))
         .collect();
-    let tar = fetch(&remote, &paths).await?;
+    let mut tar = fetch(&remote, &paths).await?;
+    let mut files = requested_files(tar.expose(), &paths).unwrap_or_default();
+    // The search for etcd's files takes three more round trips, and most hosts don't need it.
+    if EtcdFiles::names_other_files(site, &remote, &files).await? {
+        let etcd = EtcdFiles::read(site, &remote).await?;
+        paths.extend(etcd.files.keys().map(String::as_str));
+        tar = fetch(&remote, &paths).await?;
+        files = requested_files(tar.expose(), &paths).unwrap_or_default();
+    }
     let mut found = certificates(tar.expose()).map_err(|error| {
         StepFailure::new(format!("the archive from {host} can't be read: {error}"))
     })?;
@@ -225,7 +232,6 @@ async fn list_host_certificates(
     if has_groups && !planes.iter().any(|one| one == host) {
         found.retain(|one| one.place != "tls://127.0.0.1:6443");
     }
-    let files = requested_files(tar.expose(), &paths).unwrap_or_default();
     Ok((
         found,
         find_certificates::damaged_files(&files).cloned().collect(),
