@@ -1,10 +1,13 @@
 //! The container of a process, from the records of containerd, CRI-O and Docker. Only root writes those.
 
+use super::processes::read_parent;
 use super::{InspectedContainer, file_name, list_directory, read_text};
 use crate::ModuleContext;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 /// Below each: NAMESPACE/ID/{init.pid,config.json}.
 const CONTAINERD: [&str; 4] = [
@@ -33,9 +36,7 @@ impl<'a> ContainerIndex<'a> {
         let cri_o = list_directory(CRI_O)
             .into_iter()
             .map(|id| (id.join("userdata"), "pidfile"));
-        let bundles = containerd.chain(cri_o).filter_map(|(bundle, file)| {
-            Some((read_text(bundle.join(file))?.trim().parse().ok()?, bundle))
-        });
+        let bundles = containerd.chain(cri_o).filter_map(read_first_pid);
         Self {
             cx,
             bundles: bundles.collect(),
@@ -44,6 +45,11 @@ impl<'a> ContainerIndex<'a> {
     }
 
     pub(super) fn find_container(&mut self, ancestors: &[u32]) -> Option<InspectedContainer> {
+        if !ancestors.iter().any(|pid| self.bundles.contains_key(pid)) {
+            let more = list_directory(find_bundles_of_shim(*ancestors.last()?)?).into_iter();
+            self.bundles
+                .extend(more.filter_map(|bundle| read_first_pid((bundle, "init.pid"))));
+        }
         let (pid, bundle) = ancestors
             .iter()
             .find_map(|pid| self.bundles.get_key_value(pid))?;
@@ -57,6 +63,27 @@ impl<'a> ContainerIndex<'a> {
         };
         self.known.entry(*pid).or_insert_with(read).clone()
     }
+}
+
+/// containerd may have its `state` anywhere. The shim of a pod works in the bundle of its sandbox, beside those of the other containers.
+///
+/// A pod's process is no child of PID 1, and no user can make a directory that belongs to root.
+fn find_bundles_of_shim(pid: u32) -> Option<PathBuf> {
+    let link = |name: &str| fs::read_link(format!("/proc/{pid}/{name}")).ok();
+    let is_private = |path: &Path| {
+        fs::metadata(path).is_ok_and(|meta| meta.uid() == 0 && meta.mode() & 0o022 == 0)
+    };
+    let bundles = link("cwd")?.parent()?.to_owned();
+    let is_shim = read_parent(Path::new("/proc"), pid) == Some(1)
+        && file_name(&link("exe")?).starts_with("containerd-shim")
+        && is_private(Path::new(&format!("/proc/{pid}")))
+        && file_name(bundles.parent()?) == "io.containerd.runtime.v2.task"
+        && is_private(&bundles);
+    is_shim.then_some(bundles)
+}
+
+fn read_first_pid((bundle, file): (PathBuf, &str)) -> Option<(u32, PathBuf)> {
+    Some((read_text(bundle.join(file))?.trim().parse().ok()?, bundle))
 }
 
 fn ask_docker(cx: &ModuleContext, id: &str) -> Option<InspectedContainer> {
