@@ -24,10 +24,8 @@ const IDENTITY: [&str; 5] = [
     "ADVERTISE_CLIENT_URLS",
 ];
 
-/// Those of systemd.unit(5) that names and paths are made of.
-const SPECIFIERS: [&str; 12] = [
-    "%H", "%l", "%m", "%i", "%I", "%n", "%N", "%p", "%S", "%E", "%d", "%h",
-];
+/// Those of systemd.unit(5) that names and paths are made of, and that differ from host to host.
+const SPECIFIERS: [&str; 9] = ["%H", "%l", "%m", "%i", "%I", "%n", "%N", "%d", "%h"];
 
 /// Which of a Kubernetes cluster's etcds is meant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -75,7 +73,11 @@ impl EtcdInstances {
             .map(|state| EtcdInstance::new(state, &machine));
         // A package leaves a unit without settings, also where nobody wants its etcd.
         let mut all: Vec<EtcdInstance> = all
-            .filter(|one| one.state.is_active || !one.settings.client_urls().is_empty())
+            .filter(|one| {
+                one.state.is_active
+                    || !one.settings.client_urls().is_empty()
+                    || one.state.is_enabled && one.find_unresolved().is_some()
+            })
             .collect();
         all.sort_by_key(|one| {
             let is_aside = one.state.is_pod() && !one.state.is_enabled;
@@ -197,7 +199,26 @@ impl EtcdInstance {
         })
     }
 
+    /// What hides the settings of its next start: a line of its unit, or a script that computes them.
+    fn find_unresolved(&self) -> Option<&String> {
+        let script = self
+            .state
+            .script
+            .as_ref()
+            .filter(|_| self.configured.client_urls().is_empty());
+        self.state.unresolved.as_ref().or(script)
+    }
+
     pub fn obstacles(&self) -> Vec<LayoutObstacle> {
+        // All other reasons would rest on wrong settings.
+        if let Some(cause) = self.find_unresolved() {
+            return vec![LayoutObstacle {
+                reason: format!("kopsrun can't follow {cause} in {}, so etcd's settings or files are unknown", self.state.supervisor),
+                hint: "let the unit start etcd itself on the host's file system, with its settings in an EnvironmentFile that has a plain path".to_owned(),
+                spoils_copy: true,
+                prevents_stop: true,
+            }];
+        }
         let (file, state) = (&self.configured.file, &self.state);
         let mut found = Vec::from_iter(self.find_unsupervised());
         found.extend(self.machine.supervisor_obstacles(state));
@@ -343,6 +364,10 @@ impl EtcdInstance {
 
     fn edit_setting(&self, files: &mut [(String, String)], name: &str, value: Option<&str>) {
         let (flag, variable) = (flag_of_setting(name), format!("ETCD_{name}"));
+        // `--name=${ETCD_NAME}` follows its variable.
+        let is_indirect = files
+            .iter()
+            .any(|(_, text)| text.contains(&format!("${{{variable}}}")));
         let mut is_found = false;
         for (_, text) in files
             .iter_mut()
@@ -350,7 +375,7 @@ impl EtcdInstance {
         {
             // `docker run` has a --name of its own.
             let is_dockers = name == "NAME" && self.state.config.flag("name").is_none();
-            let flags = (!is_dockers).then(|| format!("--{flag}"));
+            let flags = (!is_dockers && !is_indirect).then(|| format!("--{flag}"));
             for prefix in flags.iter().chain([&variable]) {
                 if let Some(edited) = edit::replace_assignment(text, prefix, value) {
                     is_found = true;

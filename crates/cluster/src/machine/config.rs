@@ -20,7 +20,7 @@ pub struct ComponentConfig {
     pub container: Option<String>,
     /// Relative paths start from it.
     pub directory: String,
-    /// Of a container: where volumes are in the container, and where on the host if they are a `hostPath`.
+    /// Of a container, or a unit with bind mounts: where volumes are in the container, and where on the host if they are a `hostPath`.
     pub mounts: Option<Vec<(String, Option<String>)>>,
 }
 
@@ -114,9 +114,55 @@ impl ComponentConfig {
             flags: parse_flags(words),
             environment,
             directory: directory.unwrap_or_else(|| "/".to_owned()),
+            mounts: list_bind_mounts(unit),
             ..Self::default()
         }
     }
+}
+
+/// `BindPaths=SOURCE:DESTINATION` of systemd.exec(5). All other paths are the host's.
+fn list_bind_mounts(unit: &str) -> Option<Vec<(String, Option<String>)>> {
+    let lists = ["BindPaths", "BindReadOnlyPaths"]
+        .map(|name| unit_values(unit, name))
+        .concat()
+        .join(" ");
+    let binds = lists.split_whitespace().chain(["/:/"]).filter_map(|bind| {
+        let mut parts = bind.trim_start_matches('-').split(':').map(str::to_owned);
+        let outside = parts.next();
+        Some((parts.next()?, outside))
+    });
+    (!lists.is_empty()).then(|| binds.collect())
+}
+
+/// Those of systemd.unit(5) that are the same on every host.
+pub(super) fn expand_specifiers(unit: &str, name: &str) -> String {
+    let stem = name.trim_end_matches(".service");
+    let prefix = stem.split('@').next().unwrap_or(stem);
+    let mut known = vec![("%p", prefix), ("%S", "/var/lib"), ("%E", "/etc")];
+    if prefix == stem {
+        known.extend([("%n", name), ("%N", stem)]);
+    }
+    known
+        .into_iter()
+        .fold(unit.to_owned(), |text, (specifier, value)| {
+            text.replace(specifier, value)
+        })
+}
+
+/// A setting that hides where a unit's settings or files are. `is_opaque`: its command is not understood.
+pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
+    let names = ["EnvironmentFile", "RootDirectory", "RootImage", "ExecStart"];
+    names.into_iter().find_map(|name| {
+        let value = unit_values(unit, name)
+            .into_iter()
+            .find(|value| match name {
+                "EnvironmentFile" => value.contains(['%', '*', '?']),
+                "ExecStart" => is_opaque,
+                _ => true,
+            })?;
+        // Arguments may be secret.
+        Some(format!("{name}={:.200}", value.split_whitespace().next()?))
+    })
 }
 
 /// The word that starts `program`. With a subcommand, as in `etcd gateway`, it is another thing.
@@ -124,7 +170,8 @@ pub(super) fn find_program(words: &[String], program: &str) -> Option<String> {
     let before_flags = words.iter().take_while(|word| !word.starts_with("--"));
     let mut before_flags =
         before_flags.map(|word| word.trim_start_matches(['-', '@', ':', '+', '!']));
-    let found = before_flags.find(|word| word.rsplit('/').next() == Some(program))?;
+    let found = before_flags
+        .find(|word| !word.contains(' ') && word.rsplit('/').next() == Some(program))?;
     let has_subcommand = before_flags.any(|word| matches!(word, "gateway" | "grpc-proxy"));
     (!has_subcommand).then(|| found.to_owned())
 }

@@ -116,6 +116,8 @@ pub struct ComponentState {
     pub config_file: Option<String>,
     /// Further manifests of the same pod that the kubelet reads, such as `etcd.yaml.bak`.
     pub copies: Vec<String>,
+    /// A line of its unit that the model can't follow, so that `config` may be wrong.
+    pub unresolved: Option<String>,
 }
 
 impl ComponentState {

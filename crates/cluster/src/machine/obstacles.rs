@@ -25,7 +25,28 @@ impl MachineModel {
         }
         // All static pods share their directory.
         found.dedup();
+        found.extend(self.unsupervised_obstacles(kinds));
         found
+    }
+
+    /// Processes of the control plane that can be neither stopped nor restarted, because nothing known has started them.
+    pub fn unsupervised_obstacles(&self, kinds: &[ComponentKind]) -> Vec<LayoutObstacle> {
+        let kinds = kinds
+            .iter()
+            .filter(|kind| ComponentKind::CONTROL_PLANE.contains(kind));
+        let processes = kinds.filter_map(|kind| {
+            // A static pod whose manifest is gone is about to end.
+            let is_ending = |pid| self.system_pod_processes(*kind).any(|one| one.pid == pid);
+            self.unsupervised
+                .iter()
+                .find(|one| one.program == kind.program() && !is_ending(one.pid))
+        });
+        processes.map(|process| LayoutObstacle {
+            reason: format!("{} runs as process {}, which no systemd unit or known container runtime has started", process.program, process.pid),
+            hint: format!("stop {} yourself, and start it again afterwards", process.program),
+            spoils_copy: true,
+            prevents_stop: true,
+        }).collect()
     }
 
     /// The step files know manifests and Kubernetes' units by their usual names. They are told the name of etcd's unit.

@@ -1,7 +1,7 @@
 //! From an inspection to components. Pure.
 
 use super::config::{self, ComponentConfig, parse_yaml, text, unit_values};
-use super::layout::{MANIFESTS_ASIDE, TEMPORARY_ETCD};
+use super::layout::{ETCD_UNIT, MANIFESTS_ASIDE, TEMPORARY_ETCD};
 use super::{ComponentKind, ComponentState, ComponentSupervisor, MachineModel, script};
 use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit};
 use kopsrun_safe_types::foreign::HostPath;
@@ -105,7 +105,7 @@ fn recognise_unit(
 ) -> Option<ComponentState> {
     let program = kind.program();
     let is_valid = |letter: char| letter.is_ascii_alphanumeric() || ":-_.@\\".contains(letter);
-    if !unit.name.chars().all(is_valid) || unit.name.starts_with('-') {
+    if !unit.name.chars().all(is_valid) || unit.name.starts_with('-') || unit.name.len() > 255 {
         return None;
     }
     // Only a unit that turns out to be a component may have files read for it.
@@ -120,7 +120,7 @@ fn recognise_unit(
         .iter()
         .filter_map(|path| files.use_file(path))
         .collect();
-    let whole = texts.join("\n");
+    let whole = config::expand_specifiers(&texts.join("\n"), &unit.name);
     let environment = unit_values(&whole, "EnvironmentFile");
     let environment = environment
         .iter()
@@ -163,7 +163,10 @@ fn recognise_unit(
     let is_component =
         config.program.is_some() && !is_job || process.is_some() && unit.name.contains(program);
     let used = files.used;
-    if !is_component {
+    // Whatever starts it there, that member is not gone.
+    let is_opaque =
+        !is_component && kind == ComponentKind::Etcd && unit.name == ETCD_UNIT && unit.is_enabled;
+    if !is_component && !is_opaque {
         return None;
     }
     unread.extend(wanted);
@@ -179,6 +182,7 @@ fn recognise_unit(
         user: unit_values(&whole, "User")
             .pop()
             .unwrap_or_else(|| "root".to_owned()),
+        unresolved: config::find_unresolved(&whole, is_opaque),
         config,
         process,
         files: used,
@@ -262,6 +266,7 @@ fn recognise_pods(inspection: &HostInspection, kind: ComponentKind) -> Vec<Compo
             process,
             files: vec![(path.clone(), manifest.clone())],
             script: None,
+            unresolved: None,
             config_file: None,
             copies: Vec::new(),
         };

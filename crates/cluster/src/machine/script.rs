@@ -20,6 +20,9 @@ const SWITCHES: [&str; 12] = [
     "--oom-kill-disable",
 ];
 
+/// They start the program behind their own options.
+const LAUNCHERS: [&str; 5] = ["nice", "ionice", "taskset", "chrt", "nohup"];
+
 /// The words of the line that starts `program` or a container. `variables` get what the script sets or sources before it.
 pub(super) fn follow_script(
     script: &str,
@@ -28,7 +31,11 @@ pub(super) fn follow_script(
     program: &str,
     files: &mut FileCollector<'_>,
 ) -> Option<Vec<String>> {
-    for line in logical_lines(script).lines().take(1000) {
+    for line in logical_lines(script)
+        .lines()
+        .flat_map(split_commands)
+        .take(1000)
+    {
         let mut words = config::expand_command(line, variables)?;
         match &words[..] {
             [command, path] if command == "." || command == "source" => {
@@ -45,12 +52,17 @@ pub(super) fn follow_script(
                 variables.extend(collect_variables(words));
                 continue;
             }
-            [command, ..] if command == "exec" => drop(words.remove(0)),
             _ => {}
         }
-        let starts_program =
-            config::find_program(words.get(..1).unwrap_or_default(), program).is_some();
+        let is_prefix =
+            |word: &&String| word.contains('=') || ["exec", "env"].contains(&word.as_str());
+        let count = words.iter().take_while(is_prefix).count();
+        let own = collect_variables(words.drain(..count));
+        let first = words.first().and_then(|word| word.rsplit('/').next());
+        let starts_program = first.is_some_and(|name| name == program || LAUNCHERS.contains(&name))
+            && config::find_program(&words, program).is_some();
         if starts_program || is_docker_run(&words) {
+            variables.extend(own);
             let is_redirection = |word: &String| {
                 word.trim_start_matches(['1', '2', '&'])
                     .starts_with(['>', '<', '|'])
@@ -63,19 +75,26 @@ pub(super) fn follow_script(
     None
 }
 
-/// The commands of `ExecStart=/bin/sh -c "…"`, a line each.
+/// The commands of `ExecStart=/bin/sh -c "…"`.
 pub(super) fn find_inline_script(unit: &str) -> Option<String> {
     let words = config::split_words(config::unit_values(unit, "ExecStart").last()?);
     let [shell, option, commands, ..] = &words[..] else {
         return None;
     };
     let is_shell = shell.ends_with("sh") && option.starts_with('-') && option.ends_with('c');
-    is_shell.then(|| {
+    is_shell.then(|| commands.replace("$$", "$"))
+}
+
+/// At `;` and `&&`, unless one of them is inside of quotes.
+fn split_commands(line: &str) -> Vec<&str> {
+    let commands = Vec::from_iter(line.split(';').flat_map(|part| part.split("&&")));
+    let is_whole =
+        |command: &&str| command.trim().is_empty() || !config::split_words(command).is_empty();
+    if commands.iter().all(is_whole) {
         commands
-            .replace("$$", "$")
-            .replace("&&", "\n")
-            .replace(';', "\n")
-    })
+    } else {
+        vec![line]
+    }
 }
 
 fn is_docker_run(words: &[String]) -> bool {

@@ -87,7 +87,21 @@ fn settings_are_read_and_changed_however_etcd_is_told() {
     let stale = environment.replace("/data", "/old");
     let with_file = "[Service]\nEnvironmentFile=-/e\nExecStart=/bin/etcd\n";
     let docker = "#!/bin/bash\n/usr/bin/docker run \\\n --env-file=/e --net host -v /data:/old:rw \\\n --name=etcd1 quay.io/etcd:v3.5.6 /bin/etcd \"$@\"\n";
-    let hosts: [&[(&str, &str)]; 7] = [
+    let debian = "[Service]\nEnvironment=ETCD_NAME=%H\nEnvironmentFile=-/%p\nExecStart=/bin/etcd $DAEMON_ARGS\n";
+    let centos = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/bash -c \"GOMAXPROCS=$(nproc) /bin/etcd --name=\\\"${ETCD_NAME}\\\"\"\n";
+    let bound = format!("{with_file}BindPaths=/data:/old\n");
+    let hosts: [&[(&str, &str)]; 11] = [
+        &[(UNIT, debian), ("/etcd", &environment)],
+        &[(UNIT, centos), ("/e", &environment)],
+        &[(UNIT, &bound), ("/e", &stale)],
+        &[
+            (UNIT, "[Service]\nExecStart=/start\n"),
+            (
+                "/start",
+                "#!/bin/sh\nset -a; . /e\nA=1 ionice -c2 /bin/etcd 2>&1 | tee /log\n",
+            ),
+            ("/e", &environment),
+        ],
         &[
             (
                 UNIT,
@@ -133,6 +147,7 @@ fn settings_are_read_and_changed_however_etcd_is_told() {
         let member = read_member(files);
         let found = (member.settings.name(), member.settings.data_dir());
         assert_eq!(found, (Some("a"), Some("/data")), "{files:?}");
+        assert_eq!(member.state.config.program.as_deref(), Some("/bin/etcd"));
         assert_eq!(member.obstacles(), [], "{files:?}");
         let wanted = [
             ("NAME", "b"),
@@ -334,4 +349,33 @@ fn a_system_pod_is_known_by_the_runtimes_record() {
     let machine = read_host(&[], processes).machine;
     let found = machine.system_pod_processes(ComponentKind::Etcd);
     assert_eq!(Vec::from_iter(found.map(|one| one.pid)), [4]);
+}
+
+#[test]
+fn a_stopped_member_that_is_not_understood_is_named_and_not_gone() {
+    for (unit, name) in [
+        (
+            "EnvironmentFile=/etc/%i.conf\nExecStart=/bin/etcd",
+            "EnvironmentFile=/etc/%i.conf",
+        ),
+        (
+            "RootDirectory=/jail\nExecStart=/bin/etcd",
+            "RootDirectory=/jail",
+        ),
+        (
+            "ExecStart=/bin/podman run --rm etcd:3",
+            "ExecStart=/bin/podman",
+        ),
+        ("ExecStart=/start", "/start"),
+    ] {
+        let obstacles = read_member(&[
+            (UNIT, unit),
+            ("/start", "#!/bin/sh\neval $(settings)\nexec etcd"),
+        ])
+        .obstacles();
+        assert!(
+            matches!(&obstacles[..], [one] if one.reason.contains(name)),
+            "{obstacles:?}"
+        );
+    }
 }

@@ -59,32 +59,13 @@ pub(crate) async fn served_certificate(
     IssuedCertificate::der(&port_certificate::server_certificate(remote, &address, port).await?)
 }
 
-/// A process of the control plane that no known supervisor has: its program and its id.
-fn find_unsupervised(machine: &MachineModel) -> Option<(&'static str, u32)> {
-    ComponentKind::CONTROL_PLANE.into_iter().find_map(|kind| {
-        let mut named = machine
-            .unsupervised
-            .iter()
-            .filter(|one| one.program == kind.program());
-        let process = named.find(|one| machine.instances(kind).all(|own| !own.may_own(one)))?;
-        Some((kind.program(), process.pid))
-    })
-}
-
 /// Refuses by name what a restore couldn't stop.
 pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
     let machine = read_machine(remote).await?;
     refuse_obstacles(
         &remote.name,
         machine.obstacles(&ComponentKind::CONTROL_PLANE),
-    )?;
-    find_unsupervised(&machine).map_or(Ok(()), |(program, pid)| {
-        Err(StepFailure::new(format!(
-            "{}: {program} runs as process {pid}, which no systemd unit or static pod has started",
-            remote.name
-        ))
-        .hint("stop it yourself, and start it again after the restore"))
-    })
+    )
 }
 
 /// Ends the static pods whose manifests were moved aside: their kubelet may be down, or may not stop pods (see the role `etcd_service`).

@@ -76,8 +76,14 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
             parts.insert(
                 0,
                 format!(
-                    "etcd by {} (settings in {}, data in {data}{log})",
-                    member.state.supervisor, settings.file
+                    "etcd by {} (settings in {}, data in {data}{log}){}",
+                    member.state.supervisor,
+                    settings.file,
+                    if member.state.is_in_use() {
+                        ""
+                    } else {
+                        ", stopped and disabled"
+                    }
                 ),
             );
             findings.extend(member.obstacles().into_iter().map(|obstacle| {
