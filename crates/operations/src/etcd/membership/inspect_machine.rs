@@ -21,6 +21,8 @@ pub struct MachineInspection {
     pub(crate) member: Option<EtcdService>,
     /// The data directory is there, empty or not.
     pub directory: bool,
+    /// It has no member's data, but something else, such as the `fixtures` of `--peer-auto-tls`.
+    pub has_only_other_files: bool,
 }
 
 impl MachineInspection {
@@ -53,6 +55,7 @@ pub(crate) async fn inspect_machine(
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
 [ -d "$d" ] && echo directory
 if [ -n "$(ls -A "$d/" 2>/dev/null | grep -vxE 'lost\+found|(member\.before|\.?restoring)-.*')$(ls -A "$w/" 2>/dev/null)" ]; then
+  [ -e "$d/member" ] || [ -n "$(ls -A "$w/" 2>/dev/null)" ] || echo unrelated
   w=$(ls "$w"/*.wal 2>/dev/null | head -n 1)
   if [ -n "$w" ] && [ -d "$d/member" ]; then echo "log $(head -c {} "$w" | base64 | tr -d '\n')"; else echo other; fi
 else echo empty; fi
@@ -82,6 +85,7 @@ fn read(text: &str) -> MachineInspection {
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("directory", _) => look.directory = true,
+            ("unrelated", _) => look.has_only_other_files = true,
             ("program", version) => look.program = Some(version.to_owned()),
             ("empty", _) => look.data = Some(DataDirState::None),
             ("log", bytes) => {

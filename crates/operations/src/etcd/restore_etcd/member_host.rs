@@ -83,6 +83,7 @@ pub(crate) async fn read_member_host(
     let member = settings.name().unwrap_or(&remote.name).to_owned();
     let peer_urls = settings.peer_urls();
     if peer_urls.is_empty() {
+        service.check_restart(&remote.name)?;
         return Err(StepFailure::new(format!(
             "{}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
             remote.name, settings.file
@@ -161,10 +162,14 @@ fn read_tools(text: &str) -> RestoreTools {
 }
 
 impl RestoreHost {
-    /// Whose data lie there now.
+    /// Whose data lie there now. Other files in the directory are not in the way of a restore.
     pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
         let look = inspect_machine::inspect_machine(&self.remote, &self.service).await?;
-        Ok(look.data())
+        Ok(if look.has_only_other_files {
+            DataDirState::None
+        } else {
+            look.data()
+        })
     }
 
     pub(crate) async fn may_run_etcd(&self) -> Result<bool, StepFailure> {
