@@ -24,7 +24,7 @@ const FILE_KEYS: [&str; 8] = [
 const MOST_NODES: usize = 20_000;
 
 /// The paths in the value of a flag.
-pub(crate) fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
+pub fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
     let paths = match name {
         // `a.crt,a.key:example.org`
         "tls-sni-cert-key" => value

@@ -214,7 +214,10 @@ fn of_file(
     found: &mut Vec<FoundCertificate>,
 ) {
     let text = String::from_utf8_lossy(content.bytes.expose());
-    if path.ends_with(".conf") || path.ends_with("/.kube/config") {
+    if path.ends_with(".conf")
+        || path.ends_with("/.kube/config")
+        || text.contains("client-certificate-data:")
+    {
         kubeconfig(path, content.mode, &text, found);
         return;
     }

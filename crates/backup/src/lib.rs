@@ -39,7 +39,7 @@ mod verification;
 
 pub use added_files::AddedFiles;
 pub use api_server_files::{ApiServerFile, ApiServerFiles};
-pub use api_server_references::clean_path;
+pub use api_server_references::{clean_path, paths_of_flag};
 pub use archive_certs::{EtcdFilesOfNodes, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{

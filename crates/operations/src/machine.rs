@@ -1,8 +1,12 @@
 //! The model of a machine, with the errors of operations.
 
+use crate::certs::etcd_files::is_in_usual_directory;
 use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use kopsrun_backup::{clean_path, paths_of_flag};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::{ComponentKind, LayoutObstacle, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, LayoutObstacle, MachineModel};
+use std::collections::BTreeSet;
 
 pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
     let machine = MachineModel::read(remote).await;
@@ -34,4 +38,43 @@ pub(crate) fn refuse_obstacles(
         message: format!("{host}: {}", reasons.join("; ")),
         hints: obstacles.into_iter().map(|one| one.hint).collect(),
     })
+}
+
+/// The files that the flags of a control-plane component name outside the usual directories of certificates, as the host sees them.
+pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
+    if !ComponentKind::CONTROL_PLANE.contains(&component.kind) {
+        return BTreeSet::new();
+    }
+    let config = component.current_config();
+    let named = config
+        .flags
+        .iter()
+        .flat_map(|(flag, value)| paths_of_flag(flag, value));
+    let on_host = |path| {
+        clean_path(
+            "/",
+            &config.host_path(&clean_path(&config.directory, path)?)?,
+        )
+    };
+    named
+        .filter_map(on_host)
+        .filter(|path| !is_in_usual_directory(path))
+        .take(100)
+        .collect()
+}
+
+/// The same for a whole host. Any host can claim to have a control plane, so only the inventory's are asked.
+pub(crate) async fn read_named_files(
+    site: &ClusterSite,
+    remote: &RemoteHost,
+) -> Result<BTreeSet<String>, StepFailure> {
+    if !crate::node::planes(site).contains(&remote.name) {
+        return Ok(BTreeSet::new());
+    }
+    Ok(read_machine(remote)
+        .await?
+        .components
+        .iter()
+        .flat_map(list_named_files)
+        .collect())
 }

@@ -4,6 +4,7 @@ use super::etcd_files::EtcdFiles;
 use super::kubelet_files;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::machine::read_named_files;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::PATHS;
@@ -205,11 +206,12 @@ async fn list_host_certificates(
     more: &[String],
 ) -> Result<(Vec<FoundCertificate>, Vec<String>), StepFailure> {
     let remote = site.host(host).await?;
+    let named = read_named_files(site, &remote).await?;
     let mut paths: Vec<&str> = PATHS
         .iter()
         .chain(MORE)
         .copied()
-        .chain(more.iter().map(String::as_str))
+        .chain(more.iter().chain(&named).map(String::as_str))
         .collect();
     let mut tar = fetch(&remote, &paths).await?;
     let mut files = requested_files(tar.expose(), &paths).unwrap_or_default();

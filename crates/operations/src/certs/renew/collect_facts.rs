@@ -9,6 +9,7 @@ use crate::certs::{kubelet_files, list_certs};
 use crate::checks::run_identity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::machine::read_named_files;
 use base64::Engine as _;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -54,7 +55,10 @@ pub(super) async fn gather(
     let all = site.inventory.hosts();
     let read = join_all(all.iter().map(|host| async move {
         let remote = site.host(host).await?;
-        let etcd = EtcdFiles::read(site, &remote).await?;
+        let (etcd, named) = tokio::try_join!(
+            EtcdFiles::read(site, &remote),
+            read_named_files(site, &remote)
+        )?;
         let paths: Vec<&str> = PATHS
             .iter()
             .chain(KUBECONFIGS)
@@ -65,6 +69,7 @@ pub(super) async fn gather(
                     .paths
                     .iter()
                     .chain(etcd.files.keys())
+                    .chain(&named)
                     .map(String::as_str),
             )
             .collect();

@@ -6,16 +6,20 @@ use super::processes;
 use super::renew_context::RenewContext;
 use crate::certs::list_certs::tls_address;
 use crate::engine::StepFailure;
-use crate::machine::read_machine;
+use crate::machine::{read_machine, refuse_obstacles};
 use crate::node::control_plane;
 use jiff::Timestamp;
 use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Hosts whose control plane isn't at work now, although all of its certificates are good.
+///
+/// # Errors
+/// A process that reads one of the files could not be restarted.
 pub(super) async fn unhealthy_control_planes(
     remotes: &BTreeMap<String, RemoteHost>,
     targets: &[RenewTarget],
@@ -23,11 +27,24 @@ pub(super) async fn unhealthy_control_planes(
 ) -> Result<BTreeSet<String>, StepFailure> {
     let mut unwell = BTreeSet::new();
     let has_ended = targets.iter().any(|target| target.issued.not_after <= now);
-    for (host, remote) in remotes.iter().filter(|_| !has_ended) {
-        let mut places = targets.iter().flat_map(|target| &target.places);
-        let reads =
-            places.any(|place| place.host == *host && processes::reader(&place.path).is_some());
-        if reads && control_plane::why_not_serving(remote).await?.is_some() {
+    for (host, remote) in remotes {
+        let places = targets.iter().flat_map(|target| &target.places);
+        let own = Vec::from_iter(places.filter(|place| place.host == *host));
+        if own.is_empty() {
+            continue;
+        }
+        let machine = read_machine(remote).await?;
+        if !own
+            .iter()
+            .any(|place| processes::is_read_by_control_plane(&machine, &place.path))
+        {
+            continue;
+        }
+        refuse_obstacles(
+            host,
+            machine.unsupervised_obstacles(&ComponentKind::CONTROL_PLANE),
+        )?;
+        if !has_ended && control_plane::find_fault(remote, &machine).await.is_some() {
             unwell.insert(host.clone());
         }
     }
@@ -88,7 +105,7 @@ impl RenewContext {
                 old.kind.program()
             )));
         }
-        if !self.has_control_plane(host) {
+        if !self.has_control_plane(host, &machine) {
             return Ok(None);
         }
         // Without etcd no API server gets ready: then all are looked at in the end.
@@ -108,14 +125,15 @@ impl RenewContext {
     }
 
     /// Parts of the control plane read some of the new files there, and were at work before.
-    fn has_control_plane(&self, host: &str) -> bool {
+    fn has_control_plane(&self, host: &str, machine: &MachineModel) -> bool {
         let mut paths = self.paths(host).into_iter();
-        !self.unwell.contains(host) && paths.any(|path| processes::reader(path).is_some())
+        !self.unwell.contains(host)
+            && paths.any(|path| processes::is_read_by_control_plane(machine, path))
     }
 
     /// Wait until the control plane of this node is at work with its new certificates.
     pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
-        match self.has_control_plane(host) {
+        match self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
             true => control_plane::start_and_wait(self.remote(host)?, &self.stop).await,
             false => Ok(()),
         }

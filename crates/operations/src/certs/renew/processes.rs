@@ -2,7 +2,7 @@
 //! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
 
 use crate::engine::StepFailure;
-use crate::machine::read_machine;
+use crate::machine::{list_named_files, read_machine};
 use crate::node::control_plane::{self, API_SERVER};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentState, MachineModel};
@@ -12,8 +12,8 @@ use std::time::Duration;
 /// Times of files and processes are known to about a second.
 const BLUR: i64 = 2;
 
-/// Which part reads this file; none for those that people and programs of their own use.
-pub(super) fn reader(path: &str) -> Option<&'static str> {
+/// Which part reads a file of this name; none for those that people and programs of their own use.
+fn reader(path: &str) -> Option<&'static str> {
     let name = path.rsplit('/').next().unwrap_or_default();
     if name.starts_with("controller-manager") || name.starts_with("kube-controller-manager") {
         Some("kube-controller-manager")
@@ -26,13 +26,23 @@ pub(super) fn reader(path: &str) -> Option<&'static str> {
     }
 }
 
+fn reads_file(component: &ComponentState, path: &str) -> bool {
+    reader(path) == Some(component.kind.program()) || list_named_files(component).contains(path)
+}
+
+pub(super) fn is_read_by_control_plane(machine: &MachineModel, path: &str) -> bool {
+    reader(path).is_some() || machine.components.iter().any(|one| reads_file(one, path))
+}
+
 /// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
 pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     machine: &MachineModel,
     paths: &[&str],
 ) -> Result<Vec<ComponentState>, StepFailure> {
-    let read = paths.iter().filter(|path| reader(path).is_some());
+    let read = paths
+        .iter()
+        .filter(|path| is_read_by_control_plane(machine, path));
     let files: Vec<String> = read.map(|path| quote(path)).collect();
     if files.is_empty() {
         return Ok(Vec::new());
@@ -44,16 +54,16 @@ pub(super) async fn find_stale_processes(
     let times = remote.script(&script).await?;
     let stale = machine.components.iter().filter(|one| {
         (one.process.as_ref())
-            .is_some_and(|process| is_stale(one.kind.program(), process.started, &times))
+            .is_some_and(|process| is_stale(|path| reads_file(one, path), process.started, &times))
     });
     Ok(stale.cloned().collect())
 }
 
 /// `started` is a second, and `times` a line for each file: the second of its last change, and its path.
-fn is_stale(program: &str, started: i64, times: &str) -> bool {
+fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &str) -> bool {
     let mut files = times.lines().filter_map(|line| line.split_once(' '));
     files.any(|(changed, path)| {
-        reader(path) == Some(program)
+        reads(path)
             && changed
                 .parse()
                 .is_ok_and(|at: i64| started <= at.saturating_add(BLUR))
@@ -79,7 +89,7 @@ mod tests {
         let text = "1100 /etc/kubernetes/ssl/apiserver.crt\n900 /etc/kubernetes/scheduler.conf\n";
         let names = [API_SERVER, "kube-scheduler", "kube-controller-manager"];
         assert_eq!(
-            names.map(|name| is_stale(name, 1000, text)),
+            names.map(|name| is_stale(|path| reader(path) == Some(name), 1000, text)),
             [true, false, false]
         );
     }

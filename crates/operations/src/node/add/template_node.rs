@@ -3,7 +3,7 @@
 
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
-use crate::machine::{check_node_layout, read_machine};
+use crate::machine::{check_node_layout, list_named_files, read_machine};
 use crate::node::api_route::move_endpoint::EndpointChange;
 use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
@@ -163,6 +163,7 @@ impl TemplateNode {
         }
         if plane {
             paths.extend(PATHS.iter().map(|&path| path.to_owned()));
+            paths.extend(machine.components.iter().flat_map(list_named_files));
             paths.insert(ADMIN_KUBECONFIG.to_owned());
         }
         let mut files = fetch(&remote, &paths).await?;

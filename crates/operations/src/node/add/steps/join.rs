@@ -5,6 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE};
 use crate::node::add::kubeconfig;
+use crate::node::control_plane;
 use crate::node::probe_pod::{PodProbe, ProbeTarget};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::{api, maintenance_cordon, readiness};
@@ -87,6 +88,8 @@ impl JoinContext {
         self.register_node(new_node).await?;
         if self.plane {
             api::wait_for_apiserver(&self.site, &new_node.host, self.patience, &self.stop).await?;
+            // Without its scheduler it is Ready too, and the old node would be removed.
+            control_plane::start_and_wait(&new_node.remote, &self.stop).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
