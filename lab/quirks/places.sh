@@ -1,7 +1,7 @@
 # Quirks of where a member keeps its data.
 
 # These take the data from where the settings say.
-MOVED_DATA="data-dir-drop-in data-dir-link data-dir-mount host-path unit-variables"
+MOVED_DATA="bind-paths data-dir-drop-in data-dir-link data-dir-mount host-path unit-variables"
 
 quirk_wal_dir() { need_without "data-dir-drop-in host-path unit-variables" "$@"; while_stopped move_log "$@"; }
 move_log() {
@@ -38,4 +38,10 @@ quirk_host_path() { need_without "$MOVED_DATA" "$@"; quirk_static_pod "$@"; whil
 move_host_path() {
   cp -a "$(root_of "$1")"/var/lib/etcd{,-from-backup}
   sed -i 's|^      path: /var/lib/etcd$|&-from-backup|' "$(manifest_of "$1")"
+}
+
+quirk_bind_paths() { need_service "$@"; need_without "$MOVED_DATA docker" "$@"; while_stopped bind_data "$@"; }
+bind_data() {
+  inside "$1" sh -c 'mkdir -p /data && mv /var/lib/etcd /data/etcd'
+  sed -i 's|^ExecStart=|BindPaths=/data/etcd:/var/lib/etcd\n&|' "$(unit_of "$1")"
 }

@@ -10,12 +10,15 @@ wal-dir            The write-ahead log has a directory of its own, /fast/wal.
 data-dir-drop-in   A drop-in moves the data to /data/etcd; the environment file still names the old place, where stale data lie.
 data-dir-link      The data directory is a link to /disk/etcd.
 data-dir-mount     The data directory is a mount point, with lost+found.
+bind-paths         The unit's BindPaths shows /data/etcd as the data directory.
 fsync              etcd syncs its writes to the disk. The lab's other clusters don't, to be quick.
 env-file           The settings are in /etc/etcd/etcd.conf, in quotes, and the unit is below /usr/lib, as Red Hat's package has it.
 flags              The settings are flags in ExecStart.
 config-file        The settings are in /etc/etcd/etcd.yml, which --config-file names.
 unit-variables     ExecStart has flags with variables, which /etc/default/etcd sets.
 wrapper-script     The unit starts a shell script, which reads the settings and ends with exec.
+debian-unit        The unit reads /etc/default/%p, and has a name with %H that this file overrides, as Debian's package has it.
+shell-command      The unit starts etcd through bash -c, behind a computed variable, as CentOS's package has it.
 unit-name          The unit is called etcd-member.service.
 hardened-unit      etcd runs as the user etcd, and can write nothing but its data.
 opt-bin            The programs are in /opt/etcd/bin, which is in nobody's PATH.
@@ -23,17 +26,19 @@ docker             etcd runs in Docker, as with kubespray's etcd_deployment_type
 events-etcd        A second etcd, for events, runs on the same hosts, as with kubespray's etcd_events_cluster_setup.
 force-new-cluster  force-new-cluster was left in the settings after a recovery by hand; etcd hasn't restarted since.
 discovery          The settings still name the discovery service by which the members met, and no initial cluster.
-static-pod         etcd is a static pod in kubeadm's layout; the next five quirks begin with this one.
+static-pod         etcd is a static pod in kubeadm's layout; the next six quirks begin with this one.
 host-path          The pod's hostPath is /var/lib/etcd-from-backup; stale data lie in /var/lib/etcd.
 pod-args           The pod's flags are under args, not under command.
 manifest-copy      A copy of the manifest, etcd.yaml.bak, lies beside it, and the kubelet reads both.
 manifest-name      The manifest is called etcd.manifest.
 pod-path           The kubelet's staticPodPath is /etc/kubelet.d.
+runtime-state      containerd keeps its state in /run/runtime.
 url-names          URLs have names and the ports 7001 and 7002; the members' certificates have that name and no address.
 two-client-urls    Members advertise a second client URL, with the port 4001.
 metrics-url        Metrics are served at the member's own address.
 listen-anywhere    etcd listens at 0.0.0.0.
 no-tls             Neither clients nor peers use TLS.
+peer-auto-tls      Members make their own certificates for peers, in the data directory.
 peer-ca            Peers have a CA of their own in /etc/etcd/pki; their certificates end in 10 days.
 intermediate-ca    An intermediate CA has signed the certificates; ca.pem has the root and then the intermediate.
 leaf-chain         An intermediate CA has signed the certificates; ca.pem has the root alone, and each certificate's file the chain.

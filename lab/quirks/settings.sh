@@ -29,7 +29,7 @@ settings_place() {
     echo "yaml $file"
   elif file=$(unit_of "$1") && grep -q '^  --advertise-client-urls' "$file"; then
     echo "flags $file"
-  elif file=$(first_file "$1" /etc/etcd/etcd.conf /etc/etcd.env); then
+  elif file=$(first_file "$1" /etc/etcd/etcd.conf /etc/etcd.env /etc/default/etcd); then
     echo "environment $file"
   fi
 }

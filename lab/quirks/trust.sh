@@ -113,3 +113,11 @@ quirk_auth() {
   [ ! -e "$STATE/kubeadm" ] || users=(kube-apiserver-etcd-client kube-etcd-healthcheck-client)
   enable_auth "$1" "${users[@]}"
 }
+
+quirk_peer_auto_tls() { need_all_members "$@"; need_form environment "$@"; while_stopped make_own_peer_certificates "$@"; }
+make_own_peer_certificates() {
+  local place
+  place=$(settings_place "$1")
+  sed -i '/^ETCD_PEER_/d' "${place#* }"
+  change_settings "$1" peer-auto-tls=true
+}

@@ -165,3 +165,19 @@ move_pod_path() {
 
 quirk_fsync() { need_service "$@"; need_without docker "$@"; while_stopped sync_writes "$@"; }
 sync_writes() { sed -i /UNSAFE_NO_FSYNC/d "$(unit_of "$1")"; }
+
+quirk_debian_unit() { need_form environment "$@"; need_without "docker env-file" "$@"; while_stopped use_specifiers "$@"; }
+use_specifiers() {
+  inside "$1" mv /etc/etcd.env /etc/default/etcd
+  sed -i 's|^EnvironmentFile=.*|Environment=ETCD_NAME=%H\nEnvironmentFile=-/etc/default/%p|' "$(unit_of "$1")"
+}
+
+quirk_shell_command() { need_form environment "$@"; while_stopped start_through_shell "$@"; }
+start_through_shell() { sed -i 's|^ExecStart=\(.*\)|ExecStart=/bin/bash -c "GOMAXPROCS=$(nproc) \1"|' "$(unit_of "$1")"; }
+
+# The old shims would be lost to the new containerd.
+quirk_runtime_state() { quirk_static_pod "$@"; while_stopped move_runtime_state "$@"; }
+move_runtime_state() {
+  sed -i '1a state = "/run/runtime"' "$(root_of "$1")/etc/containerd/config.toml"
+  inside "$1" sh -c 'systemctl stop kubelet containerd; pkill -KILL -x "containerd-shim|pause"; systemctl start containerd kubelet'
+}

@@ -224,7 +224,9 @@ fn renew_certificates(cluster: &QuirkyCluster<'_>) -> CellResult {
         return Ok(());
     };
     for (old, (at, new)) in before.iter().zip(cluster.list_served_certificates()) {
-        require(!new.is_empty() && new != old.1, || {
+        // No CA has signed those that etcd makes for itself.
+        let is_self_made = cluster.row.has("peer-auto-tls") && at.ends_with(":2380");
+        require(!new.is_empty() && (new != old.1 || is_self_made), || {
             format!("done, but {at} serves no new certificate: {ran}")
         })?;
     }

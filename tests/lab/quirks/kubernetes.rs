@@ -1,10 +1,10 @@
 //! Quirks that need an API server and kubelets.
 
-use crate::cluster_check::ClusterCheck;
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::disasters::newest_set;
 use crate::machines::TestLab;
-use crate::machines::kubernetes::KubeCluster;
-use crate::nodes::arrange;
+use crate::machines::kubernetes::{KubeCluster, OLD, PLANES};
+use crate::nodes::{arrange, falls_silent};
 
 /// As "Kubernetes the hard way" has it.
 const MOVE_KUBECONFIG: &str = "set -e; mv /etc/kubernetes/kubelet.conf /var/lib/kubelet/kubeconfig
@@ -59,4 +59,49 @@ fn untidy_nodes_work_or_are_refused_by_name() {
     lab.succeed(&restore);
     ClusterCheck::new(&cluster, &["node1"], &["node1", "node4", "node5"])
         .assert_healthy("a restore");
+}
+
+const MOVE_SCHEDULER_KUBECONFIG: &str = "set -e; cd /etc/kubernetes; mv scheduler.conf /srv/scheduler
+sed 's, path: /etc/kubernetes/scheduler.conf, path: /srv/scheduler,' manifests/kube-scheduler.yaml >new; mv new manifests/kube-scheduler.yaml";
+
+#[test]
+#[ignore = "make test-full"]
+fn static_pods_with_files_elsewhere_are_renewed_and_copied() {
+    let nodes = ["node1", "node2", "node3", "node4"];
+    let cluster = KubeCluster::of_kubeadm("q-pods", OLD, &nodes);
+    let lab = &cluster.0;
+    for host in PLANES {
+        lab.sh(host, MOVE_SCHEDULER_KUBECONFIG);
+    }
+    lab.sh(
+        "node3",
+        r#"sed -i '1a state = "/run/runtime"' /etc/containerd/config.toml"#,
+    );
+    lab.run(&["kill", "node3"]);
+    lab.run(&["on", "node3"]);
+    let check = ClusterCheck::new(&cluster, &PLANES, &nodes).with_known_fault(STORED_LEARNER);
+    check.assert_healthy("the quirks");
+    let read = || {
+        ["md5sum /srv/scheduler", "pgrep -x kube-scheduler"].map(|script| lab.sh("node3", script))
+    };
+    let before = read();
+    lab.succeed(&["certs", "list", "--all"])
+        .says(0, &["/srv/scheduler"]);
+    lab.succeed(&["certs", "renew", "--limit", "node3", "--yes"]);
+    let after = read();
+    assert!(
+        before[0] != after[0] && before[1] != after[1],
+        "{before:?} {after:?}"
+    );
+
+    lab.run(&["replace", "node3"]);
+    falls_silent(&cluster, "node3");
+    lab.succeed(&[
+        "replace-node",
+        "node3",
+        "--yes",
+        "--accept-new-host-key=node3",
+    ]);
+    lab.sh("node3", "pgrep -x kube-scheduler");
+    check.assert_healthy("a replacement");
 }

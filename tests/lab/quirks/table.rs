@@ -80,6 +80,7 @@ rows! {
     data_dir_drop_in { quirks: &["data-dir-drop-in"], data: "/data/etcd" }
     data_dir_link { quirks: &["data-dir-link"], data: "/disk/etcd", holds: "[ -L /var/lib/etcd ]" }
     data_dir_mount { quirks: &["data-dir-mount"], data: "/srv/volumes/etcd", holds: "[ -d /var/lib/etcd/lost+found ]" }
+    bind_paths { quirks: &["bind-paths"], data: "/data/etcd" }
     fsync { quirks: &["fsync"], holds: "! grep -q NO_FSYNC /proc/$pid/environ" }
 
     env_file { quirks: &["env-file"], holds: "grep -q ^ETCD_NAME= /etc/etcd/etcd.conf && [ ! -e /etc/etcd.env ]" }
@@ -87,6 +88,8 @@ rows! {
     config_file { quirks: &["config-file"], holds: "started_with /etc/etcd/etcd.yml && [ ! -e /etc/etcd.env ]" }
     unit_variables { quirks: &["unit-variables"], holds: "started_with --data-dir=/var/lib/etcd" }
     wrapper_script { quirks: &["wrapper-script"], holds: "systemctl cat etcd | grep -q start-etcd" }
+    debian_unit { quirks: &["debian-unit"], holds: "grep -q ^ETCD_NAME= /etc/default/etcd", loses_all_machines: true }
+    shell_command { quirks: &["shell-command"], holds: "systemctl cat etcd | grep -q nproc", loses_all_machines: true }
     unit_name { quirks: &["unit-name"], holds: "grep -q etcd-member.service /proc/$pid/cgroup && ! systemctl cat etcd" }
     hardened_unit { quirks: &["hardened-unit"], holds: "[ $(stat -c %U /proc/$pid) = etcd ] && systemctl cat etcd | grep -q ^ProtectSystem" }
     opt_bin { quirks: &["opt-bin"], holds: "[ /proc/$pid/exe -ef /opt/etcd/bin/etcd ]" }
@@ -109,6 +112,7 @@ rows! {
     static_pod { quirks: &["static-pod"] }
     host_path { quirks: &["static-pod", "host-path"], data: "/var/lib/etcd-from-backup" }
     pod_args { quirks: &["static-pod", "pod-args"] }
+    runtime_state { quirks: &["static-pod", "runtime-state"] }
     manifest_copy {
         quirks: &["static-pod", "manifest-copy"],
         finding: Some("etcd.yaml.bak"),
@@ -133,6 +137,7 @@ rows! {
     access_ip { quirks: &["access-ip"] }
 
     no_tls { quirks: &["no-tls"] }
+    peer_auto_tls { quirks: &["peer-auto-tls"], holds: "[ -d $data/fixtures ]" }
     peer_ca {
         quirks: &["peer-ca"],
         holds: "openssl verify -CAfile /etc/etcd/pki/ca.crt /etc/etcd/pki/peer.crt",
