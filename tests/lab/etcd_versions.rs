@@ -148,9 +148,10 @@ fn check_flags_are_classified(version: &str) {
     let fetched = run(lab, &["fetch-etcd", version]);
     let directory = fetched.lines().next().expect("a directory");
     let help = run(&format!("{directory}/etcd"), &["--help"]);
+    // A description may go on with a flag and a bracket.
     let words = help
         .lines()
-        .filter_map(|line| line.split_whitespace().next());
+        .filter_map(|line| line.trim_start().split([' ', '\t', ')']).next());
     let flags: Vec<&str> = words.filter_map(|word| word.strip_prefix("--")).collect();
     assert!(flags.len() > 60, "{help}");
     let is_unknown =

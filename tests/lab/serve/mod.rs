@@ -329,17 +329,18 @@ fn another_daemon_takes_over() {
         let ends = two.ends("greeting");
         ends.last().is_some_and(|last| last["by"] != ends[0]["by"])
     });
+    // In microseconds: the backup that was asked for may begin in the same second as the scheduled one.
     let moments = |schedule: &str| -> Vec<i64> {
         let ends = two.ends(schedule);
         let moments = ends.iter().map(|done| done["moment"].as_str());
         let time = |moment: Option<&str>| moment.expect("a time").parse::<jiff::Timestamp>();
-        let times = moments.map(|moment| time(moment).expect("a time").as_second());
+        let times = moments.map(|moment| time(moment).expect("a time").as_microsecond());
         times.collect()
     };
     let (backups, minutes) = (moments("backup"), moments("greeting"));
     assert!(backups.windows(2).all(|two| two[0] < two[1]), "{backups:?}");
     // On a busy machine the other may come only when the next minute is due too: then that one counts.
-    let gaps = minutes.windows(2).map(|two| two[1] - two[0]);
+    let gaps = minutes.windows(2).map(|two| (two[1] - two[0]) / 1_000_000);
     assert!(
         gaps.clone().all(|gap| gap == 60 || gap == 120),
         "{minutes:?}"
