@@ -204,7 +204,7 @@ async fn data_with_authentication_are_read_and_keep_it() {
     let programs = EtcdBinaries::find(program.parent().expect("its directory")).await;
     let programs = programs.expect("etcd's programs");
     let home = cluster.nodes[0].data.parent().expect("its directory");
-    let survivor = TemporaryEtcd::start_from_data_dir(&programs, home).await;
+    let survivor = TemporaryEtcd::start_from_data_dir(&programs, home, None).await;
     let mut survivor = survivor.expect("started");
     let snapshot = home.join("snapshot.db");
     survivor.snapshot(&snapshot).await.expect("a snapshot");

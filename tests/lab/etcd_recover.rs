@@ -159,6 +159,11 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
 #[ignore = "make test-full"]
 fn data_of_a_killed_member_of_3_4_are_enough() {
     let lab = TestLab::with_etcd("recover34", "34");
+    // The last write is then only in the log, above the commit index that the disk has.
+    lab.sh(
+        "node2",
+        "echo ETCD_BACKEND_BATCH_INTERVAL=1h >>/etc/etcd.env; systemctl restart etcd",
+    );
     for number in 0..20 {
         lab.etcdctl("node2", &["put", &format!("key{number:02}"), "kept"]);
     }
@@ -168,6 +173,7 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
     lab.run(&["sh", "node2", "systemctl", "kill", "-s", "KILL", "etcd"]);
     lab.run(&["sh", "node2", "systemctl", "stop", "etcd"]);
     lose(&lab, "node3");
+    lab.sh("node2", "sed -i /BATCH_INTERVAL/d /etc/etcd.env");
     let done = lab.kopsrun(&["etcd", "recover", "--yes"]);
     done.says(
         0,

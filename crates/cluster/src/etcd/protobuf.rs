@@ -26,6 +26,9 @@ pub struct StoredValue {
 pub(super) struct WalRecord {
     #[prost(uint64, tag = "1")]
     pub kind: u64,
+    /// CRC-32C of the data of all records up to this one.
+    #[prost(uint32, tag = "2")]
+    pub crc: u32,
     #[prost(bytes = "vec", tag = "3")]
     pub data: Vec<u8>,
 }
@@ -51,6 +54,10 @@ pub(super) struct RaftEntry {
 /// raftpb.HardState
 #[derive(Message)]
 pub(super) struct RaftHardState {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(uint64, tag = "2")]
+    pub vote: u64,
     #[prost(uint64, tag = "3")]
     pub commit: u64,
 }

@@ -18,6 +18,8 @@ pub const ENOUGH: usize = 512;
 const METADATA: u64 = 1;
 const ENTRY: u64 = 2;
 const STATE: u64 = 3;
+const CHECKSUM: u64 = 4;
+static CASTAGNOLI: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 /// Longer records than this have no place in the part of a log that names its member.
 const SHORT: usize = 1 << 16;
 /// etcd's own limit for a record (wal `frameSizeBytes` and requests of up to some MiB).
@@ -63,6 +65,69 @@ pub fn position(files: &[&[u8]]) -> WalPosition {
         }
     }
     last
+}
+
+/// A new end for the newest file of a log.
+#[derive(Debug, PartialEq, Eq)]
+pub struct WalEnding {
+    /// In bytes. The file is cut there.
+    pub offset: u64,
+    pub record: Vec<u8>,
+}
+
+/// What marks all entries of a log as committed. None: they are, or the log is damaged before its end, which etcd will report.
+///
+/// etcd acknowledges a write before the commit index is on its disk, and `--force-new-cluster` discards the entries above that
+/// index. So a member that was killed would lose its last acknowledged writes.
+pub fn commit_all(files: &[&[u8]]) -> Option<WalEnding> {
+    let (newest, older) = files.split_last()?;
+    let (mut rest, mut crc, mut state) = (*newest, 0, RaftHardState::default());
+    while let Some((body, after)) = record(rest, LONG) {
+        let is_sound =
+            |one: &WalRecord| one.kind == CHECKSUM || one.crc == extend_crc(crc, &one.data);
+        match WalRecord::decode(body).ok().filter(is_sound) {
+            Some(sound) => {
+                if sound.kind == STATE {
+                    state = RaftHardState::decode(sound.data.as_slice()).ok()?;
+                }
+                (rest, crc) = (after, sound.crc);
+            }
+            // A crash may tear the last record.
+            None if record(after, LONG).is_none() => break,
+            None => return None,
+        }
+    }
+    let sound = &newest[..newest.len() - rest.len()];
+    let last = position(&[older, &[sound]].concat());
+    (state.term, state.commit) = (state.term.max(last.term), last.index);
+    (last.index > last.commit).then(|| WalEnding {
+        offset: sound.len() as u64,
+        record: encode_record(STATE, crc, state.encode_to_vec()),
+    })
+}
+
+/// Go's `crc32.Update`.
+fn extend_crc(before: u32, data: &[u8]) -> u32 {
+    let mut digest = CASTAGNOLI.digest_with_initial((!before).reverse_bits());
+    digest.update(data);
+    digest.finalize()
+}
+
+fn encode_record(kind: u64, crc_before: u32, data: Vec<u8>) -> Vec<u8> {
+    let crc = extend_crc(crc_before, &data);
+    let body = WalRecord { kind, crc, data }.encode_to_vec();
+    let padding = body.len().next_multiple_of(8) - body.len();
+    let mark = if padding == 0 {
+        0
+    } else {
+        0x80 | padding as u64
+    };
+    [
+        &(body.len() as u64 | mark << 56).to_le_bytes()[..],
+        &body,
+        &vec![0; padding],
+    ]
+    .concat()
 }
 
 /// The next record and what follows it; none at the end, which is zeros.
@@ -187,6 +252,28 @@ mod tests {
     }
 
     #[test]
+    fn the_sound_entries_of_a_log_become_committed() {
+        assert_eq!(extend_crc(extend_crc(0, b"1234"), b"56789"), 0xe306_9283);
+        let [first, second] = [7, 8].map(|index| RaftEntry { term: 2, index }.encode_to_vec());
+        let second = encode_record(ENTRY, extend_crc(0, &first), second);
+        let whole = [encode_record(ENTRY, 0, first), second.clone()].concat();
+        // Once more, its checksum is wrong.
+        for torn in [&[0; 64][..], &second, &second[..10]] {
+            let ending = commit_all(&[&[&whole, torn].concat()]).expect("an ending");
+            assert_eq!(ending.offset, whole.len() as u64);
+            let committed = [whole.clone(), ending.record].concat();
+            assert_eq!(
+                (position(&[&committed]).commit, commit_all(&[&committed])),
+                (8, None)
+            );
+        }
+        assert_eq!(
+            commit_all(&[&[whole, second.clone(), second].concat()]),
+            None
+        );
+    }
+
+    #[test]
     fn no_log_has_no_identity() {
         assert_eq!(identity(&[0; ENOUGH]), None);
         assert_eq!(identity(b"not a log at all, but text"), None);
@@ -202,6 +289,7 @@ mod tests {
         fn garbage_is_harmless(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
             let _: Option<WalIdentity> = identity(&bytes);
             let _: WalPosition = position(&[&bytes]);
+            drop(commit_all(&[&bytes]));
         }
 
         #[test]

@@ -9,6 +9,7 @@ mod root_user;
 pub use node::NodeEtcd;
 
 use crate::error::EtcdError;
+use crate::etcd::wal::WalEnding;
 use crate::remote_host::RemoteHostError;
 use etcd_client::{Channel, Client, CompactionOptions, GetOptions};
 use hyper_util::rt::TokioIo;
@@ -263,11 +264,16 @@ impl TemporaryEtcd {
     }
 
     /// Start etcd as the only member of the data that lie in `data` below `dir`, the copy of a member's data directory. All
-    /// that is in its log counts as agreed on then. Authentication stays as it is, also in a snapshot.
+    /// that is in its log counts as committed, with the `ending` of `wal::commit_all`. Authentication stays as it is, also in a snapshot.
     pub async fn start_from_data_dir(
         programs: &EtcdBinaries,
         dir: &Path,
+        ending: Option<WalEnding>,
     ) -> Result<Self, TemporaryEtcdError> {
+        if let Some(ending) = ending {
+            end_log(&dir.join("data/member/wal"), &ending)
+                .map_err(|error| TemporaryEtcdError::Io(dir.display().to_string(), error))?;
+        }
         Self::launch(programs, dir, &["--force-new-cluster"]).await
     }
 
@@ -397,6 +403,20 @@ impl TemporaryEtcd {
     pub async fn stop(mut self) {
         let _gone_already = self.child.kill().await;
     }
+}
+
+fn end_log(directory: &Path, ending: &WalEnding) -> std::io::Result<()> {
+    let paths = std::fs::read_dir(directory)?
+        .flatten()
+        .map(|entry| entry.path());
+    let newest = paths
+        .filter(|path| path.extension().is_some_and(|end| end == "wal"))
+        .max();
+    let mut file = std::fs::File::options()
+        .append(true)
+        .open(newest.ok_or(std::io::ErrorKind::NotFound)?)?;
+    file.set_len(ending.offset)?;
+    std::io::Write::write_all(&mut file, &ending.record)
 }
 
 async fn restore(

@@ -5,6 +5,7 @@
 
 use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{EtcdVersion, PEER, QUOTA, SOCKET};
+use crate::etcd::wal::WalEnding;
 use crate::machine::layout::TEMPORARY_ETCD;
 use crate::machine::programs::find_programs_script;
 use crate::machine::{ProcessSelector, ProcessSignal};
@@ -124,6 +125,7 @@ impl NodeEtcd {
         &mut self,
         data_dir: &str,
         wal_dir: &str,
+        ending: Option<WalEnding>,
     ) -> Result<(), RemoteHostError> {
         let [snap, wal] =
             [format!("{data_dir}/member/snap/."), format!("{wal_dir}/.")].map(|path| quote(&path));
@@ -136,6 +138,16 @@ impl NodeEtcd {
             "mkdir -p data/member && cp -a {snap} data/member/snap && cp -a {wal} data/member/wal"
         ))
         .await?;
+        if let Some(WalEnding { offset, record }) = ending {
+            let path = format!("{}/ending", self.dir);
+            self.remote
+                .write(&path, &record, ["0600", "0", "0"], false)
+                .await?;
+            // Through a link, the member's own log would change.
+            self.run_in_directory(&format!(
+                r#"f=$(ls data/member/wal/*.wal | tail -n 1); head -c {offset} "$f" >wal && cat ending >>wal && mv wal "$f""#
+            )).await?;
+        }
         self.launch("--force-new-cluster").await
     }
 

@@ -2,6 +2,7 @@
 
 use super::RecoverOptions;
 use super::select_survivor::SurvivingData;
+use super::select_survivor::read_log;
 use crate::backup::drill;
 use crate::backup::{self, CreateBackupOptions};
 use crate::engine::StepFailure;
@@ -16,6 +17,7 @@ use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::etcd::temporary_etcd::{
     EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
 };
+use kopsrun_cluster::etcd::wal;
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use kopsrun_safe_types::foreign::{FileName, HostPath};
@@ -83,15 +85,20 @@ pub(super) async fn rescue(
             "use another host's data (--from HOST), or restore a backup: kopsrun restore etcd SET",
         )
     };
+    let ending = read_log(&survivor.host, wal::commit_all).await?;
     let mut etcd = match place {
         TemporaryEtcdHost::Here(programs) => {
             copy(survivor, scratch.path()).await?;
-            let etcd = TemporaryEtcd::start_from_data_dir(&programs, scratch.path()).await;
+            let etcd = TemporaryEtcd::start_from_data_dir(&programs, scratch.path(), ending).await;
             TrialResult::Here(Box::new(etcd.map_err(|error| failed(&error))?))
         }
         TemporaryEtcdHost::Node(mut node) => {
             match node
-                .start_from_data_dir(&survivor.host.data_dir, &survivor.host.service.wal_dir())
+                .start_from_data_dir(
+                    &survivor.host.data_dir,
+                    &survivor.host.service.wal_dir(),
+                    ending,
+                )
                 .await
             {
                 Ok(()) => TrialResult::Node(Box::new(node)),

@@ -263,6 +263,14 @@ async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
 
 /// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
 pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
+    read_log(host, wal::position).await
+}
+
+/// What `read` finds in the last two files of its write-ahead log.
+pub(super) async fn read_log<T>(
+    host: &RestoreHost,
+    read: fn(&[&[u8]]) -> T,
+) -> Result<T, StepFailure> {
     let script = format!(
         "ls {}/*.wal 2>/dev/null | tail -n 2; exit 0",
         quote(&host.service.wal_dir())
@@ -290,7 +298,7 @@ pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFail
         let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
         files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
     }
-    Ok(wal::position(&files))
+    Ok(read(&files))
 }
 
 /// All members as whoever runs lists them, else as the hosts were told at their beginning: kubeadm tells each only of those that
