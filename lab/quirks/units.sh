@@ -64,6 +64,8 @@ rename_unit() {
   local unit drop_ins
   unit=$(unit_of "$1") drop_ins=$(root_of "$1")/etc/systemd/system/etcd.service.d
   inside "$1" systemctl disable -q etcd
+  # It was killed, and would stay in the list of failed units.
+  inside "$1" systemctl reset-failed
   mv "$unit" "${unit%/*}/etcd-member.service"
   [ ! -d "$drop_ins" ] || mv "$drop_ins" "${drop_ins%/*}/etcd-member.service.d"
 }
