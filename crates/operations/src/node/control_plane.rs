@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
-const AGAIN: Duration = Duration::from_secs(360);
+pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Where API servers listen unless their flags say otherwise.
 const LOCAL: &str = "127.0.0.1";
@@ -141,6 +141,7 @@ pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> O
 /// Start what should run and doesn't, and wait until it is at work.
 pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
+    limit: Duration,
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
     start_units(remote).await?;
@@ -149,11 +150,11 @@ pub(crate) async fn start_and_wait(
         StepFailure::new(format!(
             "{}: {why} (waited {} s)",
             remote.name,
-            AGAIN.as_secs()
+            limit.as_secs()
         ))
         .hint("check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet")
     };
-    poll_until(look, (PAUSE, AGAIN), stop, late).await
+    poll_until(look, (PAUSE, limit), stop, late).await
 }
 
 #[cfg(test)]

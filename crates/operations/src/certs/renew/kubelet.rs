@@ -40,9 +40,14 @@ impl RenewContext {
     pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), StepFailure> {
         if self.needs_kubelet_restart(host).await {
             let remote = self.remote(host)?;
-            if let Some(unit) = read_machine(remote).await?.kubelet_unit() {
-                remote.control_unit("restart", &unit.name).await?;
-            }
+            let machine = read_machine(remote).await?;
+            let unit = machine.kubelet_unit().ok_or_else(|| {
+                StepFailure::new(format!(
+                    "{host}: no systemd unit starts the kubelet, so it can't be restarted"
+                ))
+                .hint("restart it yourself: it still uses the old certificate")
+            })?;
+            remote.control_unit("restart", &unit.name).await?;
             self.restarted_kubelets.lock().await.insert(host.to_owned());
         }
         Ok(())

@@ -134,7 +134,14 @@ impl RenewContext {
     /// Wait until the control plane of this node is at work with its new certificates.
     pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
         match self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
-            true => control_plane::start_and_wait(self.remote(host)?, &self.stop).await,
+            true => {
+                control_plane::start_and_wait(
+                    self.remote(host)?,
+                    control_plane::START_LIMIT,
+                    &self.stop,
+                )
+                .await
+            }
             false => Ok(()),
         }
     }

@@ -32,6 +32,9 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
     let mut findings: Vec<_> = others
         .map(|text| finding(FindingState::Warning, text))
         .collect();
+    let unsupervised = instances
+        .machine
+        .unsupervised_obstacles(&ComponentKind::CONTROL_PLANE);
     for (kinds, more) in [
         (&[ComponentKind::Kubelet][..], ""),
         (
@@ -45,8 +48,8 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
                 .obstacles(kinds)
                 .into_iter()
                 .map(|obstacle| {
-                    let text = format!(
-                        "{}; refused because of it: {more}to upgrade, remove or copy this node",
+let renewal = if unsupervised.iter().any(|one| one.reason == obstacle.reason) { "certs renew, " } else { "" };
+let text = format!("{}; refused because of it: {renewal}{more}to upgrade, remove or copy this node",
                         obstacle.reason
                     );
                     finding(FindingState::Bad, text).advise(obstacle.hint)

@@ -240,7 +240,7 @@ pub(crate) async fn start_control_planes(
 ) -> Result<(), StepFailure> {
     let serve = remotes
         .iter()
-        .map(|remote| control_plane::start_and_wait(remote, stop));
+        .map(|remote| control_plane::start_and_wait(remote, control_plane::START_LIMIT, stop));
     join_all(serve).await.into_iter().collect()
 }
 

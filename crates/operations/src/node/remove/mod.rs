@@ -20,7 +20,7 @@ use crate::etcd::etcd_service::read_instances;
 use crate::etcd::events;
 use crate::etcd::membership::remove_member;
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::machine::check_node_layout;
+use crate::machine::{check_node_layout, refuse_obstacles};
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::keepalived_peers;
 use crate::node::api_route::move_endpoint::{self, LeavingPlane};
@@ -205,6 +205,14 @@ pub(crate) async fn build_steps(
         let instances = read_instances(remote).await?;
         check_node_layout(&remote.name, &instances.machine, facts.plane)?;
         if facts.member {
+            let obstacles = instances
+                .member
+                .iter()
+                .flat_map(|member| member.obstacles());
+            refuse_obstacles(
+                &remote.name,
+                obstacles.filter(|one| one.prevents_stop).collect(),
+            )?;
             etcd_units = remove_context::list_etcd_units(&instances, for_events.is_some());
         }
     }

@@ -89,7 +89,7 @@ impl JoinContext {
         if self.plane {
             api::wait_for_apiserver(&self.site, &new_node.host, self.patience, &self.stop).await?;
             // Without its scheduler it is Ready too, and the old node would be removed.
-            control_plane::start_and_wait(&new_node.remote, &self.stop).await?;
+            control_plane::start_and_wait(&new_node.remote, self.patience, &self.stop).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
