@@ -67,7 +67,8 @@ make_disk() {
   dir=$(host_dir "$host")
   [ ! -e "$dir/up" ] || return 0
   mkdir -p "$dir/root" "$dir/containers"
-  [ ! -e "$STATE/kubernetes" ] || give_images "$host"
+  [ -e "$dir/template" ] || choose_system "$host"
+  [ ! -e "$STATE/kubernetes" ] || is_bare "$host" || give_images "$host"
   if [ -n "${LAB_DISK:-}" ]; then
     mkdir -p "$dir/disk"
     mount -t tmpfs -o "size=$LAB_DISK" lab-disk "$dir/disk"
@@ -81,10 +82,22 @@ make_disk() {
   [ -e "$dir/template" ] || seed "$host"
 }
 
+# A host keeps its system, also on a new disk, until another is named.
+choose_system() {
+  case ${LAB_SYSTEM:-} in
+    "") ;;
+    default) rm -f "$(host_dir "$1")/image" ;;
+    *) image_dir "$LAB_SYSTEM" >"$(host_dir "$1")/image" ;;
+  esac
+}
+
+# Whether its system comes without anything for containers.
+is_bare() { [ -e "$STATE/hosts/$1/image" ]; }
+
 mount_disk() {
   local dir below
   dir=$(host_dir "$1")
-  below=$(cat "$STATE/image")
+  if is_bare "$1"; then below=$(<"$dir/image"); else below=$(<"$STATE/image"); fi
   [ ! -e "$dir/template" ] || below=$(cat "$dir/template"):$below
   ! mountpoint -q "$dir/root" || return 0
   # volatile: nobody waits for the real disk, which all hosts share. A host that loses its power keeps what it has written anyway.
@@ -99,8 +112,8 @@ seed() {
   echo "$host" >"$root/etc/hostname"
   { echo "127.0.0.1 localhost $host"; awk '{print $3, $1}' "$STATE/mirrors"; } >"$root/etc/hosts"
   ssh-keygen -q -t ed25519 -N '' -f "$root/etc/ssh/ssh_host_ed25519_key" -C "$host"
-  printf '{"cniVersion": "1.0.0", "name": "lab", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
-    "routes": [{"dst": "0.0.0.0/0"}]}}]}\n' "$(pods_of "$host")" >"$root/etc/cni/net.d/lab.conflist"
+  # Clusters on empty machines have a network add-on, and a CoreDNS that doesn't start without another server to ask.
+  if is_bare "$host" && [ -e "$STATE/sources" ]; then echo "nameserver $NET.1" >"$root/etc/resolv.conf"; else pod_network "$host" "$root"; fi
   install -d -m 700 "$root/root/.ssh"
   install -m 600 "$STATE/id.pub" "$root/root/.ssh/authorized_keys"
   for user in ops opspw; do
@@ -110,6 +123,13 @@ seed() {
   [ ! -e "$STATE/without-logind" ] || switch_logind_off "$root"
   # A machine that replaces another isn't known: what speaks for its key is the one who replaced it.
   [ -e "$(host_dir "$host")/known" ] || remember_key "$host"
+}
+
+# A stand-in for what a network add-on writes on each node.
+pod_network() { # host, root
+  install -d "$2/etc/cni/net.d"
+  printf '{"cniVersion": "1.0.0", "name": "lab", "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": "%s",
+    "routes": [{"dst": "0.0.0.0/0"}]}}]}\n' "$(pods_of "$1")" >"$2/etc/cni/net.d/lab.conflist"
 }
 
 # Each login would start a systemd of its own.

@@ -1,6 +1,8 @@
-# The base image: one read-only root for all hosts, built once by mmdebstrap and kept while this file stays the same.
+# The base images: one read-only root for all hosts of a system, built once by mmdebstrap and kept while this file stays the same.
+# The system `default` is this machine's Debian release with a container runtime; `debian13` has none.
 
-IMAGE_PACKAGES=systemd,systemd-sysv,dbus,libpam-systemd,openssh-server,iproute2,iputils-ping,ca-certificates,procps,sudo,nftables,curl,openssl,containerd,containernetworking-plugins
+IMAGE_PACKAGES=systemd,systemd-sysv,dbus,libpam-systemd,openssh-server,iproute2,iputils-ping,ca-certificates,procps,sudo,nftables,curl,openssl
+RUNTIME_PACKAGES=containerd,runc,containernetworking-plugins
 # Password of root and of the user opspw, for become with a password. Hosts can be reached from the lab's network only.
 LAB_PASSWORD=kopsrun-lab
 # Not needed on a host of a lab, and noise or seconds at boot.
@@ -13,43 +15,50 @@ IMAGE_MASKED_GENERATORS="cryptsetup debug getty gpt-auto hibernate-resume integr
 image_suite() { (. /etc/os-release && echo "${VERSION_CODENAME:?}"); }
 
 # Where the image of this recipe is, or will be.
-image_dir() {
-  echo "$STORE/images/$(image_suite)-$( { cat "$HERE/lib/image.sh" "$HERE/lib/machine"; dpkg --print-architecture; } | sha256sum | cut -c1-12)"
+image_dir() { # [system]
+  local name=${1:-default}
+  [ "$name" != default ] || name=$(image_suite)
+  echo "$STORE/images/$name-$( { cat "$HERE/lib/image.sh" "$HERE/lib/machine"; dpkg --print-architecture; } | sha256sum | cut -c1-12)"
 }
 
 image() {
-  [ "${1:-}" != --force ] || [ ! -d "$(image_dir)" ] || image_unused "$(image_dir)" || die "labs use this image: lab down --all first"
-  [ "${1:-}" != --force ] || rm -rf --one-file-system "$(image_dir)"
-  [ -e "$(image_dir)/.done" ] || locked "$STORE/image.lock" build_image
+  local dir
+  case ${LAB_SYSTEM:-default} in default | debian13) ;; *) die "the systems are default and debian13; not LAB_SYSTEM='$LAB_SYSTEM'" ;; esac
+  if [ "${1:-}" = --force ]; then
+    dir=$(image_dir "${LAB_SYSTEM:-}")
+    [ ! -d "$dir" ] || image_unused "$dir" || die "labs use this image: lab down --all first"
+    rm -rf --one-file-system "$dir"
+  fi
+  each image_once default ${LAB_SYSTEM:+"$LAB_SYSTEM"}
 }
+
+image_once() { [ -e "$(image_dir "$1")/.done" ] || locked "$STORE/image.lock" build_image "$1"; } # system
 
 image_unused() {
-  ! cat "$LABS"/*/image 2>/dev/null | grep -qxF "$1"
+  ! grep -qsxF "$1" "$LABS"/*/image "$LABS"/*/hosts/*/image
 }
 
-build_image() {
-  local dir new began old
-  dir=$(image_dir)
+build_image() { # system
+  local dir new began suite=trixie packages=$IMAGE_PACKAGES
+  [ "$1" != default ] || { suite=$(image_suite); packages+=,$RUNTIME_PACKAGES; }
+  dir=$(image_dir "$1")
   [ ! -e "$dir/.done" ] || return 0
   began=$SECONDS
   case $(stat -f -c %T "$STORE") in
     overlayfs) die "$STORE lies on overlayfs, on which hosts can't have disks; set KOPSRUN_LAB_DIR to a directory on ext4, xfs or tmpfs" ;;
   esac
-  echo "lab: building the base image (once, about a minute)" >&2
+  echo "lab: building the base image of $suite (once, about a minute)" >&2
   new=$dir.new
   rm -rf --one-file-system "$new"
   mkdir -p "$(dirname "$new")"
-  debian_sources | sed 's/^/deb /; s/$/ main/' >"$STORE/image.list"
-  mmdebstrap --mode=root --variant=minbase --include="$IMAGE_PACKAGES" \
+  debian_sources | sed "s/ $(image_suite)/ $suite/; s/^/deb /; s/\$/ main/" >"$STORE/image.list"
+  mmdebstrap --mode=root --variant=minbase --include="$packages" \
     --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
-    "$(image_suite)" "$new" "$STORE/image.list" >"$STORE/image.log" 2>&1 9>&- </dev/null ||
+    "$suite" "$new" "$STORE/image.list" >"$STORE/image.log" 2>&1 9>&- </dev/null ||
     die "mmdebstrap failed; the end of $STORE/image.log: $(tail -5 "$STORE/image.log")"
   shape_image "$new"
   touch "$new/.done"
   mv "$new" "$dir"
-  for old in "$STORE"/images/*; do
-    [ "$old" = "$dir" ] || ! image_unused "$old" || rm -rf --one-file-system "$old"
-  done
   echo "lab: image ready after $((SECONDS - began)) s, $(du -sm "$dir" | cut -f1) MiB" >&2
 }
 
@@ -66,13 +75,12 @@ shape_image() {
   echo 'SSHD_OPTS=-r' >"$root/etc/default/ssh"
   sed -i '/pam_motd\|pam_mail/d' "$root/etc/pam.d/sshd"
   # Only who needs it starts it.
-  chroot "$root" systemctl -q disable containerd
+  [ ! -e "$root/usr/bin/containerd" ] || chroot "$root" systemctl -q disable containerd
   printf '%s\n' 'UseDNS no' 'MaxStartups 200' 'MaxSessions 200' 'PermitRootLogin prohibit-password' >"$root/etc/ssh/sshd_config.d/lab.conf"
   install -m 755 "$HERE/lib/machine" "$root/usr/local/sbin/"
-  printf '%s\n' '[Unit]' 'DefaultDependencies=no' 'Before=sysinit.target' '[Service]' 'Type=oneshot' 'ExecStart=/usr/local/sbin/machine' \
-    >"$root/etc/systemd/system/machine.service"
+  printf '%s\n' '[Unit]' 'DefaultDependencies=no' 'Before=sysinit.target systemd-sysctl.service' '[Service]' 'Type=oneshot' 'RemainAfterExit=yes' \
+    'ExecStart=/usr/local/sbin/machine' >"$root/etc/systemd/system/machine.service"
   chroot "$root" systemctl -q add-wants sysinit.target machine.service
-  install -d "$root/etc/cni/net.d"
   # How apt of this machine was told to behave holds in hosts too; a proxy isn't reachable from them.
   grep -hs '^Acquire::' /etc/apt/apt.conf.d/* | grep -Ev 'Gzip|Languages|Proxy' >"$root/etc/apt/apt.conf.d/99lab" || true
   chroot "$root" useradd -m -s /bin/bash ops

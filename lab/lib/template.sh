@@ -58,7 +58,7 @@ make_template() { # directory, layout, hosts
     LAB=template-$(basename "$dir" | tr -d .)
     STATE=$LABS/$LAB NETNS=lab.$LAB
     export LAB
-    unset LAB_DISK
+    unset LAB_DISK LAB_SYSTEM
     trap down EXIT
     down
     make_lab

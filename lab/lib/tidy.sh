@@ -10,9 +10,10 @@ tidy() {
     [ ! -d "$dir" ] || [ -e "/run/netns/lab.$(basename "$dir")" ] || LAB=$(basename "$dir") "$HERE/lab" down
   done
   # Another clone may use another version at this moment.
-  for dir in $(find "$STORE"/{templates,kubernetes} -mindepth 1 -maxdepth 1 -mmin +120 2>/dev/null); do
+  for dir in $(find "$STORE"/{templates,kubernetes,images} -mindepth 1 -maxdepth 1 -mmin +120 2>/dev/null); do
     case $dir in
-      "$(kubernetes_store)" | */templates/*-"$(recipe)"-*) ;;
+      "$(kubernetes_store)" | */templates/*-"$(recipe)"-* | "$(image_dir)" | "$(image_dir debian13)") ;;
+      "$STORE"/images/*) ! image_unused "$dir" || rm -rf --one-file-system "$dir" ;;
       *) grep -qsF "$dir/" "$LABS"/*/hosts/*/template || rm -rf --one-file-system "$dir" ;;
     esac
   done
