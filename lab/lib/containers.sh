@@ -39,11 +39,13 @@ install_programs() { # host, programs of Kubernetes
   local root part from
   root=$(host_dir "$1")/root
   from=$(kubernetes_programs "$(kubernetes_version)")
+  ! is_bare "$1" || die "$1 is an empty machine, on which the lab installs no Kubernetes; LAB_SYSTEM=default lab replace $1 first"
   give_images "$1"
   for part in "${@:2}"; do install -m 755 "$from/$part" "$root/usr/local/bin/"; done
-  ! is_built "$(kubernetes_version)" || install_new_containerd "$root"
   install -d "$root/opt/cni/bin" "$root/etc/containerd"
-  install -m 755 "$root"/usr/lib/cni/{loopback,ptp,host-local} "$root/opt/cni/bin/"
+  install -m 755 "$(<"$STATE/image")"/usr/lib/cni/{loopback,ptp,host-local} "$root/opt/cni/bin/"
+  ! has_loose_runtime "$1" || return 0
+  ! is_built "$(kubernetes_version)" || install_new_containerd "$root"
   # This machine may be forbidden to protect processes.
   cat >"$root/etc/containerd/config.toml" <<'TEXT'
 version = 2
@@ -55,6 +57,7 @@ TEXT
 
 give_images() {
   local at
+  ! is_bare "$1" || return 0
   at=$(host_dir "$1")/containers
   [ -e "$at/io.containerd.metadata.v1.bolt" ] || share_images "$(images_store)/containerd" "$at"
 }
@@ -70,12 +73,12 @@ share_images() { # from, to
 }
 
 # Nothing is thrown away because this machine's disk fills up.
-kubelet_settings() {
-  cat <<'TEXT'
+kubelet_settings() { # [cgroup driver]
+  cat <<TEXT
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 staticPodPath: /etc/kubernetes/manifests
-cgroupDriver: cgroupfs
+cgroupDriver: ${1:-cgroupfs}
 failSwapOn: false
 makeIPTablesUtilChains: false
 imageGCHighThresholdPercent: 100

@@ -68,7 +68,7 @@ make_disk() {
   [ ! -e "$dir/up" ] || return 0
   mkdir -p "$dir/root" "$dir/containers"
   [ -e "$dir/template" ] || choose_system "$host"
-  [ ! -e "$STATE/kubernetes" ] || is_bare "$host" || give_images "$host"
+  [ ! -e "$STATE/kubernetes" ] || give_images "$host"
   if [ -n "${LAB_DISK:-}" ]; then
     mkdir -p "$dir/disk"
     mount -t tmpfs -o "size=$LAB_DISK" lab-disk "$dir/disk"

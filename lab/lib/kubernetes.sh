@@ -14,9 +14,10 @@ kubernetes() {
   [ -s "$STATE/etcd" ] || die "Kubernetes needs etcd: lab etcd HOST HOST HOST first"
   for host; do running "$host" || die "$host is off"; done
   choose_version "$version"
+  fetch_runtime_once
   planes=$(comm_words "$(cat "$STATE/etcd")" "$*")
   for host; do booted "$host"; done
-  for host; do install_node "$host" & pids="$pids $!"; done
+  for host; do { install_loose_runtime "$host" "$@"; install_node "$host"; } & pids="$pids $!"; done
   for pid in $pids; do wait "$pid" || die "Kubernetes can't be installed"; done
   for host in $planes; do start_parts "$host" $PLANE_PROGRAMS; done
   for host in $planes; do serving "$host"; done
@@ -160,7 +161,7 @@ controlPlaneEndpoint: $(address "$host"):6443
 networking: {serviceSubnet: 10.233.0.0/18}
 etcd: {external: {endpoints: [${servers#, }], caFile: $SSL/ca.pem, certFile: $SSL/node-$host.pem, keyFile: $SSL/node-$host-key.pem}}
 ---
-$(kubelet_settings)
+$(strict_kubelet_settings)
 TEXT
   for phase in "upload-config all" bootstrap-token; do
     # shellcheck disable=SC2086
@@ -207,7 +208,7 @@ install_node() {
     balancer "$root" $planes
   fi
   # Else a node is ready ten seconds after its kubelet.
-  { kubelet_settings; printf 'nodeStatusUpdateFrequency: 2s\nnodeStatusReportFrequency: 1m\nclusterDNS: [%s]\nclusterDomain: cluster.local\nauthentication: {x509: {clientCAFile: %s}}\n' "$DNS" "$CONF/ssl/ca.crt"; } >"$root$KUBELET_SETTINGS"
+  { strict_kubelet_settings; printf 'nodeStatusUpdateFrequency: 2s\nnodeStatusReportFrequency: 1m\nclusterDNS: [%s]\nclusterDomain: cluster.local\nauthentication: {x509: {clientCAFile: %s}}\n' "$DNS" "$CONF/ssl/ca.crt"; } >"$root$KUBELET_SETTINGS"
   service "$host" kubelet "--config=$KUBELET_SETTINGS" --kubeconfig=$CONF/kubelet.conf --bootstrap-kubeconfig=$CONF/bootstrap-kubelet.conf \
     "--hostname-override=$host" "--node-ip=$at" --housekeeping-interval=1m
   # It may not set what holds for the whole machine.

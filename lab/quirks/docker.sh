@@ -27,7 +27,8 @@ quirk_docker() {
 install_docker() {
   local log
   log=$(host_dir "$1")/docker.log
-  inside "$1" env DEBIAN_FRONTEND=noninteractive sh -c 'apt-get update && apt-get install -y --no-install-recommends docker.io && systemctl start docker' >"$log" 2>&1 ||
+  inside "$1" env DEBIAN_FRONTEND=noninteractive sh -c 'apt-get update &&
+    apt-get install -y -o Dpkg::Options::=--force-confold --no-install-recommends docker.io && systemctl start docker' >"$log" 2>&1 ||
     die "Docker can't be installed on $1: $(tail -5 "$log")"
 }
 

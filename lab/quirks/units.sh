@@ -180,6 +180,6 @@ start_through_shell() { sed -i 's|^ExecStart=\(.*\)|ExecStart=/bin/bash -c "GOMA
 # The old shims would be lost to the new containerd.
 quirk_runtime_state() { quirk_static_pod "$@"; while_stopped move_runtime_state "$@"; }
 move_runtime_state() {
-  sed -i '1a state = "/run/runtime"' "$(root_of "$1")/etc/containerd/config.toml"
+  sed -i -e '/^state = /d' -e '1a state = "/run/runtime"' "$(root_of "$1")/etc/containerd/config.toml"
   inside "$1" sh -c 'systemctl stop kubelet containerd; pkill -KILL -x "containerd-shim|pause"; systemctl start containerd kubelet'
 }
