@@ -27,7 +27,7 @@ kubelet() {
     root=$(host_dir "$host")/root
     install_programs "$host" kubelet
     install -d -m 755 "$root/etc/kubernetes/manifests"
-    { kubelet_settings; printf 'authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}\nauthorization: {mode: AlwaysAllow}\n'; } \
+    { kubelet_settings cgroupfs; printf 'authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}\nauthorization: {mode: AlwaysAllow}\n'; } \
       >"$root$KUBELET_SETTINGS"
     service "$host" kubelet "--config=$KUBELET_SETTINGS"
     inside "$host" sh -c 'systemctl daemon-reload && systemctl enable -q --now containerd kubelet'
@@ -56,10 +56,11 @@ TEXT
 }
 
 give_images() {
-  local at
+  local at store=images_store
+  [ ! -e "$STATE/kubespray" ] || store=kubespray_images
   ! is_bare "$1" || return 0
   at=$(host_dir "$1")/containers
-  [ -e "$at/io.containerd.metadata.v1.bolt" ] || share_images "$(images_store)/containerd" "$at"
+  [ -e "$at/io.containerd.metadata.v1.bolt" ] || share_images "$($store)/containerd" "$at"
 }
 
 # Files are shared with all other hosts: a container runtime never changes one, but for its databases.

@@ -183,6 +183,8 @@ boot() {
       --bind="$dir/containers:/var/lib/containerd" --system-call-filter="@keyring bpf" \
       $(cat "$dir/nspawn.args" 2>/dev/null || true) || code=$?
     [ "$code" = 133 ] || exit "$code"
+    # A kubelet would look for the container of each cgroup that is left, for seconds, before it starts any.
+    find "${roots[@]/%//kopsrun-lab/$LAB/$host}" -depth -type d -path '*/kubepods*' -delete 2>/dev/null || true
   done
 }
 

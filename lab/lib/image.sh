@@ -80,7 +80,7 @@ shape_image() {
   install -m 755 "$HERE/lib/machine" "$root/usr/local/sbin/"
   printf '%s\n' '[Unit]' 'DefaultDependencies=no' 'Before=sysinit.target systemd-sysctl.service' '[Service]' 'Type=oneshot' 'RemainAfterExit=yes' \
     'ExecStart=/usr/local/sbin/machine' >"$root/etc/systemd/system/machine.service"
-  chroot "$root" systemctl -q add-wants sysinit.target machine.service
+  SYSTEMD_LOG_LEVEL=err chroot "$root" systemctl -q add-wants sysinit.target machine.service
   # How apt of this machine was told to behave holds in hosts too; a proxy isn't reachable from them.
   grep -hs '^Acquire::' /etc/apt/apt.conf.d/* | grep -Ev 'Gzip|Languages|Proxy' >"$root/etc/apt/apt.conf.d/99lab" || true
   chroot "$root" useradd -m -s /bin/bash ops

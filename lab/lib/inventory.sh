@@ -19,7 +19,7 @@ inventory() {
 # Lab $LAB, written by \`lab inventory\`. Its hosts are reached from the lab's own network: lab/lab in kopsrun ...
 all:
   vars:
-    ansible_user: root
+$(inventory_vars)
     ansible_ssh_private_key_file: $STATE/id
     ansible_ssh_common_args: -o UserKnownHostsFile=$known -o StrictHostKeyChecking=yes
   hosts:
@@ -36,6 +36,16 @@ TEXT
     inventory_group kube_node $nodes
   }
   printf '    k8s_cluster:\n      children:\n        kube_control_plane:\n        kube_node:\n'
+}
+
+# Those who run Kubernetes rarely log in as root.
+inventory_vars() {
+  if [[ -e $STATE/kubernetes || -e $STATE/packages ]]; then
+    printf '    ansible_user: ops\n    ansible_become: true\n'
+  else
+    echo '    ansible_user: root'
+  fi
+  [[ ! -e $STATE/kubespray && ! -e $STATE/packages ]] || echo "    kubeadm_ignore_preflight_errors: [$(ignored_preflight)]"
 }
 
 inventory_group() {

@@ -32,12 +32,25 @@ kubeadm() {
   echo "Kubernetes $version by kubeadm, ready after $((SECONDS - began)) s"
 }
 
-made_by_kubeadm() { # host, verb and arguments
+made_by_kubeadm() { run_kubeadm "$@" --config=/root/kubeadm.yaml; }
+
+run_kubeadm() { # host, verb and arguments
   local host=$1 verb=$2 log
   log=$(host_dir "$host")/kubeadm.log
   shift 2
-  inside "$host" /usr/local/bin/kubeadm "$verb" --config=/root/kubeadm.yaml "$@" >"$log" 2>&1 ||
+  inside "$host" env PATH=/usr/local/bin:/usr/sbin:/usr/bin kubeadm "$verb" "$@" >"$log" 2>&1 ||
     die "kubeadm $verb fails on $host: $(tail -5 "$log")"
+}
+
+# The checks of kubeadm that no host of this lab can pass, with commas.
+ignored_preflight() {
+  {
+    # Debian's etcd 3.5 is older than kubeadm wants it.
+    [ ! -e "$STATE/kubespray" ] || echo ExternalEtcdVersion
+    # Hosts have no /boot with the kernel's configuration, and from 1.35 on kubeadm refuses cgroups of version 1.
+    if [ ! -e /proc/config.gz ] || is_built "$(kubernetes_version)"; then echo SystemVerification; fi
+    [ "$(nproc)" -ge 2 ] || echo NumCPU
+  } | paste -sd,
 }
 
 kubeadm_first() { # host, token, key of the certificates
@@ -74,16 +87,21 @@ nodeStatusReportFrequency: 1m
 TEXT
 }
 
-# CoreDNS doesn't start without another server to ask; kube-proxy may not set what holds for the whole machine.
+# CoreDNS doesn't start without another server to ask.
 kubeadm_addons() { # hosts
   local host
   for host; do echo "nameserver $NET.1" >"$(host_dir "$host")/root/etc/resolv.conf"; done
+  proxy_settings "$PODS.0.0/16"
+}
+
+# kube-proxy may not set what holds for the whole machine.
+proxy_settings() { # range of the pods
   cat <<TEXT
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
 mode: nftables
-clusterCIDR: $PODS.0.0/16
+clusterCIDR: $1
 conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 TEXT
 }

@@ -75,15 +75,15 @@ build_cluster_once() {
   build_once containerd $NEW_CONTAINERD
   build_once coredns $NEW_COREDNS
   fetch_etcd_once 36
-  [ -d "$(images_store)" ] || locked "$STORE/kubernetes.lock" make_built_images "$(images_store)"
+  [ -d "$(images_store)" ] || locked "$STORE/kubernetes.lock" more_images "$(images_store)" "$(kubernetes_store)" import_built_images
 }
 
-make_built_images() { # directory
+more_images() { # directory, the one whose images it has too, function that imports the others
   [ ! -d "$1" ] || return 0
   rm -rf "$1.new"
   mkdir -p "$1.new/containerd"
-  share_images "$(kubernetes_store)/containerd" "$1.new/containerd"
-  (set -e; with_importer "$1.new" import_built_images) </dev/null >"$STORE/kubernetes.log" 2>&1 9>&- ||
+  share_images "$2/containerd" "$1.new/containerd"
+  (set -e; with_importer "$1.new" "$3") </dev/null >"$STORE/kubernetes.log" 2>&1 9>&- ||
     die "images can't be made; the end of $STORE/kubernetes.log: $(tail -5 "$STORE/kubernetes.log")"
   mv "$1.new" "$1"
 }

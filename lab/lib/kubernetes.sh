@@ -82,6 +82,19 @@ nodes_ready() { # since, how many
   die "only $ready of $2 nodes are ready"
 }
 
+# The pods of DaemonSets and Deployments in kube-system, in containers that were started since that moment.
+addons_ready() { # since
+  local late state='.status.containerStatuses[0]'
+  local said="{range .items[*]}{.metadata.name} {.metadata.ownerReferences[0].kind} {$state.ready} {$state.state.running.startedAt}{'\\n'}{end}"
+  for _ in $(seq 180); do
+    late=$( (kubectl -n kube-system get pods -o "jsonpath=$said") 2>/dev/null |
+      awk -v since="$1" '$2 != "Node" && ($3 != "true" || $4 < since) {printf " %s", $1}') || late=" all"
+    [ -n "$late" ] || return 0
+    sleep 1
+  done
+  die "pods in kube-system aren't ready:$late"
+}
+
 # CoreDNS, preferably where no applications are. The old version can't read the endpoints of today's Kubernetes; Services have their addresses without.
 names() { # control planes
   local planes file
@@ -172,11 +185,13 @@ TEXT
 
 # kubectl as administrator, by the API server of the first control plane that is on.
 kubectl() {
-  local plane
+  local plane own=
+  # There, every admin.conf names the first control plane, which may be off.
+  [[ ! -e $STATE/kubespray && ! -e $STATE/packages ]] || own=yes
   for plane in $(cat "$STATE/etcd") $(ls "$STATE/hosts"); do
     ! running "$plane" || [ ! -e "$(host_dir "$plane")/root$CONF/admin.conf" ] ||
       GOGC=2000 GOMAXPROCS=1 exec nsenter --net="/run/netns/$NETNS" "$(kubernetes_programs "$(kubernetes_version)")/kubectl" \
-      --kubeconfig="$(host_dir "$plane")/root$CONF/admin.conf" "$@"
+      --kubeconfig="$(host_dir "$plane")/root$CONF/admin.conf" ${own:+"--server=https://$(address "$plane"):6443"} "$@"
   done
   die "no control plane is on"
 }

@@ -15,6 +15,7 @@ clone() {
   mkdir -p "$STATE"
   cp -a "$template/lab/." "$STATE/"
   make_lab
+  [ ! -e "$STATE/sources" ] || { choose_sources ""; serve_sources; }
   for host; do
     mkdir -p "$(host_dir "$host")"
     echo "$template/disks/$host" >"$(host_dir "$host")/template"
@@ -30,21 +31,25 @@ clone() {
 # "PROGRAM VERSION" of a layout's name.
 layout_of() {
   case $1 in
-    etcd-3* | kubernetes-v[0-9]* | kubeadm-v[0-9]*) echo "${1%%-*} ${1#*-}" ;;
-    *) die "no such layout: '$1'; there are etcd-VERSION, kubernetes-VERSION and kubeadm-VERSION" ;;
+    etcd-3* | kubernetes-v[0-9]* | kubespray-v[0-9]* | kubeadm-v[0-9]* | packages-v1.34.3) echo "${1%%-*} ${1#*-}" ;;
+    *) die "no such layout: '$1'; there are etcd-VERSION, kubespray-VERSION, kubernetes-VERSION, kubeadm-VERSION and packages-v1.34.3" ;;
   esac
 }
 
 # Another recipe, image, choice of hosts or pace of etcd is another template.
 template_dir() {
-  local sum
-  sum=$(echo "${LAB_ETCD:-} $*" | sha256sum | cut -c1-8)
+  local sum sources=
+  # Its hosts trust the key of one repository.
+  [[ $1 != packages-* ]] || sources=$(choose_sources "${1#*-}"; fetch_sources_once; cat "$HERE/empty.sh" "$(sources_store)"/packages/*/*/*/deb/Release.key) || exit
+  sum=$(echo "${LAB_ETCD:-} $*$sources" | sha256sum | cut -c1-8)
   echo "$STORE/templates/$1-$(recipe)-$sum"
 }
 
 recipe() { { cat "$HERE"/lib/*; image_dir; } | sha256sum | cut -c1-8; }
 
 # The hosts with the numbers 1 to 3 are members of etcd and control-plane nodes; the others are workers.
+planes_among() { printf '%s\n' "$@" | grep '[^0-9][123]$'; }
+
 make_template() { # directory, layout, hosts
   local dir=$1 layout=$2 program version began=$SECONDS
   shift 2
@@ -59,7 +64,7 @@ make_template() { # directory, layout, hosts
     STATE=$LABS/$LAB NETNS=lab.$LAB
     export LAB
     unset LAB_DISK LAB_SYSTEM
-    trap down EXIT
+    trap 'down; stop_orphaned_sources' EXIT
     down
     make_lab
     : >"$STATE/without-logind"
@@ -67,8 +72,9 @@ make_template() { # directory, layout, hosts
     each wait_ssh "$@"
     case $program in
       etcd) etcd "$version" "$@" ;;
-      kubernetes) KEYS=ec; etcd "$(etcd_beside "$version")" $(printf '%s\n' "$@" | grep '[^0-9][123]$'); kubernetes "$version" "$@"; nodes_ready "" $# ;;
+      kubernetes | kubespray) KEYS=ec; etcd "$(etcd_beside "$version")" $(planes_among "$@"); "$program" "$version" "$@"; nodes_ready "" $# ;;
       kubeadm) kubeadm "$version" "$@" ;;
+      packages) from_packages "$version" "$@" ;;
     esac
     [ "$program" = etcd ] || let_go_of_leases "$@"
     each power_off "$@"
@@ -98,7 +104,8 @@ keep_template() { # directory, hosts
     mv "$(host_dir "$host")/up" "$dir.new/disks/$host"
     cp "$(host_dir "$host")/known" "$dir.new/known/$host"
   done
-  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm "$dir.new/lab/" 2>/dev/null) || true
+  (cd "$STATE" && cp -a --parents id id.pub known_hosts mirrors image without-logind pki etcd etcd-version kubernetes kubeadm kubespray packages sources \
+    "$dir.new/lab/" 2>/dev/null) || true
   # Each host has programs of its own, which are the same everywhere: half a gigabyte a host on the disk and in memory.
   hardlink --quiet --content --minimum-size 1M "$dir.new/disks" "$(kubernetes_store)"/v* "$STORE"/etcd/* "$BUILT" 2>/dev/null || true
   mv "$dir.new" "$dir"
@@ -115,4 +122,5 @@ until_cloned_cluster_serves() { # layout, when it was powered on, hosts
   case $layout in etcd-*) return 0 ;; esac
   for host in $planes; do serving "$host"; done
   nodes_ready "$since" $#
+  case $layout in kubespray-* | packages-*) addons_ready "$since" ;; esac
 }
