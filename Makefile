@@ -64,9 +64,9 @@ book: setup build  ## docs/ as a book, with a generated reference: target/book/i
 	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun man --markdown --to docs/reference
 	@mdbook build docs --dest-dir $(TARGET)/book
 
-lab: setup  ## what the machines of make test are made of: an image, etcd, Kubernetes, packages (once)
+lab: setup  ## what the machines of make test are made of: images, etcd, Kubernetes, containerd, packages (once)
 	@./lab/lab fetch-etcd 34 >/dev/null
-	@[ -z "$(IS_ROOT)" ] || { ./lab/lab image; ./lab/lab fetch-kubernetes >/dev/null; ./lab/lab empty-vars >/dev/null; }
+	@[ -z "$(IS_ROOT)" ] || { LAB_SYSTEM=debian13 ./lab/lab image; ./lab/lab fetch-kubernetes >/dev/null; ./lab/lab empty-vars >/dev/null; }
 
 # Ahead of the tests, whose time limits have no room for it.
 lab-built: root lab
