@@ -4,7 +4,8 @@ LOCAL_DNS=169.254.25.10
 VIP_IMAGE=docker.io/lab/kube-vip:1
 LOCAL_DNS_IMAGE=docker.io/lab/node-local-dns:1
 
-kubespray_images() { echo "$(images_store)/kubespray-$(sha256sum <"$HERE/lib/kubespray-addons.sh" | cut -c1-8)"; }
+# A short path, because a socket is made there.
+kubespray_images() { echo "$(kubernetes_store)/kubespray-$({ images_store; cat "$HERE/lib/kubespray-addons.sh"; } | sha256sum | cut -c1-8)"; }
 
 # As choose_version, with more images.
 choose_kubespray() { # version
