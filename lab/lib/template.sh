@@ -87,6 +87,8 @@ make_template() { # directory, layout, hosts
 # Whoever starts with a copy would wait until the leaders of before have been silent for long enough.
 let_go_of_leases() {
   local host
+  # Nodes may be ready before the controllers have made what each pod needs.
+  (kubectl wait --for=create --timeout=120s serviceaccount/default) || die "the controllers don't work"
   for host; do inside "$host" sh -c 'systemctl stop kubelet; systemctl stop kube-controller-manager kube-scheduler 2>/dev/null; pkill -x "kube-controller|kube-scheduler"; exit 0'; done
   (kubectl delete lease --namespace kube-system kube-controller-manager kube-scheduler)
 }
