@@ -20,7 +20,7 @@ mod key_directory;
 mod known_clusters;
 pub mod manifest;
 mod node_files;
-mod progress;
+pub mod progress;
 mod public_key;
 mod read_file;
 mod restore;

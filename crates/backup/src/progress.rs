@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// How often it is told.
 const TELL: Duration = Duration::from_millis(500);
 
-pub(super) struct ProgressMeter<'a> {
+pub struct ProgressMeter<'a> {
     sink: &'a dyn EventSink,
     /// Before the figures: which of several transfers it is.
     what: String,
@@ -17,7 +17,7 @@ pub(super) struct ProgressMeter<'a> {
 }
 
 impl<'a> ProgressMeter<'a> {
-    pub(super) fn new(sink: &'a dyn EventSink, what: &str) -> Self {
+    pub fn new(sink: &'a dyn EventSink, what: &str) -> Self {
         let begin = Instant::now();
         Self {
             sink,
@@ -27,8 +27,8 @@ impl<'a> ProgressMeter<'a> {
         }
     }
 
-    /// So many more bytes have passed.
-    pub(super) fn add(&self, count: u64, total: u64) {
+    /// So many more bytes have passed. `total` is 0 where it is unknown.
+    pub fn add(&self, count: u64, total: u64) {
         let done = {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.1 += count;
@@ -40,7 +40,7 @@ impl<'a> ProgressMeter<'a> {
     pub(super) fn report_progress(&self, done: u64, total: u64) {
         {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            if state.0.elapsed() < TELL && done < total {
+            if state.0.elapsed() < TELL && (done < total || total == 0) {
                 return;
             }
             state.0 = Instant::now();
@@ -52,8 +52,8 @@ impl<'a> ProgressMeter<'a> {
                 self.what,
                 figures(done, total, self.begin.elapsed())
             ),
-            done: Some(done),
-            total: Some(total),
+            done: (total > 0).then_some(done),
+            total: (total > 0).then_some(total),
         });
     }
 }
@@ -61,6 +61,9 @@ impl<'a> ProgressMeter<'a> {
 fn figures(done: u64, total: u64, took: Duration) -> String {
     let mib = |bytes: f64| bytes / 1_048_576.0;
     let rate = done as f64 / took.as_secs_f64().max(0.001);
+    if total == 0 {
+        return format!("{:.1} MiB, {:.1} MiB/s", mib(done as f64), mib(rate));
+    }
     let left = total.saturating_sub(done) as f64 / rate.max(1.0);
     let left = match left.round() as u64 {
         0 => String::new(),

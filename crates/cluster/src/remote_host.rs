@@ -166,6 +166,42 @@ impl RemoteHost {
         self.run(task, blobs).await.map(drop)
     }
 
+    /// Like `ssh self script | ssh target target_script`. `count` gets the length of each piece, in bytes.
+    ///
+    /// # Errors
+    /// A script fails, or a connection is lost. The second script must notice a stream that ends early.
+    pub async fn pipe_to(
+        &self,
+        script: &str,
+        target: &Self,
+        target_script: &str,
+        count: impl Fn(u64) + Send + Sync,
+    ) -> Result<(), RemoteHostError> {
+        let (writer, reader) = tokio::io::duplex(1 << 20);
+        let send = async {
+            let mut writer = tokio_util::io::InspectWriter::new(writer, |piece: &[u8]| {
+                count(piece.len() as u64);
+            });
+            let task = self.task("_pipe", json!({ "script": script, "receives": false }));
+            self.link.fetch(task, &mut writer).await
+        };
+        let task = target.task(
+            "_pipe",
+            json!({ "script": target_script, "receives": true }),
+        );
+        let (sent, received) = tokio::join!(send, target.link.feed_task(task, reader));
+        // Where the receiver has stopped reading, it knows why.
+        let sent =
+            Some((self, sent)).filter(|(_, sent)| !matches!(sent, Err(LinkError::Content { .. })));
+        for (host, outcome) in sent.into_iter().chain([(target, received)]) {
+            let outcome = outcome?;
+            if outcome.failed {
+                return Err(host.module_error("copy", &outcome));
+            }
+        }
+        Ok(())
+    }
+
     /// Give a file this content, mode and owner; true when that changed it.
     pub async fn write(
         &self,

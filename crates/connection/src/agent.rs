@@ -7,6 +7,7 @@ use super::file_content::{BlobContent, BlobSource};
 use super::send_window::SendWindow;
 use super::ssh::{ChannelExit, SshSession, lock};
 use bytes::Bytes;
+use host::compression::CompressionChoice;
 use host::wire::{
     AgentHello, AgentRefusal, ControlMessage, Frame, FrameDecoder, MAGIC, MAX_DATA, RefusalKind,
     WINDOW, WireError,
@@ -570,7 +571,7 @@ impl SharedAgent {
         size: u64,
         credit: &SendWindow,
     ) -> std::io::Result<()> {
-        let mut left = size;
+        let (mut left, mut compression) = (size, CompressionChoice::default());
         while left > 0 {
             let part = usize::try_from(left).unwrap_or(MAX_DATA).min(MAX_DATA);
             let mut bytes = vec![0; part];
@@ -579,7 +580,7 @@ impl SharedAgent {
             if !credit.take(part).await {
                 return Ok(());
             }
-            let Ok(frame) = Frame::Data(id, bytes).encode() else {
+            let Ok(frame) = compression.encode_frame(&Frame::Data(id, bytes)) else {
                 return Ok(());
             };
             if self.frames.send(frame).await.is_err() {

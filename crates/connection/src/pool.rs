@@ -343,6 +343,15 @@ impl HostLink {
         self.0.agent().await?.fetch(task, into).await
     }
 
+    /// Runs a task that reads `input` to its end.
+    pub async fn feed_task(
+        &self,
+        task: host::ModuleTask,
+        input: tokio::io::DuplexStream,
+    ) -> Result<host::ModuleOutcome, LinkError> {
+        self.0.agent().await?.feed_task(task, input).await
+    }
+
     /// The agent's name of itself: who the login user is, and on what machine. Starts the agent.
     pub async fn agent_info(&self) -> Result<host::wire::AgentHello, LinkError> {
         Ok(self.0.agent().await?.hello.clone())

@@ -5,6 +5,7 @@
 //! name-service call, because in a static program those crash.
 
 pub mod clock;
+pub mod compression;
 mod context;
 pub mod encoding;
 mod failure;

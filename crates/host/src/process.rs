@@ -74,6 +74,7 @@ impl ProcessOutput {
 impl<'a> HostProcess<'a> {
     pub(crate) fn new(cx: &'a ModuleContext, program: &OsStr) -> Self {
         let mut command = Command::new(program);
+        command.stdin(Stdio::null());
         command.envs(&cx.environment);
         Self {
             cx,
@@ -109,7 +110,14 @@ impl<'a> HostProcess<'a> {
     /// What the program reads; nothing if not said.
     #[must_use]
     pub fn stdin(mut self, bytes: Vec<u8>) -> Self {
+        self.command.stdin(Stdio::piped());
         self.stdin = Some(bytes);
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn stdin_from(mut self, source: impl Into<Stdio>) -> Self {
+        self.command.stdin(source);
         self
     }
 
@@ -131,11 +139,6 @@ impl<'a> HostProcess<'a> {
         let dir = self.command.get_current_dir().map(Path::to_path_buf);
         self.command
             .process_group(0)
-            .stdin(if self.stdin.is_some() {
-                Stdio::piped()
-            } else {
-                Stdio::null()
-            })
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         self.cx.check_cancelled()?;

@@ -5,6 +5,7 @@
 
 mod children;
 
+use crate::compression::CompressionChoice;
 use crate::context::{FramePort, ModuleContext, TaskChannel, lock};
 use crate::privilege_escalation::{self, SharedProgram};
 use crate::wire::{
@@ -69,6 +70,7 @@ pub fn serve_as(
     arguments: Vec<OsString>,
 ) -> io::Result<()> {
     let server = Arc::new(AgentServer {
+        compression: Mutex::default(),
         output: Mutex::new(Box::new(output)),
         table: Mutex::default(),
         gone: Condvar::new(),
@@ -107,6 +109,7 @@ fn hello() -> AgentHello {
 }
 
 struct AgentServer {
+    compression: Mutex<CompressionChoice>,
     output: Mutex<Box<dyn Write + Send>>,
     table: Mutex<TaskTable>,
     /// Notified when a task or a child has gone.
@@ -154,7 +157,10 @@ enum TaskSlot {
 
 impl FramePort for AgentServer {
     fn send(&self, frame: &Frame) -> Result<(), WireError> {
-        write_frame(&mut *lock(&self.output), frame)
+        let bytes = lock(&self.compression).encode_frame(frame)?;
+        let mut output = lock(&self.output);
+        output.write_all(&bytes)?;
+        Ok(output.flush()?)
     }
 }
 

@@ -148,6 +148,10 @@ impl From<WireError> for io::Error {
 impl Frame {
     /// The bytes of this frame. A body that is too long is refused here, before the other side has to.
     pub fn encode(&self) -> Result<Vec<u8>, WireError> {
+        self.encode_with(true)
+    }
+
+    pub(crate) fn encode_with(&self, compresses: bool) -> Result<Vec<u8>, WireError> {
         let mut bytes = vec![0; HEADER];
         let kind = match self {
             Self::Control(control) => {
@@ -166,7 +170,7 @@ impl Frame {
             return Err(WireError::TooLong(length as u64));
         }
         bytes[0] = kind;
-        if let Some(packed) = pack(&bytes[HEADER..]) {
+        if compresses && let Some(packed) = pack(&bytes[HEADER..]) {
             bytes.truncate(HEADER);
             bytes.extend_from_slice(&packed);
             bytes[0] |= COMPRESSED;

@@ -5,6 +5,7 @@ use crate::error::LinkError;
 use crate::pool::HostTunnel;
 use crate::ssh::lock;
 use host::ModuleTask;
+use host::compression::CompressionChoice;
 use host::wire::{ControlMessage, Frame, MAX_DATA};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,21 @@ pub(super) const MAX_TUNNELS: usize = host::MAX_TASKS * 3 / 4;
 const LINGER: Duration = Duration::from_secs(2);
 
 impl RemoteAgent {
+    /// Runs a task that reads a stream of unknown length.
+    pub(crate) async fn feed_task(
+        &self,
+        task: ModuleTask,
+        input: DuplexStream,
+    ) -> Result<host::ModuleOutcome, LinkError> {
+        let _turn = self.turns.acquire().await;
+        let (guard, reply) = self.begin(task, Arc::new(()), None).await?;
+        tokio::join!(
+            self.shared.send_input(guard.id, input),
+            self.shared.read_reply(reply)
+        )
+        .1
+    }
+
     /// Returns when the connection stands.
     pub(crate) async fn open_tunnel(
         self: Arc<Self>,
@@ -77,10 +93,12 @@ impl SharedAgent {
     async fn send_input(&self, id: u64, mut input: DuplexStream) {
         let credit = (lock(&self.tasks).running.get(&id)).map(|task| Arc::clone(&task.credit));
         let Some(credit) = credit else { return };
+        let mut compression = CompressionChoice::default();
         let mut buffer = vec![0; MAX_DATA];
         loop {
             let count = input.read(&mut buffer).await.unwrap_or(0);
-            let Ok(frame) = Frame::Data(id, buffer[..count].to_vec()).encode() else {
+            let Ok(frame) = compression.encode_frame(&Frame::Data(id, buffer[..count].to_vec()))
+            else {
                 return;
             };
             if !credit.take(count).await || self.frames.send(frame).await.is_err() || count == 0 {

@@ -29,6 +29,7 @@ mod iptables;
 mod known_hosts;
 mod kubernetes;
 mod kubespray_kube;
+mod listen;
 mod locale_gen;
 mod make;
 mod modprobe;
@@ -40,6 +41,7 @@ mod package_repositories;
 mod pam_limits;
 mod ping;
 mod pip;
+mod pipe;
 mod raw;
 mod replace_file;
 mod script;
@@ -111,6 +113,8 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<command::CommandArgs>::ENTRY,
     ModuleOf::<command::ShellArgs>::ENTRY,
     ModuleOf::<connect::ConnectArgs>::ENTRY,
+    ModuleOf::<listen::ListenArgs>::ENTRY,
+    ModuleOf::<pipe::PipeArgs>::ENTRY,
     ModuleOf::<copy::CopyArgs>::ENTRY,
     ModuleOf::<copy::TemplateArgs>::ENTRY,
     ModuleOf::<copy::ReceivedTree>::ENTRY,

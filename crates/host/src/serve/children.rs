@@ -7,9 +7,7 @@
 use super::{AgentServer, TaskSlot, TaskTable};
 use crate::context::{FramePort, lock};
 use crate::users::{self, PasswdEntry};
-use crate::wire::{
-    AgentRefusal, ControlMessage, Frame, MAGIC, RefusalKind, read_frame, write_frame,
-};
+use crate::wire::{AgentRefusal, ControlMessage, Frame, MAGIC, RefusalKind, read_frame};
 use crate::{BecomeUser, ModuleTask, privilege_escalation};
 use std::io::{BufReader, Read, Write};
 use std::sync::Arc;
@@ -69,7 +67,11 @@ impl AgentServer {
                 let reader = thread::spawn(move || server.relay(&key, &user, agent.stdout));
                 let mut open = agent.stdin.write_all(MAGIC).is_ok();
                 for frame in frames {
-                    open = open && write_frame(&mut agent.stdin, &frame).is_ok();
+                    // A pipe is faster than compression.
+                    open = open
+                        && frame
+                            .encode_with(false)
+                            .is_ok_and(|bytes| agent.stdin.write_all(&bytes).is_ok());
                 }
                 drop(agent.stdin);
                 let last = reader.join().ok().flatten();

@@ -309,6 +309,7 @@ fn blobs_stream_within_the_window() {
     let (task, _) = blob_task(&content);
     let (mut from, output) = io::pipe().expect("a pipe");
     let server = Arc::new(AgentServer {
+        compression: Mutex::default(),
         output: Mutex::new(Box::new(output)),
         table: Mutex::default(),
         gone: Condvar::new(),
@@ -350,6 +351,7 @@ fn blobs_stream_within_the_window() {
 fn sending_waits_for_credit() {
     let (mut from, output) = io::pipe().expect("a pipe");
     let server = Arc::new(AgentServer {
+        compression: Mutex::default(),
         output: Mutex::new(Box::new(output)),
         table: Mutex::default(),
         gone: Condvar::new(),
@@ -385,6 +387,7 @@ fn sending_waits_for_credit() {
 fn a_missing_blob_is_a_failure_that_says_so() {
     let (task, _) = blob_task(b"x");
     let server = Arc::new(AgentServer {
+        compression: Mutex::default(),
         output: Mutex::new(Box::new(io::sink())),
         table: Mutex::default(),
         gone: Condvar::new(),
