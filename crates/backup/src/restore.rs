@@ -8,6 +8,7 @@ use super::manifest::{EntryKind, FileEntry, NodeArchive};
 use crate::fingerprint::abbreviate_key;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::{KUBEADM_KUBELET_CONFIG, MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,13 @@ pub fn same_authorities(
     Ok(())
 }
 
+/// Who asks for certificates doesn't expect the runtime's old settings back.
+fn is_for_successor(path: &str) -> bool {
+    let is_below = |known: &&str| Path::new(path).starts_with(known);
+    MACHINE_SETTINGS.iter().any(is_below)
+        && ![MANIFESTS, KUBEADM_KUBELET_CONFIG].iter().any(is_below)
+}
+
 /// The entries that a restore would write, in the order in which they have to be written.
 pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a FileEntry> {
     let mut chosen: Vec<&FileEntry> = archive
@@ -64,6 +72,7 @@ pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a 
         .iter()
         .filter(|f| only.is_empty() || only.iter().any(|o| Path::new(&*f.path).starts_with(o)))
         .filter(|f| !archive.is_extra(&f.path))
+        .filter(|f| !only.is_empty() || !is_for_successor(&f.path))
         .collect();
     chosen.sort_by(|a, b| a.path.cmp(&b.path));
     chosen

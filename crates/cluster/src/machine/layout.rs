@@ -22,6 +22,13 @@ pub const SCHEDULER_KUBECONFIG: &str = "/etc/kubernetes/scheduler.conf";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
+/// What kubeadm writes for a kubelet.
+pub const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+pub const KUBEADM_KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
+pub const KUBEADM_INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
+/// Where kubespray keeps what it gives to kubeadm.
+pub const KUBEADM_CONFIG: &str = "/etc/kubernetes/kubeadm-config.yaml";
+
 pub const KUBELET_UNIT: &str = "kubelet.service";
 pub const ETCD_UNIT: &str = "etcd.service";
 pub const ETCD_DATA: &str = "/var/lib/etcd";
@@ -44,7 +51,7 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/default/etcd",
     "/etc/systemd/system/etcd.service",
     MANIFESTS_ASIDE,
-    "/etc/kubernetes/kubeadm-config.yaml",
+    KUBEADM_CONFIG,
     ADMIN_KUBECONFIG,
     SUPER_ADMIN_KUBECONFIG,
     CONTROLLER_MANAGER_KUBECONFIG,
@@ -55,11 +62,30 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/secrets_encryption.yaml",
 ];
 
-/// What it holds of every node. A worker is asked for nothing else.
+/// What it holds of every node. A worker is asked only for these and [`MACHINE_SETTINGS`].
 pub const NODE_SETTINGS: &[&str] = &[
-    MANIFESTS,
     "/etc/kubernetes/kubeadm-client.conf",
     KUBELET_KUBECONFIG,
-    "/var/lib/kubelet/config.yaml",
     "/var/lib/kubelet/pki",
+];
+
+/// Settings in which one node may differ from the others on purpose. Its successor gets them from a backup set.
+pub const MACHINE_SETTINGS: &[&str] = &[
+    MANIFESTS,
+    KUBEADM_FLAGS,
+    KUBEADM_KUBELET_CONFIG,
+    "/etc/kubernetes/kubelet.env",
+    "/etc/kubernetes/kubelet-config.yaml",
+    "/etc/default/kubelet",
+    "/etc/sysconfig/kubelet",
+    "/etc/containerd/config.toml",
+    "/etc/containerd/conf.d",
+    "/etc/containerd/cri-base.json",
+    "/etc/crio/crio.conf",
+    "/etc/crio/crio.conf.d",
+    "/etc/docker/daemon.json",
+    "/etc/systemd/system/kubelet.service.d",
+    "/etc/systemd/system/containerd.service.d",
+    "/etc/systemd/system/crio.service.d",
+    "/etc/systemd/system/docker.service.d",
 ];

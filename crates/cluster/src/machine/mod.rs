@@ -31,11 +31,23 @@ pub enum ComponentKind {
     Scheduler,
     Kubelet,
     KubeProxy,
+    Containerd,
+    Crio,
+    Dockerd,
+    CriDockerd,
 }
 
 impl ComponentKind {
     pub const CONTROL_PLANE: [Self; 3] =
         [Self::ApiServer, Self::ControllerManager, Self::Scheduler];
+    /// Only [`MachineModel::read_with_runtime`] looks for them.
+    pub const RUNTIME: [Self; 4] = [
+        Self::Containerd,
+        Self::Crio,
+        Self::Dockerd,
+        Self::CriDockerd,
+    ];
+    /// Of Kubernetes and etcd.
     pub const ALL: [Self; 6] = [
         Self::Etcd,
         Self::ApiServer,
@@ -53,6 +65,10 @@ impl ComponentKind {
             Self::Scheduler => "kube-scheduler",
             Self::Kubelet => "kubelet",
             Self::KubeProxy => "kube-proxy",
+            Self::Containerd => "containerd",
+            Self::Crio => "crio",
+            Self::Dockerd => "dockerd",
+            Self::CriDockerd => "cri-dockerd",
         }
     }
 }

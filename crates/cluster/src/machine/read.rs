@@ -22,17 +22,35 @@ impl MachineModel {
     /// # Errors
     /// The host can't be reached, or its answer is no inspection.
     pub async fn read(host_access: &dyn HostAccess) -> io::Result<Self> {
-        let read = || async {
-            let model = read_model(host_access, MANIFESTS).await?;
-            match model.unusual_pod_path() {
-                Some(path) => read_model(host_access, &path).await,
-                None => Ok(model),
-            }
-        };
+        let read = || read_components(host_access, &ComponentKind::ALL);
         match host_access.model_cache() {
             Some(cache) => cache.get_or_try_init(read).await.cloned(),
             None => read().await,
         }
+    }
+
+    /// With the container runtime, and always live.
+    ///
+    /// # Errors
+    /// As [`Self::read`].
+    pub async fn read_with_runtime(host_access: &dyn HostAccess) -> io::Result<Self> {
+        read_components(
+            host_access,
+            &[&ComponentKind::ALL[..], &ComponentKind::RUNTIME].concat(),
+        )
+        .await
+    }
+}
+
+async fn read_components(
+    host_access: &dyn HostAccess,
+    kinds: &[ComponentKind],
+) -> io::Result<MachineModel> {
+    let programs = Vec::from_iter(kinds.iter().map(|kind| kind.program()));
+    let model = read_model(host_access, &programs, MANIFESTS).await?;
+    match model.unusual_pod_path() {
+        Some(path) => read_model(host_access, &programs, &path).await,
+        None => Ok(model),
     }
 }
 
@@ -47,10 +65,13 @@ impl RemoteHost {
     }
 }
 
-async fn read_model(host_access: &dyn HostAccess, manifests: &str) -> io::Result<MachineModel> {
-    let programs = ComponentKind::ALL.map(ComponentKind::program);
+async fn read_model(
+    host_access: &dyn HostAccess,
+    programs: &[&str],
+    manifests: &str,
+) -> io::Result<MachineModel> {
     let mut inspection =
-        match inspect_host(host_access, &programs, &[manifests, MANIFESTS_ASIDE]).await? {
+        match inspect_host(host_access, programs, &[manifests, MANIFESTS_ASIDE]).await? {
             Some(inspection) => inspection,
             None => inspect_files(host_access).await?,
         };

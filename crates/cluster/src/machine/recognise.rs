@@ -36,7 +36,7 @@ impl FileCollector<'_> {
 /// The model, and the files that it needs and the inspection lacks.
 pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<String>) {
     let (mut components, mut unread) = (Vec::new(), BTreeSet::new());
-    for kind in ComponentKind::ALL {
+    for kind in ComponentKind::ALL.into_iter().chain(ComponentKind::RUNTIME) {
         let mut found: Vec<ComponentState> = Vec::new();
         for unit in &inspection.units {
             found.extend(recognise_unit(&inspection, &mut unread, unit, kind));

@@ -17,7 +17,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::{checks::cluster_identity, etcd::snapshot};
 use futures::future::join_all;
 use kopsrun_backup::{BackupSet, FullBackup, SetEncryption, SnapshotSource};
-use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, NODE_SETTINGS};
+use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS};
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
@@ -72,7 +72,10 @@ pub(crate) async fn take_set(
             })
         }))
         .collect();
-    let usual = kopsrun_backup::PATHS.iter().chain(NODE_SETTINGS);
+    let usual = kopsrun_backup::PATHS
+        .iter()
+        .chain(NODE_SETTINGS)
+        .chain(MACHINE_SETTINGS);
     let worker_paths: Vec<String> = usual
         .map(|&path| path.to_owned())
         .chain(what.more.iter().cloned())
