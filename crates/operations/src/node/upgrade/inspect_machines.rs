@@ -68,6 +68,11 @@ pub(super) async fn check(
                 let ignored = (site.variable)(host, "kubeadm_ignore_preflight_errors");
                 kubeadm_allows_cgroup_v1(shared, &ignored.unwrap_or_default())
             }
+            // It writes the setting only during the upgrade to 1.35.
+            NodeProvisioner::Kubespray(_) => (site.variable)(host, "kubelet_fail_cgroup_v1")
+                .map_or(has("cgroup-v1-allowed"), |value| {
+                    value.eq_ignore_ascii_case("false")
+                }),
             _ => has("cgroup-v1-allowed"),
         };
         let kubeadm = found

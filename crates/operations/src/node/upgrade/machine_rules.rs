@@ -64,7 +64,7 @@ const RULES: [MachineRule; 10] = [
         minors: 35..=LATER,
         applies: |machine| machine.refuses_cgroups,
         refuses: true,
-        text: "has cgroup v1: boot with systemd.unified_cgroup_hierarchy=1, or set failCgroupV1: false for the kubelet (with kubeadm: in the ConfigMap kubelet-config, and also set kubeadm_ignore_preflight_errors: [SystemVerification])",
+        text: "has cgroup v1: boot with systemd.unified_cgroup_hierarchy=1, or set failCgroupV1: false for the kubelet (with kubespray: kubelet_fail_cgroup_v1: false; with kubeadm: in the ConfigMap kubelet-config, and also set kubeadm_ignore_preflight_errors: [SystemVerification])",
     },
     // DefaultSysSpec in https://github.com/kubernetes/system-validators/blob/v1.12.1/validators/types_unix.go
     MachineRule {
