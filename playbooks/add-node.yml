@@ -1,6 +1,7 @@
 ---
 # Provisions a new node. `kopsrun add-node` and `kopsrun replace-node` run one tag of this file at a time, limited to one host:
-#   prepare  install system settings, the container runtime and the binaries; do not start Kubernetes yet
+#   prepare  install packages and system settings; kopsrun copies programs and their settings, and starts the runtime
+#   tools    install commands that pods may need, such as mount.nfs (always from this file)
 #   join     run `kubeadm join` (if `provisioner` is kubeadm)
 #   start    enable and start the node's services (all other provisioners)
 # To use your own playbook instead, give it the same tags and set `provisioner: /path/of/it.yml`.
@@ -10,5 +11,4 @@
   gather_facts: false
   become: true
   roles:
-    - role: container_runtime
     - role: kubernetes_node

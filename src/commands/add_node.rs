@@ -48,7 +48,6 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
-        installs_packages: false,
         plan_only: args.plan,
         yes: args.yes,
     };

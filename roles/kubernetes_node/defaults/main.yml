@@ -1,7 +1,8 @@
 ---
 # Packages that provide kubelet and kubeadm, in the package manager's syntax: ["kubelet=1.34.2-1.1", "kubeadm=1.34.2-1.1"].
-# If empty, kopsrun copies the binaries of a healthy node.
+# If empty, the node gets what a healthy node has.
 kubernetes_packages: []
+# `container_runtime_packages` does the same for the container runtime.
 # Preflight checks of `kubeadm join` whose errors are ignored.
 kubeadm_ignore_preflight_errors: []
 
@@ -9,8 +10,18 @@ kubeadm_ignore_preflight_errors: []
 node_has_bundle: false
 
 # kopsrun sets these from a healthy node.
-# Binaries to copy from the controller to the host: {src, dest}
-node_programs: []
+# Packages as NAME=VERSION: exactly that version, and those of the distribution, where another version does too.
+node_packages: []
+node_system_packages: []
+# Names of packages.
+node_held_packages: []
+node_tools: []
+node_modules: []
+node_sysctls:
+  net.ipv4.ip_forward: 1
+  net.bridge.bridge-nf-call-iptables: 1
+  net.bridge.bridge-nf-call-ip6tables: 1
+node_is_control_plane: false
 # Symbolic links: {path, to}
 node_links: []
 # Users and groups that must exist because they own files.

@@ -1,4 +1,8 @@
 ---
+- name: Install packages
+  import_tasks: packages.yml
+  tags: prepare
+
 - name: Prepare the machine
   import_tasks: prepare.yml
   tags: prepare

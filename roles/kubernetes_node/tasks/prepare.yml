@@ -1,28 +1,30 @@
 ---
 - name: Configure kernel modules for containers
   copy:
-    content: "overlay\nbr_netfilter\n"
+    content: |
+      {% for name in (['overlay', 'br_netfilter'] + node_modules) | unique %}
+      {{ name }}
+      {% endfor %}
     dest: /etc/modules-load.d/kubernetes.conf
     mode: "0644"
 
-# Inside a container modprobe may fail: it uses the modules of its host.
+# Inside a container modprobe may fail: it uses the modules of its host. The other modules may be for another machine's hardware.
 - name: Load the kernel modules
-  shell: modprobe -a overlay br_netfilter || systemd-detect-virt -qc
+  shell: xargs modprobe -qa </etc/modules-load.d/kubernetes.conf; modprobe -a overlay br_netfilter || systemd-detect-virt -qc
   changed_when: false
 
-- name: Configure IP forwarding and bridge netfilter
+- name: Configure the kernel's parameters
   copy:
     content: |
-      net.ipv4.ip_forward = 1
-      net.bridge.bridge-nf-call-iptables = 1
-      net.bridge.bridge-nf-call-ip6tables = 1
+      {% for key, value in node_sysctls | dictsort %}
+      {{ key }} = {{ value }}
+      {% endfor %}
     dest: /etc/sysctl.d/99-kubernetes.conf
     mode: "0644"
 
-# -e: the bridge settings do not exist if br_netfilter isn't loaded.
+# -e: this kernel may not know a key. Inside a container, some belong to its host.
 - name: Apply the sysctl settings
-  command:
-    argv: [sysctl, -e, -q, -p, /etc/sysctl.d/99-kubernetes.conf]
+  shell: sysctl -e -q -p /etc/sysctl.d/99-kubernetes.conf || systemd-detect-virt -qc
   changed_when: false
 
 - name: Look for the users that own node files
@@ -62,30 +64,11 @@
     path: /etc/kubernetes/manifests
     state: directory
 
-- name: Install the Kubernetes packages
-  package:
-    name: "{{ kubernetes_packages }}"
-    state: present
-    update_cache: true
-  when: kubernetes_packages | length > 0 and not node_has_bundle
-
-- name: Create directories for binaries and symlinks
+- name: Create directories for symlinks
   file:
     path: "{{ item }}"
     state: directory
-    mode: "0755"
-  loop: "{{ (node_programs | map(attribute='dest') | list + node_links | map(attribute='path') | list) | map('dirname') | unique | list }}"
-
-- name: Copy the binaries of a healthy node
-  copy:
-    src: "{{ item.src }}"
-    dest: "{{ item.dest }}"
-    owner: root
-    group: root
-    mode: "0755"
-  loop: "{{ node_programs }}"
-  loop_control:
-    label: "{{ item.dest }}"
+  loop: "{{ node_links | map(attribute='path') | map('dirname') | unique | list }}"
 
 - name: Create the symlinks of a healthy node
   file:

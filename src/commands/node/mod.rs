@@ -1,5 +1,6 @@
 //! `kopsrun node`: all commands that work on single nodes.
 
+mod diff;
 pub(super) mod drain;
 pub(super) mod edit;
 
@@ -8,7 +9,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Add, replace, remove, drain, label and taint nodes
+/// Add, replace, remove, compare, drain, label and taint nodes
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -26,6 +27,7 @@ enum NodeCommand {
     Cordon(edit::NodesArgs),
     /// Mark nodes as schedulable again
     Uncordon(edit::NodesArgs),
+    Diff(diff::DiffNodesArgs),
     Drain(drain::DrainArgs),
     Label(edit::LabelArgs),
     Taint(edit::TaintArgs),
@@ -38,6 +40,7 @@ pub(super) fn run(args: &NodeArgs, context: &CommandContext) -> Result<u8, CliFa
         NodeCommand::Remove(args) => remove_node::run(args, context),
         NodeCommand::Cordon(args) => edit::cordon(args, true, context),
         NodeCommand::Uncordon(args) => edit::cordon(args, false, context),
+        NodeCommand::Diff(args) => diff::run(args, context),
         NodeCommand::Drain(args) => drain::run(args, context),
         NodeCommand::Label(args) => edit::label(args, context),
         NodeCommand::Taint(args) => edit::taint(args, context),

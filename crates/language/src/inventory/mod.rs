@@ -474,6 +474,16 @@ impl Inventory {
         Ok(!before)
     }
 
+    /// Makes a host the last of a group that has it. The others keep their order.
+    pub fn move_to_end(&mut self, group: &str, host: &str) {
+        if let Some(mut hosts) = self.group_hosts(group)
+            && let Some(group) = self.graph.groups.get_mut(group)
+        {
+            hosts.sort_by_key(|other| **other == *host);
+            group.hosts = hosts.into_iter().collect();
+        }
+    }
+
     /// Makes a group the child of another one; both are made if need be.
     pub fn add_child(&mut self, parent: &str, child: &str) -> Result<(), Diagnostic> {
         self.graph.add_group(parent);

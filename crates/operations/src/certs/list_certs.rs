@@ -172,7 +172,7 @@ pub(crate) async fn files(
 }
 
 /// Also the links, each with its target.
-pub(super) async fn files_and_links(
+pub(crate) async fn files_and_links(
     remote: &RemoteHost,
     paths: &[&str],
 ) -> Result<(BTreeMap<String, HostFile>, BTreeMap<String, String>), StepFailure> {

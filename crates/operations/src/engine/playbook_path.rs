@@ -87,12 +87,8 @@ const BUILT_IN: &[(&str, &str)] = &[
         include_str!("../../../../playbooks/add-node.yml"),
     ),
     (
-        "roles/container_runtime/defaults/main.yml",
-        include_str!("../../../../roles/container_runtime/defaults/main.yml"),
-    ),
-    (
-        "roles/container_runtime/tasks/main.yml",
-        include_str!("../../../../roles/container_runtime/tasks/main.yml"),
+        "roles/kubernetes_node/tasks/packages.yml",
+        include_str!("../../../../roles/kubernetes_node/tasks/packages.yml"),
     ),
     (
         "roles/kubernetes_node/defaults/main.yml",

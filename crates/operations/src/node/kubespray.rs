@@ -55,6 +55,27 @@ impl KubesprayCheckout {
     }
 }
 
+/// kubespray takes the first host of a group for the one that has the cluster's keys. On an empty one it makes new CAs, and so
+/// destroys the cluster. Its docs/operations/nodes.md asks for this change by hand.
+pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSite, StepFailure> {
+    let mut inventory = (*site.request.inventory).clone();
+    // Without this variable, a member is named after its place in the group.
+    for (place, member) in (1..).zip(inventory.group_hosts("etcd").unwrap_or_default()) {
+        if (site.variable)(&member, "etcd_member_name").is_none() {
+            let name = tagged_playbook::vars([("etcd_member_name", format!("etcd{place}").into())]);
+            inventory
+                .add_host(&member, name)
+                .map_err(|why| StepFailure::new(why.to_string()))?;
+        }
+    }
+    for group in crate::node::PLANES.into_iter().chain(["etcd"]) {
+        inventory.move_to_end(group, host);
+    }
+    let mut site = site.clone();
+    site.request.inventory = Arc::new(inventory);
+    Ok(site)
+}
+
 fn playbook(dir: &Path, names: &[&str]) -> Option<PathBuf> {
     // Our own path, or the operator's.
     let mut files = names.iter().map(|name| dir.join(name));

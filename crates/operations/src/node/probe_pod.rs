@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 /// Variable of the inventory: another image, or `none`.
 const IMAGE: &str = "kopsrun_probe_image";
 /// Each host is asked for its own: none chooses what another runs.
-pub(crate) const SANDBOX_IMAGE: &str = r#"{ containerd config dump || crio config; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
+pub(crate) const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
+! systemctl -q is-active crio || crio config; "/proc/$(systemctl show -p MainPID --value containerd)/exe" config dump || containerd config dump; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
 const DOUBT: Duration = Duration::from_secs(30);
@@ -33,7 +34,7 @@ const CORDON: &str = "node.kubernetes.io/unschedulable";
 const LABEL: &str = "kopsrun.io/probe";
 const UNSCHEDULED: &str = "a test pod is not scheduled there";
 const NO_SCHEDULER: &str = "no scheduler has looked at a test pod";
-const PAUSE: Duration = Duration::from_millis(700);
+const PAUSE: Duration = Duration::from_millis(300);
 
 /// Prints what fails. /etc is covered in a mount namespace that ends with the question. `ahosts` asks for both address families at once.
 /// `hosts` would first go through all search domains for IPv6, and wait for a DNS server outside of the cluster.

@@ -93,7 +93,7 @@ pub async fn wait(
     stop: &CancellationToken,
 ) -> Result<(), StepFailure> {
     let (begin, mut in_a_row, mut said) = (Instant::now(), 0, String::new());
-    while in_a_row < SAMPLES {
+    loop {
         if stop.is_cancelled() {
             return Err(StepFailure::stopped_by_operator());
         }
@@ -103,6 +103,7 @@ pub async fn wait(
             Err(error) => Some(error.message),
         };
         match why {
+            None if in_a_row + 1 == SAMPLES => return Ok(()),
             None => in_a_row += 1,
             Some(why) if begin.elapsed() > limit => {
                 return Err(StepFailure::new(format!(
@@ -126,7 +127,6 @@ pub async fn wait(
                 }
             }
         }
-        tokio::time::sleep(BETWEEN).await;
+        tokio::time::sleep(if in_a_row == 0 { BETWEEN / 3 } else { BETWEEN }).await;
     }
-    Ok(())
 }

@@ -18,13 +18,22 @@ pub struct HostSubstitution {
 }
 
 /// Lists of servers, which stay as they are although the host may be one of them.
-const SERVERS: &[&str] = &["etcd-servers", "api-servers", "initial-cluster"];
+pub(crate) const SERVERS: &[&str] = &[
+    "etcd-servers",
+    "api-servers",
+    "initial-cluster",
+    "_PROXY",
+    "_proxy",
+];
 /// Keys and flags behind which the name of the host stands.
 const NAMES: &[&str] = &[
     "hostnameOverride:",
     "nodeName:",
     "hostname-override",
     "kubernetes.io/hostname=",
+    // kube-vip holds its lease under this name.
+    "vip_nodename",
+    "NODE_NAME",
 ];
 
 impl HostSubstitution {
@@ -50,7 +59,7 @@ impl HostSubstitution {
             .unwrap_or_else(|| text.clone())
     }
 
-    fn addresses(&self, text: &str) -> String {
+    pub(crate) fn addresses(&self, text: &str) -> String {
         let text = replace_whole_word(text, &self.from.address, &self.to.address);
         replace_whole_word(&text, &self.from.second_address, &self.to.second_address)
     }
@@ -69,7 +78,8 @@ impl HostSubstitution {
             let word = piece.trim_end_matches([' ', '\t', '\n', '"', '\'']);
             made.push_str(&self.word(word, before));
             made.push_str(&piece[word.len()..]);
-            if !word.is_empty() {
+            // A variable of a pod has its name in the line before.
+            if !word.is_empty() && word != "value:" {
                 before = word;
             }
         }
@@ -81,7 +91,10 @@ impl HostSubstitution {
             Some((key, value)) => (&word[..=key.len()], value),
             None => ("", word),
         };
-        if SERVERS.iter().any(|name| key.contains(name)) {
+        if SERVERS
+            .iter()
+            .any(|name| key.contains(name) || key.is_empty() && before.ends_with(name))
+        {
             return word.to_owned();
         }
         let named = |name: &&str| key.contains(*name) || before.ends_with(*name);

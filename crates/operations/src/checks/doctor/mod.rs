@@ -11,6 +11,7 @@ use crate::checks::cluster_status;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::etcd;
+use crate::node::add::diff;
 use crate::node::api_route::{self, NodeRoute};
 use crate::node::{self, api};
 use futures::future::join_all;
@@ -145,6 +146,14 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
             }
         }
     }
+    if overview.kubernetes.is_some() {
+        let hosts = Vec::from_iter(
+            seen.iter()
+                .filter(|(_, one)| one.root)
+                .map(|(host, _)| host.as_str()),
+        );
+        findings.extend(check_likeness(site, &hosts).await.into_iter().flatten());
+    }
     findings.extend(cluster::check_cluster(
         site,
         &overview,
@@ -161,6 +170,25 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     }
     findings.sort_by(|a, b| (b.state, &a.about, a.what).cmp(&(a.state, &b.about, b.what)));
     findings
+}
+
+async fn check_likeness(site: &ClusterSite, hosts: &[&str]) -> Option<Vec<DoctorFinding>> {
+    let nodes = node::open(site).await.ok()?.nodes().await.ok()?;
+    let odd = diff::find_odd_nodes(site, hosts, &nodes).await;
+    Some(Vec::from_iter(odd.into_iter().map(
+        |diff::OddNode {
+             host,
+             peer,
+             differences,
+         }| {
+            let text = format!(
+                "it is like no other node of its role; it differs from {peer} in: {}",
+                diff::summarize_differences(&differences)
+            );
+            DoctorFinding::new(&host, "drift", FindingState::Warning, text)
+                .advise(format!("kopsrun node diff {host} {peer}"))
+        },
+    )))
 }
 
 /// Only through `hosts`, which have answered: one that is off has cost its time already.

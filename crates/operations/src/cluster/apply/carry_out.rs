@@ -84,7 +84,6 @@ impl ApplyContext<'_> {
                 hooks: rolling.hooks,
                 backup_age: rolling.backup_age,
                 ready_timeout: rolling.ready_timeout,
-                installs_packages: facts.has_packages,
                 plan_only,
                 yes: true,
             }),

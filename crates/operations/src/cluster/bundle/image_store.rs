@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// From containerd 2 on, `ctr` ignores some options unless it has `--local`. Before 1.7 it doesn't know that flag.
-pub(super) const LOCAL_FLAG: &str =
+pub(crate) const LOCAL_FLAG: &str =
     r#"local_flag() { ! ctr images "$1" --help | grep -q -e '^ *--local' || echo --local; }"#;
 /// Not /tmp, which may be in memory.
 const TRANSFER: &str = "/var/lib/kopsrun/images";
@@ -73,13 +73,36 @@ impl NodeImageStore<'_> {
         Ok(())
     }
 
-    /// Without the platform, `ctr` on amd64 also wants the layers for 386.
-    async fn run_ctr(self, verb: &str, arguments: &str) -> Result<(), StepFailure> {
-        let platform = kopsrun_cluster::quote(&format!("linux/{}", self.architecture));
-        let script = format!(
-            "{LOCAL_FLAG}; ctr -n k8s.io images {verb} $(local_flag {verb}) --platform {platform} {arguments}"
+    /// In one stream. The source can make `target` store anything.
+    pub(super) async fn send_images(
+        self,
+        images: &[&ImageName],
+        target: Self,
+        count: impl Fn(u64) + Send + Sync,
+    ) -> Result<(), StepFailure> {
+        let names = Vec::from_iter(images.iter().map(ToString::to_string)).join(" ");
+        let (export, import) = (
+            self.build_command("export", &format!("- {names}")),
+            target.build_command("import", "-"),
         );
-        self.remote.script(&script).await?;
+        Ok(self
+            .remote
+            .pipe_to(&export, target.remote, &import, count)
+            .await?)
+    }
+
+    async fn run_ctr(self, verb: &str, arguments: &str) -> Result<(), StepFailure> {
+        self.remote
+            .script(&self.build_command(verb, arguments))
+            .await?;
         Ok(())
+    }
+
+    /// Without the platform, `ctr` on amd64 also wants the layers for 386.
+    fn build_command(self, verb: &str, arguments: &str) -> String {
+        let platform = kopsrun_cluster::quote(&format!("linux/{}", self.architecture));
+        format!(
+            "{LOCAL_FLAG}; ctr -n k8s.io images {verb} $(local_flag {verb}) --platform {platform} {arguments}"
+        )
     }
 }

@@ -5,7 +5,7 @@
 mod archive;
 mod connected_machine;
 pub(crate) mod image_name;
-mod image_store;
+pub(crate) mod image_store;
 pub(crate) mod peer_images;
 mod platform;
 pub(crate) mod supply;

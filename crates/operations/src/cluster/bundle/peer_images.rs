@@ -6,6 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::node::{self, copy_binary};
 use futures::future::join_all;
+use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
@@ -56,8 +57,12 @@ impl PeerImages<'_> {
             return Ok(());
         }
         let peers = self.read_peers(&remote.name).await;
+        let streamed = self.stream_images(&peers, &missing, store).await;
         for image in missing {
             let copied = async {
+                if let Some(peer) = streamed.filter(|peer| peer.digests.contains_key(image)) {
+                    return Ok(peer.remote.name.as_str());
+                }
                 let (peer, file) = self.fetch_image(&peers, image).await?;
                 store.import_archive(&file).await?;
                 Ok::<_, StepFailure>(peer)
@@ -76,6 +81,42 @@ impl PeerImages<'_> {
             });
         }
         Ok(())
+    }
+
+    /// All that one control-plane node has; returns that node. A worker's archive is checked on the controller first, so it can't be streamed.
+    async fn stream_images<'p>(
+        &self,
+        peers: &'p [ImagePeer],
+        missing: &[&ImageName],
+        target: NodeImageStore<'_>,
+    ) -> Option<&'p ImagePeer> {
+        let offer = |peer: &ImagePeer| {
+            Vec::from_iter(
+                missing
+                    .iter()
+                    .copied()
+                    .filter(|image| peer.digests.contains_key(image)),
+            )
+        };
+        let peer = peers
+            .iter()
+            .rev()
+            .filter(|peer| peer.is_plane)
+            .max_by_key(|peer| offer(peer).len())?;
+        let images = Some(offer(peer)).filter(|images| !images.is_empty())?;
+        let meter = ProgressMeter::new(
+            self.run,
+            &format!(
+                "images from {} to {}: ",
+                peer.remote.name, target.remote.name
+            ),
+        );
+        // One image without its layers spoils the stream. Then each is tried alone.
+        let sent = self
+            .store_of(&peer.remote)
+            .send_images(&images, target, |count| meter.add(count, 0))
+            .await;
+        sent.ok().map(|()| peer)
     }
 
     fn store_of<'a>(&'a self, remote: &'a RemoteHost) -> NodeImageStore<'a> {

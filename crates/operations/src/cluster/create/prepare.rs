@@ -60,7 +60,7 @@ pub(crate) async fn prepare_machines(
         run: Arc::clone(run),
         hosts: hosts.to_vec(),
         version,
-        has_balancers: has_balancers && has_own_packages(site),
+        has_balancers,
         mark: None,
         bundles: BundleSupply::find(
             site,

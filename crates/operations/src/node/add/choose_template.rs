@@ -1,6 +1,8 @@
 //! Which healthy node the new ones are made after.
 
 use super::compare_nodes::{self, NodeSoftware, TemplateChoice};
+use super::diff;
+use super::node_system::ProgramCheck;
 use super::template_node::TemplateNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -9,13 +11,22 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::{Node, is_ready};
 use std::collections::BTreeSet;
 
-/// A healthy node of the same kind, and what is to be said of how it compares with others.
+pub(super) struct ChosenTemplate {
+    pub(super) template: TemplateNode,
+    pub(super) node: Node,
+    /// The node of the same role that is most like it.
+    pub(super) witness: Option<TemplateNode>,
+    /// How it compares with the others, for the plan.
+    pub(super) notes: Vec<String>,
+}
+
+/// A healthy node of the same kind.
 pub(super) async fn choose_template(
     site: &ClusterSite,
     hosts: &[String],
     (plane, replaced): (bool, Option<&String>),
     all: &[Node],
-) -> Result<(TemplateNode, Node, Vec<String>), StepFailure> {
+) -> Result<ChosenTemplate, StepFailure> {
     let planes = node::planes(site);
     let inventory = site.inventory.hosts();
     let known = inventory.iter().map(ToString::to_string);
@@ -24,7 +35,18 @@ pub(super) async fn choose_template(
         .filter(|host| !hosts.contains(host))
         .partition(|host| planes.contains(host) == plane);
     // The one that leaves is the last choice: a later run couldn't read it, and would set the new node up again after another.
-    alike.sort_by_key(|host| Some(host) == replaced);
+    let groups_of = |host: &str| {
+        BTreeSet::from_iter(
+            site.inventory
+                .groups_of(host)
+                .iter()
+                .map(ToString::to_string),
+        )
+    };
+    // A pool of special nodes usually has a group.
+    let own_groups = groups_of(&hosts[0]);
+    let distance = |host: &str| groups_of(host).symmetric_difference(&own_groups).count();
+    alike.sort_by_cached_key(|host| (Some(host) == replaced, distance(host)));
     let others = if plane { Vec::new() } else { others };
     let choose = |read: &[(TemplateNode, Node)]| {
         let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
@@ -37,48 +59,70 @@ pub(super) async fn choose_template(
     };
     let architecture = copied_architecture(site, hosts).await?;
     let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
-    for host in alike.iter().chain(&others) {
-        let Some(node) = node::find(site, all, host) else {
-            continue;
-        };
+    let read_one = async |host: &String, node: &Node| {
         // Its kubelet may be silent only because it asks the API server that has died.
         if !(is_ready(node) || plane && node::api::answers(site, host).await) {
-            closed.push(format!("{host}: the node is NotReady"));
-            continue;
+            return Err(StepFailure::new("the node is NotReady"));
         }
-        let reading = async {
-            let remote = site.host(host).await?;
-            if let Some(wanted) = &architecture
-                && remote.script("uname -m").await? != *wanted
-            {
-                return Err(StepFailure::new(format!(
-                    "its binaries don't run on {wanted}"
-                )));
-            }
-            TemplateNode::read(remote, node, plane).await
-        };
-        match reading.await {
-            Ok(peer) => read.push((peer, node.clone())),
-            Err(why) => {
-                let reason = why.message.trim_start_matches(&format!("{host}: "));
-                closed.push(format!("{host}: {reason}"));
-                closed.extend(why.hints);
-            }
+        let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
+        match &architecture {
+            Some(wanted) if *wanted != peer.system.architecture => Err(StepFailure::new(format!(
+                "its binaries don't run on {wanted}"
+            ))),
+            _ => Ok((peer, node.clone())),
         }
-        // Control-plane nodes differ by right, and who has one has the cluster anyway.
-        let is_confirmed = choose(&read).is_some_and(|choice| {
-            choice.programs.is_empty()
-                && (planes.contains(host)
-                    || choice.settings.is_some_and(|(_, paths)| paths.is_empty()))
-        });
-        if read.len() == compare_nodes::READ || is_confirmed {
-            break;
+    };
+    for (candidates, is_alike) in [(&alike, true), (&others, false)] {
+        let mut rest = candidates.as_slice();
+        while !rest.is_empty() && read.len() < compare_nodes::READ {
+            // Nodes of the other role can only confirm programs.
+            if !is_alike && choose(&read).is_some_and(|choice| choice.programs.is_empty()) {
+                break;
+            }
+            let count = if is_alike {
+                compare_nodes::READ - read.len()
+            } else {
+                1
+            };
+            let batch;
+            (batch, rest) = rest.split_at(count.min(rest.len()));
+            let batch = Vec::from_iter(
+                batch
+                    .iter()
+                    .filter_map(|host| Some((host, node::find(site, all, host)?))),
+            );
+            let reads = Vec::from_iter(batch.iter().map(|(host, node)| read_one(host, node)));
+            let results = join_all(reads).await;
+            for ((host, _), result) in batch.iter().zip(results) {
+                match result {
+                    Ok(peer) => read.push(peer),
+                    Err(why) => {
+                        closed.push(format!(
+                            "{host}: {}",
+                            why.message.trim_start_matches(&format!("{host}: "))
+                        ));
+                        closed.extend(why.hints);
+                    }
+                }
+            }
         }
     }
     if let Some(choice) = choose(&read) {
-        let note = describe_comparison(&choice, &read);
-        let (peer, node) = read.swap_remove(choice.index);
-        return Ok((peer, node, note));
+        let notes = describe_comparison(&choice, &read, &planes);
+        let witness = choice
+            .settings
+            .map(|(index, _)| read[index].0.remote.name.clone());
+        let (template, node) = read.swap_remove(choice.index);
+        let witness = read
+            .into_iter()
+            .map(|(peer, _)| peer)
+            .find(|peer| Some(&peer.remote.name) == witness.as_ref());
+        return Ok(ChosenTemplate {
+            template,
+            node,
+            witness,
+            notes,
+        });
     }
     let kind = if plane { "control-plane node" } else { "node" };
     let failure = StepFailure::new(format!(
@@ -116,7 +160,11 @@ pub(super) fn has_packages(site: &ClusterSite, host: &str) -> bool {
 }
 
 /// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
-fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -> Vec<String> {
+fn describe_comparison(
+    choice: &TemplateChoice,
+    read: &[(TemplateNode, Node)],
+    planes: &[String],
+) -> Vec<String> {
     let name_of = |index: usize| &read[index].0.remote.name;
     let name = name_of(choice.index);
     let mut notes = Vec::new();
@@ -141,6 +189,7 @@ fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -
             let listed = by_directory
                 .iter()
                 .map(|(directory, files)| match files.len() {
+                    _ if directory.is_empty() => files.join(", "),
                     ..=3 => format!("{} in {directory}", files.join(", ")),
                     count => format!("{count} files in {directory}"),
                 });
@@ -149,6 +198,23 @@ fn describe_comparison(choice: &TemplateChoice, read: &[(TemplateNode, Node)]) -
                 name_of(*other),
                 listed.collect::<Vec<_>>().join(", ")
             ));
+        }
+    }
+    for (index, (other, _)) in read.iter().enumerate() {
+        let host = &other.remote.name;
+        if choice
+            .settings
+            .as_ref()
+            .is_some_and(|(witness, _)| *witness != index)
+            && planes.contains(host) == planes.contains(name)
+        {
+            let found = diff::list_differences(other, &read[choice.index].0);
+            notes.extend((!found.is_empty()).then(|| {
+                format!(
+                    "{host} is not copied; it differs from {name} in: {}",
+                    diff::summarize_differences(&found)
+                )
+            }));
         }
     }
     notes

@@ -3,6 +3,7 @@
 use super::inspect_machine::{self, NewMachineInspection};
 use super::join_context::NewNode;
 use super::labels_taints::NodeMarks;
+use super::machine_plan::MachinePlan;
 use super::plan::MachineFacts;
 use super::template_node::TemplateNode;
 use super::{ReplacedNode, kubeconfig, node_names};
@@ -14,6 +15,7 @@ use crate::node::{self, api_route};
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
 use kopsrun_journal::RecordedRun;
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
 
 /// Gives our copy of the template's settings the API server that the new nodes are to ask.
 pub(super) async fn set_endpoint(
@@ -65,6 +67,8 @@ pub(super) async fn read_machine(
         who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
         remote,
         id: look.id.clone(),
+        plan: MachinePlan::default(),
+        is_prepared: AtomicBool::default(),
         // With wrong ones the plan refuses the machine.
         marks: marks.clone().unwrap_or_default(),
     };

@@ -1,23 +1,33 @@
 //! Whether a healthy node is made as others are. New nodes become what it is, so one that was tampered with would spread: its
 //! programs, settings and the authority that its kubelet trusts count when another node has the same. Pure.
 
+use super::compare_files::compare_contents;
 use super::kubeconfig::{self, KubeconfigCluster};
-use super::template_node::{NodeProgram, TemplateNode};
+use super::node_system::NodeSystem;
+use super::template_node::TemplateNode;
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
+use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG, SUPER_ADMIN_KUBECONFIG,
+};
+use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many nodes are read at most to find two that agree.
+/// How many nodes are read at most.
 pub(super) const READ: usize = 3;
+
+const MISSING: &str = "missing";
 
 /// What counts of a node.
 #[derive(Clone)]
 pub(super) struct NodeSoftware<'a> {
     pub(super) who: &'a NodeNames,
-    pub(super) programs: &'a BTreeSet<NodeProgram>,
+    pub(super) system: &'a NodeSystem,
     pub(super) files: &'a BTreeMap<String, HostFile>,
-    pub(super) links: &'a BTreeSet<(String, String)>,
+    pub(super) is_plane: bool,
+    /// Its kubelet reads the files that kubeadm writes.
+    pub(super) reads_kubeadm_files: bool,
     pub(super) kubeconfig: &'a str,
     pub(super) kubeconfig_path: &'a str,
     /// All else that shapes a new node: what the plan calls it, and its value.
@@ -31,8 +41,10 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             who,
             remote: _,
             services,
-            programs,
-            links,
+            units,
+            system,
+            version,
+            is_plane,
             files,
             kubeconfig,
             runtime,
@@ -43,14 +55,22 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
         } = peer;
         Self {
             who,
-            programs,
+            system,
             files,
-            links,
+            is_plane: *is_plane,
+            reads_kubeadm_files: *kubeadm,
             kubeconfig,
             kubeconfig_path,
             choices: vec![
-                ("the services that run", services.join(" ")),
-                ("the container runtime", format!("{runtime:?}")),
+                (
+                    "the services that run",
+                    [&units[..], services].concat().join(" "),
+                ),
+                ("the version of the kubelet", version.clone()),
+                (
+                    "the container runtime",
+                    runtime.map_or("unknown".to_owned(), |one| format!("{one:?}")),
+                ),
                 ("the use of kubeadm", kubeadm.to_string()),
                 ("the etcd pod", etcd_pod.to_string()),
                 ("swap", swaps.to_string()),
@@ -68,9 +88,9 @@ impl NodeSoftware<'_> {
 
     /// What none of the others has.
     pub(super) fn unique_programs_and_authority(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
-        let programs = self.programs.iter();
+        let programs = self.system.programs.iter();
         let alone = programs.filter(|program| {
-            let has = |other: &NodeSoftware<'_>| other.programs.contains(program);
+            let has = |other: &NodeSoftware<'_>| other.system.programs.contains(program);
             !others.iter().any(has)
         });
         let mut alone: Vec<String> = alone.map(|program| program.path.to_string()).collect();
@@ -81,79 +101,132 @@ impl NodeSoftware<'_> {
         alone
     }
 
-    /// Settings that aren't the same on both, but for the names and addresses of the two.
-    pub(super) fn differing_settings(&self, other: &NodeSoftware<'_>) -> Vec<String> {
-        let adoption = HostSubstitution {
+    /// All that isn't the same on both, but for the names and addresses of the two.
+    pub(super) fn list_differences(&self, other: &Self) -> Vec<NodeDifference> {
+        let programs = [self, other].map(|node| {
+            let described = node.system.programs.iter().map(|one| {
+                // Builds for two processors have nothing in common.
+                let content = match (
+                    self.system.architecture == other.system.architecture,
+                    one.sha256.as_str(),
+                ) {
+                    (false, _) => "installed".to_owned(),
+                    (true, "") => format!("{} bytes", one.size),
+                    (true, sum) => format!("sha256 {sum}"),
+                };
+                (one.path.to_string(), content)
+            });
+            described.collect()
+        });
+        let mut found = compare_facts(&programs);
+        found.extend(self.differing_settings(other));
+        found
+    }
+
+    fn differing_settings(&self, other: &Self) -> Vec<NodeDifference> {
+        let names = HostSubstitution {
             from: self.who.clone(),
             to: other.who.clone(),
         };
-        let same = |(path, content): &(&String, &HostFile)| {
-            let Some(there) = other
-                .files
-                .get(&adoption.path(path))
-                .filter(|there| there.rights() == content.rights())
-            else {
-                return false;
-            };
-            let (here, there) = (content.bytes.expose(), there.bytes.expose());
-            let (Ok(text), Ok(other)) = (str::from_utf8(here), str::from_utf8(there)) else {
-                return here == there;
-            };
-            // Each node has certificates and keys of its own, and the same authorities.
-            let is_authority =
-                |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
-            let is_own =
-                is_pem(text) && is_pem(other) && !is_authority(here) && !is_authority(there);
-            here == there
-                || is_own
-                || shared_lines(&adoption.settings(text)).eq(shared_lines(other))
-        };
-        let files = self.files.iter().filter(|file| !same(file));
-        let links = self.links.difference(other.links).map(|(path, _)| path);
-        let mut differ: Vec<String> = files.map(|(path, _)| path).chain(links).cloned().collect();
-        let choices = self
-            .choices
-            .iter()
-            .filter(|own| !other.choices.contains(own));
-        differ.extend(choices.map(|(name, _)| (*name).to_owned()));
-        let server = |text: &str| kubeconfig::value(text, "server");
-        let servers = [
-            server(self.kubeconfig),
-            server(&adoption.settings(self.kubeconfig)),
-        ];
-        if self.kubeconfig_path != other.kubeconfig_path
-            || !servers.contains(&server(other.kubeconfig))
-        {
-            differ.push(self.kubeconfig_path.to_owned());
+        let mut facts = [(self, other), (other, self)].map(|(node, peer)| {
+            let mut facts = node.system.list_facts(peer.system);
+            facts.extend(
+                node.choices
+                    .iter()
+                    .map(|(name, value)| ((*name).to_owned(), value.clone())),
+            );
+            facts.insert(
+                "the kubelet's kubeconfig".to_owned(),
+                node.kubeconfig_path.to_owned(),
+            );
+            facts
+        });
+        let servers = [self, other]
+            .map(|node| kubeconfig::value(node.kubeconfig, "server").unwrap_or_default());
+        // Each version of kubeadm has its own rule for a control-plane node.
+        if names.name(&servers[0]) != servers[1] && !self.is_plane {
+            for (facts, server) in facts.iter_mut().zip(servers) {
+                facts.insert("the kubelet's API server".to_owned(), server);
+            }
         }
-        differ
+        let mut found = compare_facts(&facts);
+        let mut add = |what: &str, values: [&str; 2]| {
+            found.push(NodeDifference {
+                what: what.to_owned(),
+                values: values.map(str::to_owned),
+            });
+        };
+        if self.authority() != other.authority() {
+            add("the CA that the kubelet trusts", ["one CA", "another CA"]);
+        }
+        // Installers leave the certificates of other hosts, and old copies, on some control-plane nodes. The first has other owners.
+        let is_of_pki = |path: &str| {
+            self.is_plane
+                && other.is_plane
+                && PATHS.iter().any(|directory| path.starts_with(directory))
+        };
+        let mut unmatched =
+            BTreeSet::from_iter(other.files.keys().filter(|path| other.is_in_use(path)));
+        for (path, file) in self.files.iter().filter(|(path, _)| self.is_in_use(path)) {
+            unmatched.remove(&names.path(path));
+            match other.files.get(&names.path(path)) {
+                Some(there) => {
+                    let rights = [file, there].map(|one| one.rights().join(" "));
+                    let rights = (rights[0] != rights[1] && !is_of_pki(path)).then_some(rights);
+                    if let Some([one, two]) =
+                        compare_contents([file.bytes.expose(), there.bytes.expose()], &names)
+                            .or(rights)
+                    {
+                        add(path, [&one, &two]);
+                    }
+                }
+                None if is_of_pki(path) => {}
+                None => add(path, ["present", MISSING]),
+            }
+        }
+        for path in unmatched.into_iter().filter(|path| !is_of_pki(path)) {
+            add(path, [MISSING, "present"]);
+        }
+        found
+    }
+
+    /// Not a file that only an installer or a person reads.
+    fn is_in_use(&self, path: &str) -> bool {
+        match path {
+            KUBEADM_FLAGS | KUBEADM_KUBELET_CONFIG if !self.reads_kubeadm_files => self
+                .files
+                .values()
+                .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(path)),
+            KUBEADM_CONFIG | ADMIN_KUBECONFIG | SUPER_ADMIN_KUBECONFIG => !self.is_plane,
+            _ => {
+                !(self.is_plane
+                    && [".srl", ".old", ".csr"]
+                        .iter()
+                        .any(|end| path.ends_with(end)))
+            }
+        }
     }
 }
 
-fn is_base64(text: &str) -> bool {
-    text.chars()
-        .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
+/// One thing that two nodes don't have in common. It holds no secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct NodeDifference {
+    /// A path, or words like `sysctl kernel.panic` and `package kubelet`.
+    pub what: String,
+    /// Of the first node and of the second.
+    pub values: [String; 2],
 }
 
-/// Certificates and keys, and nothing else.
-fn is_pem(text: &str) -> bool {
-    text.starts_with("-----BEGIN ")
-        && text
-            .lines()
-            .all(|line| line.starts_with("-----") || is_base64(line))
-}
-
-/// The lines of a file without the credentials of a kubeconfig, which each node has of its own.
-fn shared_lines(text: &str) -> impl Iterator<Item = &str> {
-    text.lines()
-        .map(|line| match line.trim_start().split_once(": ") {
-            Some((key @ ("client-certificate-data" | "client-key-data"), data))
-                if is_base64(data) =>
-            {
-                key
-            }
-            _ => line,
-        })
+fn compare_facts(facts: &[BTreeMap<String, String>; 2]) -> Vec<NodeDifference> {
+    let all = BTreeSet::from_iter(facts.iter().flat_map(BTreeMap::keys))
+        .into_iter()
+        .map(|what| NodeDifference {
+            what: what.clone(),
+            values: facts
+                .each_ref()
+                .map(|of_node| of_node.get(what).map_or(MISSING, String::as_str).to_owned()),
+        });
+    all.filter(|one| one.values[0] != one.values[1]).collect()
 }
 
 /// The node after which new ones are made, and what no other node confirms of it.
@@ -172,11 +245,8 @@ pub(super) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
             [&nodes[..index], &nodes[index + 1..]].concat(),
         );
         let settings = (0..alike).filter(|other| *other != index).map(|other| {
-            let both = [
-                node.differing_settings(&nodes[other]),
-                nodes[other].differing_settings(node),
-            ];
-            (other, BTreeSet::from_iter(both.concat()))
+            let found = node.differing_settings(&nodes[other]).into_iter();
+            (other, BTreeSet::from_iter(found.map(|one| one.what)))
         });
         TemplateChoice {
             index,
@@ -197,12 +267,11 @@ pub(super) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kopsrun_safe_types::foreign::HostPath;
     use kopsrun_safe_types::secret::Secret;
 
     struct ProgramOrigin {
         who: NodeNames,
-        programs: BTreeSet<NodeProgram>,
+        system: NodeSystem,
         files: BTreeMap<String, HostFile>,
         kubeconfig: String,
     }
@@ -221,10 +290,9 @@ mod tests {
                 name: name.to_owned(),
                 address: address.to_owned(),
             },
-            programs: BTreeSet::from([NodeProgram {
-                path: HostPath::new("/usr/bin/kubelet").expect("a path"),
-                sha256: kubelet.to_owned(),
-            }]),
+            system: NodeSystem::parse(&format!(
+                "program /usr/bin/kubelet 1\nsha256 {kubelet} /usr/bin/kubelet"
+            )),
             files: BTreeMap::from([("/etc/systemd/system/kubelet.service".to_owned(), unit)]),
             kubeconfig: format!(
                 "clusters:\n- cluster:\n    certificate-authority-data: {authority}\n    server: https://{address}:6443\n"
@@ -236,9 +304,10 @@ mod tests {
         fn witness(&self) -> NodeSoftware<'_> {
             NodeSoftware {
                 who: &self.who,
-                programs: &self.programs,
+                system: &self.system,
                 files: &self.files,
-                links: const { &BTreeSet::new() },
+                is_plane: false,
+                reads_kubeadm_files: false,
                 kubeconfig: &self.kubeconfig,
                 kubeconfig_path: "/etc/kubernetes/kubelet.conf",
                 choices: Vec::new(),
@@ -261,7 +330,10 @@ mod tests {
             ("the container runtime", "Containerd".to_owned()),
             ("swap", "false".to_owned()),
         ];
-        assert_eq!(one.differing_settings(&other), ["the container runtime"]);
+        assert_eq!(
+            one.differing_settings(&other)[0].what,
+            "the container runtime"
+        );
     }
 
     #[test]
@@ -290,8 +362,8 @@ mod tests {
         let unit = two.files.values_mut().next().expect("a unit");
         unit.bytes = Secret::new(b"[Service]\nExecStart=/tmp/kubelet\n".to_vec());
         assert_eq!(
-            one.witness().differing_settings(&two.witness()),
-            ["/etc/systemd/system/kubelet.service"]
+            one.witness().differing_settings(&two.witness())[0].what,
+            "/etc/systemd/system/kubelet.service"
         );
     }
 

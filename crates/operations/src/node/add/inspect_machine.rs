@@ -23,13 +23,19 @@ pub(crate) struct NewMachineInspection {
     /// MiB below /var.
     pub(super) free: u64,
     pub(super) swap: bool,
+    /// A reboot would turn swap on.
+    pub(super) swaps_at_boot: bool,
     pub(super) systemd: bool,
     /// The authority of the cluster that a kubelet there has access to, in base64.
     pub(super) authority: String,
 }
 
 const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
-[ ! -d /run/systemd/system ] || echo systemd"#;
+[ ! -d /run/systemd/system ] || echo systemd
+[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
+  awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
+  ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
+} 2>/dev/null | sed 's/.*/swap/'"#;
 
 impl NewMachineInspection {
     pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
@@ -60,6 +66,7 @@ impl NewMachineInspection {
             let (word, value) = line.split_once(' ').unwrap_or((line, ""));
             match word {
                 "id" => look.id = value.to_owned(),
+                "swap" => look.swaps_at_boot = true,
                 "systemd" => look.systemd = true,
                 _ => {}
             }
@@ -103,6 +110,8 @@ impl NewMachineInspection {
         }
         if self.swap && !peer_swaps {
             problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
+        } else if self.swaps_at_boot && !peer_swaps {
+            problems.push("swap would be on after a reboot, and the kubelet would not start: remove it from /etc/fstab, or run systemctl mask swap.target".to_owned());
         }
         problems
     }

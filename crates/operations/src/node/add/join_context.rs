@@ -2,6 +2,7 @@
 
 use super::kubeconfig::{self, KubeconfigCluster};
 use super::labels_taints::NodeMarks;
+use super::machine_plan::MachinePlan;
 use super::template_node::TemplateNode;
 use crate::cluster::bundle::supply::BundleSupply;
 use crate::engine::StepFailure;
@@ -14,9 +15,10 @@ use crate::node::{self, maintenance_cordon, replace};
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Node, PORT, is_on, is_ready};
-use kopsrun_journal::RecordedRun;
+use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::Value as Json;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -33,6 +35,9 @@ pub(super) struct NewNode {
     /// `/etc/machine-id`
     pub(super) id: String,
     pub(super) marks: NodeMarks,
+    pub(super) plan: MachinePlan,
+    /// This run has proven it.
+    pub(super) is_prepared: AtomicBool,
 }
 
 pub(super) struct JoinContext {
@@ -40,6 +45,8 @@ pub(super) struct JoinContext {
     pub(super) run: Arc<RecordedRun>,
     pub(super) kube: KubeClient,
     pub(super) peer: TemplateNode,
+    /// The node that is most like the template.
+    pub(super) witness: Option<TemplateNode>,
     /// The version of the peer's kubelet, and the socket of its container runtime as kubeadm noted it.
     pub(super) version: String,
     pub(super) socket: Option<String>,
@@ -48,7 +55,7 @@ pub(super) struct JoinContext {
     pub(super) plane: bool,
     pub(super) new_nodes: Vec<NewNode>,
     pub(super) bundles: BundleSupply,
-    /// Programs and images are brought here once, whoever needs them.
+    /// Images are brought here once, whoever needs them.
     pub(super) bringing: tokio::sync::Mutex<()>,
     /// How long a node may take until it is fit for work.
     pub(super) patience: Duration,
@@ -65,6 +72,19 @@ impl JoinContext {
                 _ => STEP_FILE,
             },
         }
+    }
+
+    /// Not so for the first worker, whose template is a control-plane node.
+    pub(super) fn has_same_role(&self) -> bool {
+        node::planes(&self.site).contains(&self.peer.remote.name) == self.plane
+    }
+
+    pub(super) fn warn(&self, host: &str, text: String) {
+        self.run.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text,
+            host: Some(host.to_owned()),
+        });
     }
 
     pub(super) fn is_kubesprays(&self) -> bool {

@@ -67,6 +67,15 @@ pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     Some(value.trim().trim_matches(['"', '\'']).to_owned()).filter(|value| is_plain(value))
 }
 
+/// 34 of `v1.34.3`. One that can't be read counts as new.
+pub(super) fn minor_version(version: &str) -> u32 {
+    version
+        .split('.')
+        .nth(1)
+        .and_then(|minor| minor.parse().ok())
+        .unwrap_or(u32::MAX)
+}
+
 /// What kubeadm is told, in the newest form that it reads: each is read by some versions only.
 /// <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 pub(super) fn join_configuration(
@@ -76,12 +85,8 @@ pub(super) fn join_configuration(
     socket: Option<&str>,
     access: &str,
 ) -> String {
-    let minor = kubelet.trim_start_matches('v').split('.').nth(1);
-    let minor: u32 = minor
-        .and_then(|minor| minor.parse().ok())
-        .unwrap_or(u32::MAX);
     let mapping = format!("    node-ip: \"{address}\"");
-    let (form, arguments) = match minor {
+    let (form, arguments) = match minor_version(kubelet) {
         ..22 => ("v1beta2", mapping),
         22..31 => ("v1beta3", mapping),
         _ => (

@@ -1,24 +1,34 @@
 //! Machines become nodes. A new node is made as its healthy peers are: the same programs, services and settings with its own names,
-//! so it makes no difference how the cluster was once installed, and nothing is fetched from the internet.
+//! or the plan says why not.
 
+mod check_ports;
 mod choose_template;
 mod collect_facts;
+mod compare_files;
 mod compare_nodes;
+mod container_runtime;
 pub(crate) mod credentials;
+pub mod diff;
 pub(crate) mod inspect_machine;
 mod install_packages;
 mod join_context;
 pub(crate) mod kubeconfig;
 pub(crate) mod labels_taints;
+mod machine_identity;
+mod machine_plan;
 pub(crate) mod node_files;
 mod node_names;
+mod node_packages;
+mod node_system;
 mod offline_supply;
 mod plan;
 mod replaced_node;
+mod saved_settings;
 mod serving_certificate;
 mod steps;
 mod template_node;
 mod undo;
+mod with_kubespray;
 
 pub(crate) use replaced_node::{ReplacedNode, state_before_replacement};
 
@@ -62,9 +72,6 @@ pub struct AddOptions {
     /// How old a proven backup may be; none: there needn't be one.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
-    /// Empty machines first get the runtime and kubeadm's packages, so that they can be upgraded as the others are.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub installs_packages: bool,
     pub plan_only: bool,
     pub yes: bool,
 }
@@ -181,14 +188,7 @@ async fn node_steps(
             is_unconfirmed,
         };
         let joining = build_steps(site, request, all, (run, stop), kube).await?;
-        if options.installs_packages && !is_unconfirmed && !has_own_packages(site) {
-            steps.before =
-                install_packages::plan_part(site, &options.nodes, &joining.version, run).await?;
-        }
-        steps.before = steps
-            .before
-            .followed_by(joining.machine)
-            .followed_by(joining.kubelet);
+        steps.before = joining.machine.followed_by(joining.kubelet);
         steps.after = joining.node;
     }
     let planes = node::planes(site);
@@ -250,8 +250,6 @@ pub(crate) struct JoinParts {
     pub(crate) kubelet: PlanPart,
     /// They take pods.
     pub(crate) node: PlanPart,
-    /// Of the template node's kubelet.
-    pub(crate) version: String,
 }
 
 /// The steps by which hosts become nodes. The cluster notices nothing of the first ones.
@@ -272,15 +270,22 @@ pub(crate) async fn build_steps(
     }
     let replaced = before.map(|before| &before.node);
     let plane = plan::joins_control_plane(hosts, replaced, &node::planes(site))?;
-    let (mut peer, peer_node, compared) =
-        choose_template::choose_template(site, hosts, (plane, replaced), all).await?;
+    let choose_template::ChosenTemplate {
+        template: mut peer,
+        node: peer_node,
+        witness,
+        notes: compared,
+    } = choose_template::choose_template(site, hosts, (plane, replaced), all).await?;
     collect_facts::set_endpoint(site, (kube, run), (hosts, plane), before, &mut peer).await?;
     let provisioner = NodeProvisioner::for_host(site, &hosts[0], CHOICES)?;
+    // Before 1.27, kubeadm turns to the API server that `cluster-info` names, which may be the one that is being replaced.
+    let is_recent = kubeconfig::minor_version(&peer.version) >= 27;
     let provisioner = match provisioner {
-        // kubeadm only joins workers here. `provisioner: kubeadm` is set for all hosts, because `upgrade` needs it.
-        Some(NodeProvisioner::Kubeadm) if plane => NodeProvisioner::Binaries,
+        Some(NodeProvisioner::Kubeadm) if plane && !(peer.kubeadm && is_recent) => {
+            NodeProvisioner::Binaries
+        }
         Some(configured) => configured,
-        None if peer.kubeadm && !plane => NodeProvisioner::Kubeadm,
+        None if peer.kubeadm && is_recent => NodeProvisioner::Kubeadm,
         None => NodeProvisioner::Binaries,
     };
     let marks = match before {
@@ -319,8 +324,9 @@ pub(crate) async fn build_steps(
     let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
     let wanted = BundleVersion::Preferred(&version);
     let bundles = BundleSupply::find(site, run, &inspected, wanted).await?;
-    let notes = [vec![how], compared, bundles.notes()].concat();
-    let work = Arc::new(JoinContext {
+    let mut notes = [vec![how], compared, bundles.notes()].concat();
+    let mut work = JoinContext {
+        witness,
         site: site.clone(),
         run: Arc::clone(run),
         kube: kube.clone(),
@@ -334,9 +340,21 @@ pub(crate) async fn build_steps(
         bringing: tokio::sync::Mutex::default(),
         patience: request.patience.0,
         stop: stop.clone(),
-    });
+    };
     work.check_step_file()?;
+    notes.extend(Box::pin(work.plan_machines(before, all)).await?);
+    let work = Arc::new(work);
     let mut parts = steps::parts(&work, hosts, notes);
+    if work.is_kubesprays() {
+        // With a new address, it is a new host to kubespray.
+        let replaced = match before {
+            Some(old) if old.former_addresses(site, run).await.is_empty() => replaced,
+            _ => None,
+        };
+        parts.machine = parts
+            .machine
+            .ends_with(work.plan_for_kubespray(hosts, replaced, all).await?);
+    }
     if has_own_packages(site) && !request.is_unconfirmed {
         let packages = install_packages::plan_part(site, hosts, &work.version, run).await?;
         parts.machine = packages.followed_by(parts.machine);

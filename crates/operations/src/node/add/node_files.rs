@@ -8,7 +8,7 @@ use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum NodeFile {
     File {
         path: String,
@@ -63,8 +63,6 @@ pub(crate) fn files_to_copy(
         let is_superseded = |own: &String| own != path && adoption.path(own) == path;
         others.iter().any(is) || files.keys().any(is_superseded)
     };
-    // They name registries, which stay where they are, also if that is on the template node.
-    let is_verbatim = |path: &str| path.starts_with("/etc/containerd/certs.d/");
     for (path, content) in files
         .iter()
         .filter(|(path, _)| !foreign(path) && !is_verbatim(path))
@@ -147,6 +145,11 @@ pub(crate) fn files_to_copy(
         });
     }
     Ok(shares)
+}
+
+/// They name registries, which stay where they are, also if that is on the template node.
+pub(super) fn is_verbatim(path: &str) -> bool {
+    path.contains("/certs.d/") || path.starts_with("/etc/containers/registries")
 }
 
 /// `member-node2.pem` is node2's.

@@ -3,6 +3,7 @@
 use super::labels_taints::NodeMarks;
 use crate::checks::run_identity;
 use crate::engine::cluster_site::ClusterSite;
+use crate::node::rewrite_settings::NodeNames;
 use crate::node::{self, api_route::former_address};
 use kopsrun_cluster::kube::Node;
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
@@ -20,6 +21,9 @@ pub(crate) struct ReplacedNode {
     /// The id of its object: one that has another is the new node.
     pub(crate) uid: String,
     pub(super) marks: NodeMarks,
+    /// In Kubernetes.
+    #[serde(default)]
+    name: String,
     /// Its InternalIPs.
     #[serde(default)]
     addresses: Vec<String>,
@@ -54,6 +58,7 @@ pub(crate) fn state_before_replacement(
             uid: now
                 .and_then(|node| node.metadata.uid.clone())
                 .unwrap_or_default(),
+            name: now.map_or(node, node::name).to_owned(),
             marks: now.map(NodeMarks::from_node).unwrap_or_default(),
             addresses: now
                 .into_iter()
@@ -65,6 +70,19 @@ pub(crate) fn state_before_replacement(
 }
 
 impl ReplacedNode {
+    pub(super) fn names(&self, site: &ClusterSite) -> NodeNames {
+        NodeNames {
+            name: self.name.clone(),
+            address: self
+                .addresses
+                .first()
+                .cloned()
+                .or_else(|| node::address(site, &self.node))
+                .unwrap_or_default(),
+            second_address: self.addresses.get(1).cloned().unwrap_or_default(),
+        }
+    }
+
     /// Those that it had, if the machine that has its name now has others.
     pub(crate) async fn former_addresses(
         &self,

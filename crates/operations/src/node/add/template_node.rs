@@ -1,22 +1,25 @@
 //! What a healthy node is made of: its services, their programs, and the files that their settings name. A new node becomes
 //! the same, so nothing has to be known of how the cluster was once installed.
 
+use super::container_runtime::{
+    ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
+};
+use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use crate::certs::list_certs;
 use crate::engine::StepFailure;
-use crate::machine::{check_node_layout, list_named_files, read_machine};
+use crate::machine::{check_node_layout, list_named_files};
 use crate::node::api_route::move_endpoint::EndpointChange;
-use crate::node::copy_binary::SHA256;
 use crate::node::rewrite_settings::NodeNames;
 use constcat::concat;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::kube::Node;
-use kopsrun_cluster::machine::ComponentState;
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::kube::{Node, kubelet_version};
 use kopsrun_cluster::machine::layout::{
-    ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_PKI, KUBESPRAY_ETCD_DIR, MANIFESTS,
+    ADMIN_KUBECONFIG, KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG,
+    KUBEADM_KUBELET_CONFIG, KUBESPRAY_ETCD_DIR, MANIFESTS, UNIT_DIRECTORY,
 };
-use kopsrun_cluster::{RemoteHost, quote};
-use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,13 +30,16 @@ pub(super) const PLANE: &[&str] = &[
     "kube-controller-manager",
     "kube-scheduler",
 ];
-/// Settings that no other one names.
-const MORE: &[&str] = &[
-    "/etc/containerd/config.toml",
-    "/etc/containerd/certs.d",
+/// Settings that no other one names. kubeadm needs its own for an upgrade, also where the kubelet doesn't read them.
+const MORE: [&str; 5] = [
+    MANIFESTS,
+    KUBEADM_FLAGS,
+    KUBEADM_KUBELET_CONFIG,
     "/etc/crictl.yaml",
-    "/var/lib/kubelet/instance-config.yaml",
+    KUBEADM_INSTANCE_CONFIG,
 ];
+/// kubespray's `auto_renew_certificates`: a timer, its service and a script.
+const RENEWAL: &str = "k8s-certs-renew";
 /// Settings name files and directories below these; all else belongs to the machine.
 const OWN: &[&str] = &[
     concat!(KUBE_DIR, "/"),
@@ -44,56 +50,18 @@ const OWN: &[&str] = &[
     "/var/lib/kubelet/kubeadm-flags",
 ];
 
-/// A file that is run, and how many bytes and which content it has.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct NodeProgram {
-    pub(super) path: HostPath,
-    pub(super) sha256: String,
-}
-
-/// A new node gets a service and a package of this name, so a host's word is not enough.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ContainerRuntime {
-    Containerd,
-    Crio,
-    Docker,
-}
-
-impl ContainerRuntime {
-    /// Of its process.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Containerd => "containerd",
-            Self::Crio => "crio",
-            Self::Docker => "dockerd",
-        }
-    }
-
-    /// As its kubelet reports it, such as `containerd://1.7.24`.
-    fn of_node(node: &Node) -> Option<Self> {
-        let version = &node
-            .status
-            .as_ref()?
-            .node_info
-            .as_ref()?
-            .container_runtime_version;
-        match version.split_once("://")?.0 {
-            "containerd" => Some(Self::Containerd),
-            "cri-o" => Some(Self::Crio),
-            "docker" => Some(Self::Docker),
-            _ => None,
-        }
-    }
-}
-
 /// A healthy node, read once.
 pub(super) struct TemplateNode {
     pub(super) who: NodeNames,
     pub(super) remote: RemoteHost,
     pub(super) services: Vec<String>,
-    pub(super) programs: BTreeSet<NodeProgram>,
-    /// Path and target of symbolic links.
-    pub(super) links: BTreeSet<(String, String)>,
+    /// Those that run before the kubelet does: of its runtime, in the order in which they start, and timers.
+    pub(super) units: Vec<String>,
+    pub(super) system: NodeSystem,
+    /// Of its kubelet.
+    pub(super) version: String,
+    /// It was read as a control-plane node.
+    pub(super) is_plane: bool,
     pub(super) files: BTreeMap<String, HostFile>,
     /// How its kubelet reaches the cluster.
     pub(super) kubeconfig: String,
@@ -127,12 +95,15 @@ impl TemplateNode {
         remote: RemoteHost,
         node: &Node,
         plane: bool,
+        check: ProgramCheck,
     ) -> Result<Self, StepFailure> {
         let services: Vec<&str> = match plane {
             true => PLANE.iter().chain(NODE).copied().collect(),
             false => NODE.to_vec(),
         };
-        let machine = read_machine(&remote).await?;
+        let machine = MachineModel::read_with_runtime(&remote)
+            .await
+            .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
         check_node_layout(&remote.name, &machine, plane)?;
         let is_service = |one: &&ComponentState| {
             let unit = one
@@ -151,20 +122,38 @@ impl TemplateNode {
                 remote.name
             )));
         }
-        let look = NodeReadings::read(&remote.script(&script(&running)).await?);
+        let runtime = ContainerRuntime::of_node(node);
+        let of_runtime = runtime
+            .map_or(&[][..], ContainerRuntime::components)
+            .iter()
+            .filter_map(|kind| machine.component(*kind));
+        let of_runtime = Vec::from_iter(
+            of_runtime.filter(|one| one.is_active && one.supervisor.unit().is_some()),
+        );
+        let mut query = build_query(running.iter().chain(&of_runtime).copied(), plane, check);
+        if let Some(runtime) = runtime {
+            add_runtime(&remote, runtime, &of_runtime, &mut query).await?;
+        }
+        let system = NodeSystem::read(&remote, &query).await?;
         let kubeconfig_path = machine.kubelet_kubeconfig();
-        let mut paths: BTreeSet<String> = look.files.clone();
-        paths.extend(MORE.iter().map(|&path| path.to_owned()));
+        let mut paths = system.settings.clone();
         // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the keys that they name.
-        let first_worker = !plane && paths.iter().any(|path| is_of_plane(path));
-        let is_for_it = |path: &String| !path.contains("/manifests/") && !path.ends_with(".key");
+        let first_worker = !plane
+            && machine.components.iter().any(|one| {
+                one.is_pod()
+                    && (one.kind == ComponentKind::Etcd
+                        || ComponentKind::CONTROL_PLANE.contains(&one.kind))
+            });
+        let is_for_it = |path: &String| {
+            !path.contains("/manifests") && (!path.ends_with(".key") || path.contains("/certs.d/"))
+        };
         if first_worker {
             paths.retain(is_for_it);
         }
         if plane {
             paths.extend(PATHS.iter().map(|&path| path.to_owned()));
             paths.extend(machine.components.iter().flat_map(list_named_files));
-            paths.insert(ADMIN_KUBECONFIG.to_owned());
+            paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG].map(str::to_owned));
         }
         let mut files = fetch(&remote, &paths).await?;
         // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
@@ -182,23 +171,31 @@ impl TemplateNode {
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
             StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
-        let own = |path: &String| {
-            !path.starts_with("/var/lib/kubelet/pki") && !path.contains("bootstrap-kubelet.conf")
-        };
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
-        files.retain(|path, _| own(path) && !is_etcd(path));
+        files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
+        let timer = format!("{RENEWAL}.timer");
+        let timer = files
+            .keys()
+            .any(|path| path.ends_with(&timer))
+            .then_some(timer);
+        let units = of_runtime
+            .iter()
+            .filter_map(|one| one.supervisor.unit())
+            .map(str::to_owned);
         Ok(Self {
             etcd_pod,
-            kubeadm: files.contains_key("/var/lib/kubelet/kubeadm-flags.env"),
+            kubeadm: running.iter().any(|one| one.file(KUBEADM_FLAGS).is_some()),
             kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
             // Those that run, in the order in which they start.
             services: (services.iter().map(|&name| name.to_owned()))
                 .filter(|name| is_running(name))
                 .collect(),
-            programs: look.programs,
-            links: look.links,
-            runtime: ContainerRuntime::of_node(node),
+            units: units.chain(timer).collect(),
+            version: kubelet_version(node).to_owned(),
+            is_plane: plane,
+            system,
+            runtime,
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,
@@ -209,7 +206,7 @@ impl TemplateNode {
 }
 
 /// The manifest of a static pod without which a host is no control plane.
-fn is_of_plane(path: &str) -> bool {
+pub(super) fn is_of_plane(path: &str) -> bool {
     let name = path.rsplit_once("/manifests/").map(|(_, name)| name);
     let name = name.and_then(|name| name.split('.').next());
     name.is_some_and(|name| name == "etcd" || PLANE.contains(&name))
@@ -233,67 +230,121 @@ fn cluster_paths(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Looks and changes nothing.
-fn script(services: &[&ComponentState]) -> String {
-    let (mut files, mut programs) = (Vec::new(), Vec::new());
+/// Ansible's copy of a file that it has changed. A kubelet would read one among its manifests.
+fn is_leftover(path: &str) -> bool {
+    path.ends_with('~') && !path.starts_with(MANIFESTS)
+}
+
+fn build_query<'a>(
+    services: impl Iterator<Item = &'a ComponentState>,
+    is_plane: bool,
+    check: ProgramCheck,
+) -> SystemQuery {
+    let mut query = SystemQuery {
+        files: MORE.map(str::to_owned).into(),
+        programs: ["/opt/cni/bin".to_owned()].into(),
+        commands: ["kubeadm", "kubectl", "crictl"].map(str::to_owned).into(),
+        check,
+        ..SystemQuery::default()
+    };
+    if is_plane {
+        query
+            .files
+            .extend(["service", "timer"].map(|kind| format!("{UNIT_DIRECTORY}/{RENEWAL}.{kind}")));
+        query.commands.insert(format!("{RENEWAL}.sh"));
+    }
     for service in services {
-        files.extend(service.files.iter().map(|(path, _)| path.clone()));
-        let flags = service.running_config().unwrap_or_default().flags;
-        files.extend(flags.into_iter().map(|(_, value)| value));
-        programs.extend(
-            service
-                .process
+        query.programs.extend(service.program_on_host());
+        for (path, text) in &service.files {
+            query.files.insert(path.clone());
+            let units = list_words(text).filter(|word| {
+                [".socket", ".slice"].iter().any(|end| word.ends_with(end)) && !word.contains('/')
+            });
+            query
+                .files
+                .extend(units.map(|unit| format!("{UNIT_DIRECTORY}/{unit}")));
+            // Every system has its own mkdir and modprobe.
+            let hooks = text
+                .lines()
+                .filter(|line| line.starts_with("Exec"))
+                .filter_map(|line| list_paths(line).next());
+            query.named.extend(
+                hooks
+                    .filter(|path| {
+                        !["/bin/", "/sbin/"]
+                            .iter()
+                            .any(|own| path.trim_start_matches("/usr").starts_with(own))
+                    })
+                    .map(str::to_owned),
+            );
+        }
+        // Other values of flags may be secret.
+        for (flag, value) in service
+            .current_config()
+            .flags
+            .iter()
+            .filter(|(_, value)| value.starts_with('/'))
+        {
+            let list = if flag.ends_with("bin-dir") {
+                &mut query.programs
+            } else {
+                &mut query.named
+            };
+            list.extend(list_paths(value).map(str::to_owned));
+        }
+    }
+    query.files.retain(|path| !belongs_to_machine(path));
+    query
+}
+
+/// Its settings, and all that they name.
+async fn add_runtime(
+    remote: &RemoteHost,
+    runtime: ContainerRuntime,
+    services: &[&ComponentState],
+    query: &mut SystemQuery,
+) -> Result<(), StepFailure> {
+    let mut paths = BTreeSet::from_iter(runtime.settings().iter().map(|&path| path.to_owned()));
+    for service in services {
+        let config = service.current_config();
+        paths.extend(
+            ["config", "config-file", "config-dir"]
                 .iter()
-                .filter_map(|process| process.argv.first().cloned()),
+                .filter_map(|flag| config.flag(flag))
+                .flat_map(list_paths)
+                .map(str::to_owned),
         );
     }
-    // Other values of flags may be secret.
-    let [files, programs] = [files, programs].map(|paths| {
-        let paths = paths.iter().filter(|path| HostPath::new(path).is_some());
-        Vec::from_iter(paths.map(|path| quote(path))).join(" ")
-    });
-    format!(
-        r#"{SHA256}
-program() {{
-  [ ! -L "$1" ] || {{ echo "link $1 $(readlink "$1")"; set -- "$(readlink -f "$1")"; }}
-  [ ! -f "$1" ] || echo "program $1"
-}}
-{{
-for f in {files}; do [ ! -f "$f" ] || echo "file $f"; done
-for x in {programs} "$(command -v kubeadm)" /opt/cni/bin/*; do program "$x"; done
-}} | sort -u | while read -r kind a b; do
-  if [ "$kind" = program ]; then h=$(sha256 "$a") && echo "program $a $h"; else echo "$kind $a $b"; fi
-done
-for f in {MANIFESTS}/*.y*ml; do [ ! -f "$f" ] || echo "file $f"; done
-[ ! -L {KUBEADM_PKI} ] || echo "link {KUBEADM_PKI} $(readlink {KUBEADM_PKI})"
-exit 0"#
-    )
-}
-
-#[derive(Debug, Default, PartialEq, Eq)]
-struct NodeReadings {
-    files: BTreeSet<String>,
-    programs: BTreeSet<NodeProgram>,
-    links: BTreeSet<(String, String)>,
-}
-
-impl NodeReadings {
-    fn read(text: &str) -> Self {
-        let mut look = Self::default();
-        for line in text.lines() {
-            let mut words = line.split_whitespace().map(str::to_owned);
-            match (words.next().as_deref(), words.next(), words.next()) {
-                (Some("file"), Some(path), _) => drop(look.files.insert(path)),
-                (Some("link"), Some(path), Some(to)) => drop(look.links.insert((path, to))),
-                (Some("program"), Some(path), Some(sha256)) => {
-                    look.programs
-                        .extend(HostPath::new(&path).map(|path| NodeProgram { path, sha256 }));
-                }
-                _ => {}
-            }
+    query
+        .commands
+        .extend(runtime.commands().iter().map(|&name| name.to_owned()));
+    query.files.extend(paths.clone());
+    // The second round is for containerd's `imports`, and for settings that are links.
+    for _ in 0..2 {
+        let (files, links) =
+            list_certs::files_and_links(remote, &Vec::from_iter(paths.iter().map(String::as_str)))
+                .await?;
+        query.files.extend(links.keys().cloned());
+        paths = links.into_values().collect();
+        for text in files
+            .values()
+            .filter_map(|file| str::from_utf8(file.bytes.expose()).ok())
+            .filter(|text| !text.contains("-----BEGIN"))
+        {
+            query.named.extend(list_paths(text).map(str::to_owned));
+            query.commands.extend(list_shims(text));
+            paths.extend(
+                text.lines()
+                    .filter(|line| line.starts_with("imports"))
+                    .flat_map(list_paths)
+                    .map(str::to_owned),
+            );
         }
-        look
+        if paths.is_empty() {
+            break;
+        }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -312,18 +363,5 @@ mod tests {
         let of_plane = |name: &str| is_of_plane(&format!("/etc/kubernetes/manifests/{name}"));
         assert!(of_plane("kube-apiserver.yaml") && of_plane("etcd.yaml"));
         assert!(!of_plane("nginx-proxy.yml") && !is_of_plane("/etc/kubernetes/ssl/ca.crt"));
-    }
-
-    #[test]
-    fn looks_are_read() {
-        let look = NodeReadings::read(
-            "file /etc/systemd/system/kubelet.service\nlink /usr/local/bin/kubelet kubernetes\n\
-             program /usr/local/bin/kubernetes ab12\n",
-        );
-        assert_eq!(
-            look.programs.iter().next().map(|p| p.sha256.as_str()),
-            Some("ab12")
-        );
-        assert_eq!(look.links.len(), 1);
     }
 }

@@ -9,7 +9,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::driver::PlanPart;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationStep, StepCheck, StepFailure};
 use crate::machine::read_machine;
 use crate::node::{self, api, control_plane};
 use kopsrun_backup::certificate::CertificateInfo;
@@ -130,7 +130,7 @@ impl EndpointChange {
             &["- https://"],
             successor.unwrap_or(&self.new),
         ) {
-            Some(new) if successor.is_none() || text.contains(&new) => {
+            Some(new) if successor.is_none() || new != line && text.contains(&new) => {
                 match text.matches("- https://").count() {
                     1 => line.to_owned(),
                     _ => String::new(),
@@ -199,24 +199,7 @@ pub(crate) async fn build_steps(
             closed.join(", ")
         ));
     }
-    let step = change.map(|change| {
-        let sentence = format!(
-            "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
-            change.new
-        );
-        let work = EndpointMove {
-            site: site.clone(),
-            kube: kube.clone(),
-            leaving: leaving.to_owned(),
-            successor,
-            change,
-            stop: stop.clone(),
-        };
-        StepDefinition::new("api-endpoint", check, run)
-            .title(format!("Move API clients off {leaving}"))
-            .sentence(sentence)
-            .bind_context(&Arc::new(work))
-    });
+    let step = change.map(|change| build_step(site, kube, (leaving, successor), change, stop));
     let hand_over = match plane.former.is_empty() {
         true => virtual_address::step(site, leaving, routes, stop).await?,
         // The machine that has its name is the successor.
@@ -225,6 +208,32 @@ pub(crate) async fn build_steps(
     Ok(PlanPart::new(notes, Vec::new())
         .ends_with(hand_over)
         .ends_with(step))
+}
+
+/// `successor`: the address of the host that comes instead, which may be the same.
+pub(crate) fn build_step(
+    site: &ClusterSite,
+    kube: &KubeClient,
+    (leaving, successor): (&str, Option<String>),
+    change: EndpointChange,
+    stop: &CancellationToken,
+) -> Box<dyn OperationStep> {
+    let sentence = format!(
+        "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
+        change.new
+    );
+    let work = EndpointMove {
+        site: site.clone(),
+        kube: kube.clone(),
+        leaving: leaving.to_owned(),
+        successor,
+        change,
+        stop: stop.clone(),
+    };
+    StepDefinition::new("api-endpoint", check, run)
+        .title(format!("Move API clients off {leaving}"))
+        .sentence(sentence)
+        .bind_context(&Arc::new(work))
 }
 
 /// Those that nodes use and kopsrun can't change. An `old` name of the node that leaves is none.

@@ -3,15 +3,18 @@
 use super::names;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::node::add::diff;
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE};
 use crate::node::add::kubeconfig;
+use crate::node::add::node_system::ProgramCheck;
 use crate::node::control_plane;
 use crate::node::probe_pod::{PodProbe, ProbeTarget};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::{api, maintenance_cordon, readiness};
 use futures::future::join_all;
+use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::quote;
-use kopsrun_journal::EventSink;
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -119,22 +122,102 @@ impl JoinContext {
         let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
         let step = format!("join-{}", new_node.host);
         let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
-        loop {
-            readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop).await?;
-            probe.verify_target(target, self.patience, None).await?;
-            maintenance_cordon::release(&self.kube, name).await?;
-            // A pod that every node needs may have come late.
-            let Some(why) = self.unmet_condition(new_node).await? else {
-                return Ok(());
-            };
-            if is_new {
-                self.cordon(name).await?;
+        let admit = async {
+            loop {
+                let is_fit = async || {
+                    matches!(
+                        readiness::unmet_condition(&self.kube, name, &wanted).await,
+                        Ok(None)
+                    )
+                };
+                // The test pod runs while the node shows that it stays Ready.
+                let settle =
+                    readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop);
+                let test = async {
+                    while !is_fit().await {
+                        if self.stop.is_cancelled() || begin.elapsed() > self.patience {
+                            return Err(StepFailure::new(format!("{name} doesn't stay Ready")));
+                        }
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    probe.verify_target(target, self.patience, None).await
+                };
+                let (settled, tested) = tokio::join!(settle, test);
+                settled.and(tested)?;
+                maintenance_cordon::release(&self.kube, name).await?;
+                // A pod that every node needs may have come late.
+                let Some(why) = self.unmet_condition(new_node).await? else {
+                    return Ok(());
+                };
+                if is_new {
+                    self.cordon(name).await?;
+                }
+                if begin.elapsed() > self.patience {
+                    return Err(StepFailure::new(why));
+                }
+                tokio::time::sleep(PAUSE).await;
             }
-            if begin.elapsed() > self.patience {
-                return Err(StepFailure::new(why));
-            }
-            tokio::time::sleep(PAUSE).await;
+        };
+        let (admitted, comparison) =
+            tokio::join!(admit, self.compare_with_template(new_node, &node));
+        admitted?;
+        match comparison {
+            Ok(Some((level, text))) => self.run.emit(RunEvent::Note {
+                level,
+                text,
+                host: Some(new_node.host.clone()),
+            }),
+            Ok(None) => {}
+            Err(why) => self.warn(
+                &new_node.host,
+                format!("it was not compared with other nodes: {}", why.message),
+            ),
         }
+        Ok(())
+    }
+
+    /// None: it is the first of its role.
+    async fn compare_with_template(
+        &self,
+        new_node: &NewNode,
+        node: &Node,
+    ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
+        let (host, peer) = (new_node.host.as_str(), self.peer.remote.name.as_str());
+        let Some(template) = self
+            .kube
+            .node(&self.peer.who.name)
+            .await?
+            .filter(|_| self.has_same_role())
+        else {
+            return Ok(None);
+        };
+        // Copies were checked when they arrived.
+        let check = if self.is_kubesprays() {
+            ProgramCheck::Checksum
+        } else {
+            ProgramCheck::Size
+        };
+        let found = diff::compare_hosts(
+            &self.site,
+            [(host, node), (peer, &template)],
+            self.plane,
+            check,
+        )
+        .await?;
+        Ok(Some(if found.is_empty() {
+            (
+                MessageLevel::Info,
+                format!("its programs and settings are like those of {peer}"),
+            )
+        } else {
+            (
+                MessageLevel::Warning,
+                format!(
+                    "it differs from {peer} in: {} (kopsrun node diff {host} {peer})",
+                    diff::summarize_differences(&found)
+                ),
+            )
+        }))
     }
 
     /// Its kubelet speaks to this API server.

@@ -2,6 +2,7 @@
 
 mod join;
 mod prepare_machine;
+mod prove_machine;
 mod start_kubelet;
 
 use super::JoinParts;
@@ -21,7 +22,6 @@ pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String
         machine: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
         kubelet: PlanPart::default().ends_with(kubelet),
         node: PlanPart::default().ends_with(first).ends_with(others),
-        version: work.version.clone(),
     }
 }
 

@@ -1,25 +1,36 @@
 //! Programs and settings come to all new machines at once. The cluster notices nothing.
 
+use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{OperationStep, StepCheck, StepFailure};
-use crate::node::add::choose_template::has_packages;
-use crate::node::add::join_context::{JoinContext, NewNode};
-use crate::node::add::node_files::{NodeFile, files_to_copy};
-use crate::node::add::template_node::ContainerRuntime;
-use crate::node::add::template_node::NodeProgram;
-use crate::node::add::{credentials, kubeconfig};
-use crate::node::copy_binary;
+use crate::node::add::container_runtime::ContainerRuntime;
+use crate::node::add::credentials;
+use crate::node::add::join_context::{JoinContext, NewNode, STEP_FILE};
+use crate::node::add::node_files::NodeFile;
+use crate::node::add::node_system::NodeProgram;
+use crate::node::copy_binary::SHA256;
 use crate::node::provisioner::NodeProvisioner;
-use constcat::concat;
-use kopsrun_backup::archive::digest;
-use kopsrun_cluster::machine::layout::KUBE_DIR;
+use futures::FutureExt;
+use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::quote;
-use kopsrun_journal::{EventSink, RunEvent};
-use kopsrun_safe_types::secret::Secret;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// `receive PATH BYTES SHA256` takes the next program from the stream. None is in place before it has the content that other nodes have confirmed.
+const RECEIVE: &str = r#"umask 022
+receive() {
+  new=${1%/*}/.kopsrun-new
+  mkdir -p "${1%/*}" && rm -f "$new" || exit
+  sum=$(dd bs=64K iflag=count_bytes,fullblock count="$2" status=none | tee "$new" | sha256 /dev/stdin)
+  [ "$(stat -c %s "$new")" = "$2" ] || { rm -f "$new"; echo "$1 is incomplete" >&2; exit 1; }
+  [ "$sum" = "$3" ] || { rm -f "$new"; echo "$1 doesn't match the checksum that the template reported earlier" >&2; exit 1; }
+  chmod 755 "$new" && mv -fT "$new" "$1" || exit
+  ! command -v restorecon || restorecon "$1"
+  sync "$1" "${1%/*}" &
+}"#;
 
 pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
     let peer = &work.peer.remote.name;
@@ -27,7 +38,7 @@ pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn Operati
         NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
         NodeProvisioner::Kubespray(_) => "nothing to do: kubespray prepares the machine".to_owned(),
         _ => format!(
-            "install the container runtime, binaries and settings as on {peer}; start nothing"
+            "install the container runtime, binaries and settings as on {peer}; try the kubelet without the cluster"
         ),
     };
     StepDefinition::new(
@@ -41,54 +52,24 @@ pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn Operati
 }
 
 impl JoinContext {
-    /// The files that the machine gets from the peer. kubeadm writes its own.
-    fn files_to_copy(&self, new_node: &NewNode) -> Result<Vec<NodeFile>, StepFailure> {
-        let hosts = self.site.inventory.hosts();
-        let others = hosts.iter().map(ToString::to_string);
-        let others: Vec<String> = others
-            .filter(|host| *host != new_node.host && *host != self.peer.remote.name)
-            .collect();
-        let all = files_to_copy(
-            &self.peer.files,
-            &self.adoption(new_node),
-            &others,
-            &std::collections::BTreeMap::new(),
-        );
-        let mut all =
-            all.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
-        if self.provisioner == NodeProvisioner::Kubeadm {
-            all.retain(|share| !share.path().starts_with("/var/lib/kubelet/"));
-        }
-        // A first worker: kube-proxy of a control-plane node asks the API server beside it, and a worker has none.
-        if !self.plane && crate::node::planes(&self.site).contains(&self.peer.remote.name) {
-            let server = self.cluster(new_node)?.server;
-            for file in &mut all {
-                if let NodeFile::File { path, content, .. } = file
-                    && path.starts_with(concat!(KUBE_DIR, "/"))
-                    && let Ok(text) = str::from_utf8(content.expose())
-                    && let Some(own) = kubeconfig::value(text, "server")
-                {
-                    *content = Secret::new(text.replace(&own, &server).into_bytes());
-                }
-            }
-        }
-        Ok(all)
-    }
-
     async fn check_prepared(&self) -> Result<StepCheck, StepFailure> {
         if self.is_kubesprays() {
             return Ok(StepCheck::Done("left to kubespray".to_owned()));
         }
         for new_node in &self.new_nodes {
-            if self.is_node(new_node).await? {
+            if new_node.is_prepared.load(Ordering::Relaxed) || self.is_node(new_node).await? {
                 continue;
             }
-            let adoption = self.adoption(new_node);
-            let shares = self.files_to_copy(new_node)?;
-            if !credentials::missing_files(&shares, &new_node.remote, &adoption)
-                .await?
-                .is_empty()
-                || !self.lacks_programs(new_node).await?.is_empty()
+            let (remote, plan) = (&new_node.remote, &new_node.plan);
+            let is_proven = self.node_of(new_node).await?.is_some()
+                || remote.script(&format!("[ -e {PROVEN} ]")).await.is_ok();
+            if !is_proven
+                || !credentials::missing_files(&plan.files, remote, &self.adoption(new_node))
+                    .await?
+                    .is_empty()
+                || !find_missing_programs(new_node, plan.programs.iter().collect())
+                    .await?
+                    .is_empty()
             {
                 return Ok(StepCheck::Needed);
             }
@@ -112,13 +93,65 @@ impl JoinContext {
         if self.is_node(new_node).await? {
             return Ok(());
         }
-        let shares = self.files_to_copy(new_node)?;
-        self.install_from_bundle(new_node).await?;
-        let mut programs = Vec::new();
-        for program in self.lacks_programs(new_node).await? {
-            let local = self.fetch_binary(program).await?;
-            programs.push(json!({ "src": local, "dest": program.path }));
+        let plan = &new_node.plan;
+        // A package, a bundle or the operator's playbook may bring a program. Then it is copied only if it still differs.
+        let is_own = matches!(self.provisioner, NodeProvisioner::Own(_));
+        let (late, early): (Vec<_>, Vec<_>) = plan
+            .programs
+            .iter()
+            .partition(|one| is_own || self.peer.system.owner(&one.path).is_some());
+        let system = self.prepare_system(new_node).boxed().shared();
+        let tools = async {
+            system.clone().await?;
+            self.install_tools(new_node).await;
+            Ok::<_, StepFailure>(())
         }
+        .boxed()
+        .shared();
+        let runtime = async {
+            self.copy_programs(new_node, early).await?;
+            system.clone().await?;
+            self.copy_programs(new_node, late).await?;
+            self.place_files(new_node, &plan.files).await?;
+            // CRI-O and Docker call other programs when they start.
+            if self.peer.runtime != Some(ContainerRuntime::Containerd) {
+                tools.clone().await?;
+            }
+            self.start_runtime(new_node).await?;
+            self.provide_images(new_node).await
+        };
+        // Neither is cut short: a package manager that is killed leaves a broken system.
+        let (runtime, tools) = tokio::join!(runtime.boxed(), tools.clone());
+        runtime.and(tools)?;
+        self.try_kubelet(new_node).await?;
+        new_node.is_prepared.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(super) async fn place_files(
+        &self,
+        new_node: &NewNode,
+        files: &[NodeFile],
+    ) -> Result<(), StepFailure> {
+        credentials::place(
+            files,
+            &new_node.remote,
+            &self.peer.remote,
+            &self.adoption(new_node),
+        )
+        .await
+    }
+
+    /// Packages, the kernel, users and links.
+    async fn prepare_system(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let (system, packages, shares) = (
+            &self.peer.system,
+            &new_node.plan.packages,
+            &new_node.plan.files,
+        );
+        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
+        self.install_from_bundle(new_node).await?;
+        self.place_files(new_node, &packages.sources).await?;
         let owners = |index: usize| {
             let rights = shares.iter().flat_map(|share| match share {
                 NodeFile::File { rights, .. } => vec![rights],
@@ -128,78 +161,117 @@ impl JoinContext {
             let named = |owner: &&&String| **owner != "root" && owner.parse::<u32>().is_err();
             json!(owners.iter().filter(named).collect::<Vec<_>>())
         };
-        let links = self.peer.links.iter();
-        let links = links.map(|(path, to)| json!({ "path": path, "to": to }));
+
+        let links = Vec::from_iter(
+            system
+                .links
+                .iter()
+                .map(|(path, to)| json!({ "path": path, "to": to })),
+        );
+        let versions = |is_exact: bool| {
+            let chosen = packages
+                .missing
+                .iter()
+                .filter(|(_, one)| one.is_of_distribution != is_exact);
+            json!(Vec::from_iter(
+                chosen.map(|(name, one)| format!("{name}={}", one.version))
+            ))
+        };
+        // Keys are made with it before the other tools are there.
+        let openssl = Vec::from_iter(new_node.plan.tools.get("openssl"));
         let vars = [
-            ("node_programs", json!(programs)),
-            ("node_links", json!(links.collect::<Vec<_>>())),
+            ("node_packages", versions(true)),
+            ("node_system_packages", versions(false)),
+            ("node_held_packages", json!(packages.held)),
+            ("node_tools", json!(openssl)),
+            ("node_sysctls", json!(system.wanted_sysctls())),
+            ("node_modules", json!(Vec::from_iter(system.modules.keys()))),
+            ("node_links", json!(links)),
             (
                 "node_has_bundle",
                 json!(self.bundles.for_host(&new_node.host).is_some()),
             ),
             ("node_users", owners(1)),
             ("node_groups", owners(2)),
-            (
-                "container_runtime",
-                json!(self.peer.runtime.map_or("", ContainerRuntime::name)),
-            ),
         ];
-        self.run_part(new_node, "prepare", vars).await?;
-        let adoption = self.adoption(new_node);
-        credentials::place(&shares, &new_node.remote, &self.peer.remote, &adoption).await
+        self.run_part(new_node, "prepare", vars).await
     }
 
-    /// Programs of the peer that the machine hasn't, or has otherwise. With packages they come with those.
-    async fn lacks_programs(&self, new_node: &NewNode) -> Result<Vec<&NodeProgram>, StepFailure> {
-        let host = &new_node.host;
-        if has_packages(&self.site, host) && self.bundles.for_host(host).is_none() {
-            return Ok(Vec::new());
+    /// Most nodes work without some of them, so a machine without a package mirror may still join.
+    async fn install_tools(&self, new_node: &NewNode) {
+        let (host, tools) = (&new_node.host, &new_node.plan.tools);
+        let file = StepFileRun {
+            site: &self.site,
+            run: &self.run,
+            file: STEP_FILE,
+        };
+        if !tools.is_empty()
+            && let Err(why) = file
+                .run(host, "tools", vars([("node_tools", json!(tools))]))
+                .await
+        {
+            let names = Vec::from_iter(tools.iter().map(String::as_str)).join(", ");
+            self.warn(
+                host,
+                format!(
+                    "pods may need these packages, and not all could be installed: {names}: {}",
+                    why.message
+                ),
+            );
         }
-        let paths: Vec<String> = self.peer.programs.iter().map(|p| quote(&p.path)).collect();
-        let script = format!(
-            r#"{}; for p in {}; do echo "$(sha256 "$p")  $p"; done"#,
-            copy_binary::SHA256,
-            paths.join(" ")
+    }
+
+    /// In one stream, of which the controller keeps nothing.
+    async fn copy_programs(
+        &self,
+        new_node: &NewNode,
+        wanted: Vec<&NodeProgram>,
+    ) -> Result<(), StepFailure> {
+        let missing = find_missing_programs(new_node, wanted).await?;
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let paths = Vec::from_iter(missing.iter().map(|one| quote(&one.path))).join(" ");
+        let calls = Vec::from_iter(missing.iter().map(|one| {
+            format!(
+                "receive {} {} {}",
+                quote(&one.path),
+                one.size,
+                quote(&one.sha256)
+            )
+        }))
+        .join("\n");
+        let (source, total) = (&self.peer.remote, missing.iter().map(|one| one.size).sum());
+        let meter = ProgressMeter::new(
+            self.run.as_ref(),
+            &format!("programs from {} to {}: ", source.name, new_node.host),
         );
-        let there = new_node.remote.script(&script).await?;
-        let there: BTreeSet<(&str, &str)> = there
-            .lines()
-            .filter_map(|line| line.split_once("  "))
-            .collect();
-        let lacks = self
-            .peer
-            .programs
-            .iter()
-            .filter(|p| !there.contains(&(p.sha256.as_str(), &*p.path)));
-        Ok(lacks.collect())
+        let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
+        Ok(source
+            .pipe_to(
+                &format!("cat {paths}"),
+                &new_node.remote,
+                &receive,
+                |count| meter.add(count, total),
+            )
+            .await?)
     }
+}
 
-    /// A program of the peer on this controller, with the content that was compared with other nodes'.
-    async fn fetch_binary(&self, program: &NodeProgram) -> Result<PathBuf, StepFailure> {
-        let path = &program.path;
-        let to = path.in_directory(&copy_binary::binary_cache_dir(&self.run));
-        let _one = self.bringing.lock().await;
-        if !to.exists() {
-            self.run.emit(RunEvent::Progress {
-                step: Some("prepare".to_owned()),
-                text: format!("downloading {path} from {}", self.peer.remote.name),
-                done: None,
-                total: None,
-            });
-            copy_binary::download_binary(&self.peer.remote, path, &to).await?;
-            let (sha256, _) = digest(&to)
-                .map_err(|error| StepFailure::new(format!("{}: {error}", to.display())))?;
-            if sha256 != program.sha256 {
-                std::fs::remove_file(&to).ok();
-                let peer = &self.peer.remote.name;
-                return Err(StepFailure::new(format!(
-                    "{path} from {peer} doesn't match the checksum that the host reported earlier"
-                ))
-                .hint(format!(
-                    "if the binary was just being updated, run the command again; otherwise find out who is changing {peer}"
-                )));
-            }
-        }
-        Ok(to)
+/// Those that the machine hasn't, or has otherwise.
+async fn find_missing_programs<'a>(
+    new_node: &NewNode,
+    mut wanted: Vec<&'a NodeProgram>,
+) -> Result<Vec<&'a NodeProgram>, StepFailure> {
+    if wanted.is_empty() {
+        return Ok(wanted);
     }
+    let paths = Vec::from_iter(wanted.iter().map(|one| quote(&one.path))).join(" ");
+    let script = format!(
+        r#"{SHA256}; for p in {paths}; do [ ! -f "$p" ] || echo "$(sha256 "$p") $p"; done"#
+    );
+    let there = new_node.remote.script(&script).await?;
+    let there = BTreeSet::from_iter(there.lines().filter_map(|line| line.split_once(' ')));
+    wanted.retain(|one| !there.contains(&(one.sha256.as_str(), &*one.path)));
+    Ok(wanted)
 }

@@ -1,17 +1,24 @@
 //! The machine becomes a node that takes no pods yet. A step of its own where its kubelet has to run etcd; else the first half of `join`.
 
+use super::prove_machine::PROVEN;
+use crate::certs::list_certs;
 use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::node::add::compare_files::compare_contents;
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
 use crate::node::add::kubeconfig;
-use crate::node::add::template_node::ContainerRuntime;
+use crate::node::add::node_files::NodeFile;
 use crate::node::api_route::is_local;
 use crate::node::kubespray;
 use crate::node::provisioner::NodeProvisioner;
-use indexmap::IndexMap;
+use crate::node::rewrite_settings::HostSubstitution;
 use jiff::SignedDuration;
 use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::machine::layout::{
+    KUBEADM_FLAGS, KUBEADM_INSTANCE_CONFIG, KUBEADM_KUBELET_CONFIG, KUBELET_UNIT,
+};
 use kopsrun_cluster::quote;
 use serde_json::json;
 use std::sync::Arc;
@@ -79,6 +86,10 @@ impl JoinContext {
         if is_new {
             self.cordon(name).await?;
         }
+        if is_new && self.provisioner == NodeProvisioner::Kubeadm {
+            self.restore_settings(new_node).await?;
+        }
+        new_node.remote.script(&format!("rm -f {PROVEN}")).await?;
         new_node.marks.put_on(&self.kube, name).await?;
         // Without it kubeadm doesn't upgrade the node, whoever has made it.
         if let Some(socket) = &self.socket {
@@ -89,16 +100,6 @@ impl JoinContext {
 
     /// Its kubelet gets into the cluster.
     async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        // It may have started before its settings were there.
-        if let (Some(runtime), false) = (
-            self.peer.runtime.map(ContainerRuntime::name),
-            self.is_kubesprays(),
-        ) {
-            let args = json!({ "name": format!("{runtime}.service"), "state": "restarted" });
-            let task = new_node.remote.task("systemd", args);
-            new_node.remote.run(task, IndexMap::new()).await?;
-            self.provide_images(new_node).await?;
-        }
         match &self.provisioner {
             NodeProvisioner::Kubeadm => {
                 self.join_by_kubeadm(new_node).await?;
@@ -113,12 +114,16 @@ impl JoinContext {
                     .await?;
             }
             NodeProvisioner::Kubespray(kubespray) => {
-                let (site, run) = (&self.site, &self.run);
+                let (site, run) = (
+                    &kubespray::with_host_last(&self.site, &new_node.host)?,
+                    &self.run,
+                );
                 let playbook = match self.plane {
                     true => kubespray::PLANES,
                     false => kubespray::WORKERS,
                 };
-                let all = IndexMap::new;
+                // It would make all etcd certificates again, with a script that only a run without --limit installs.
+                let all = || vars([("force_etcd_cert_refresh", json!(false))]);
                 kubespray
                     .run(kubespray::FACTS, None, all(), (site, run))
                     .await?;
@@ -206,7 +211,8 @@ impl JoinContext {
 
     async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let mut cluster = self.cluster(new_node)?;
-        if is_local(&cluster.server) {
+        // The API server of a new control-plane node needs this kubelet.
+        if self.plane || is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
         let token = self
@@ -214,13 +220,20 @@ impl JoinContext {
             .create_bootstrap_token(&new_node.who.name, INVITED)
             .await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
+        // From 1.34 on, kubeadm notes the socket in a file.
+        let instance = self
+            .peer
+            .files
+            .get(KUBEADM_INSTANCE_CONFIG)
+            .map(|file| String::from_utf8_lossy(file.bytes.expose()));
+        let socket = instance.and_then(|text| kubeconfig::value(&text, "containerRuntimeEndpoint"));
         let told = kubeconfig::join_configuration(
             &self.version,
             &new_node.who.name,
             [new_node.who.address.as_str(), &new_node.who.second_address]
                 .join(",")
                 .trim_end_matches(','),
-            self.socket.as_deref(),
+            socket.as_deref().or(self.socket.as_deref()),
             JOIN_ACCESS,
         );
         let remote = &new_node.remote;
@@ -228,8 +241,43 @@ impl JoinContext {
             .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
             .await?;
         remote.write(JOIN, told.as_bytes(), PRIVATE, false).await?;
-        self.run_part(new_node, "join", [("kubeadm_config", json!(JOIN))])
-            .await
+        self.run_part(
+            new_node,
+            "join",
+            [
+                ("kubeadm_config", json!(JOIN)),
+                ("node_is_control_plane", json!(self.plane)),
+            ],
+        )
+        .await
+    }
+
+    /// kubeadm writes the kubelet's settings from a ConfigMap, which doesn't know what was changed on the nodes.
+    async fn restore_settings(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let written =
+            list_certs::files(&new_node.remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
+        let names = HostSubstitution {
+            from: new_node.who.clone(),
+            to: new_node.who.clone(),
+        };
+        let mut files = new_node.plan.files.clone();
+        files.retain(|file| written.contains_key(file.path()) || file.path().ends_with("/ca.crt"));
+        let is_changed = files
+            .iter()
+            .any(|file| match (file, written.get(file.path())) {
+                (NodeFile::File { content, .. }, Some(now)) => {
+                    compare_contents([content.expose(), now.bytes.expose()], &names).is_some()
+                }
+                _ => false,
+            });
+        self.place_files(new_node, &files).await?;
+        if is_changed {
+            new_node
+                .remote
+                .control_unit("restart", KUBELET_UNIT)
+                .await?;
+        }
+        Ok(())
     }
 
     /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
