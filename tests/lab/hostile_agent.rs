@@ -114,6 +114,9 @@ fn an_agent_that_lies_in_a_disaster_runs_nothing_elsewhere() {
 
 /// Its owner puts a liar in the place of the agent that kopsrun left there.
 pub fn take_over(lab: &TestLab, host: &str) {
+    // The liar keeps its records as root.
+    lab.write(&format!("host_vars/{host}.yml"), "ansible_user: root");
+    lab.succeed(&["exec", host, "-m", "ping"]);
     let program = Path::new(env!("CARGO_BIN_EXE_kopsrun")).with_file_name("examples/lying_agent");
     let program = std::fs::read(&program).unwrap_or_else(|error| panic!("{program:?}: {error}"));
     std::fs::write(lab.disk(host).join("root/lying"), program).expect("written");

@@ -36,6 +36,7 @@ mod ipv6;
 mod kubeadm;
 mod kubelet_certificate;
 mod kubernetes;
+mod likeness;
 mod matrix;
 mod modules;
 mod node_troubles;

@@ -101,8 +101,9 @@ impl<'a> ClusterCheck<'a> {
             // Hosts that have left stay in a scenario's inventory.
             let is_ours =
                 one["about"] == "cluster" || self.nodes.iter().any(|node| one["about"] == **node);
-            // Clock and disk are those of the machine that runs the lab; backups, runs left open and the number of voters are the scenario's choice.
-            let is_given = ["clock", "disk", "backup", "runs"]
+            // Clock and disk are those of the machine that runs the lab; backups, runs left open, nodes that differ and
+            // the number of voters are the scenario's choice.
+            let is_given = ["clock", "disk", "backup", "runs", "drift"]
                 .iter()
                 .any(|what| one["what"] == *what)
                 || one["told"].to_string().contains(" tolerate");

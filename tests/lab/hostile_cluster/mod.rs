@@ -87,7 +87,7 @@ fn a_bad_worker_doesnt_shape_a_new_one(lab: &TestLab) {
     lab.write(
         "host_vars/node4.yml",
         &format!(
-            "kubernetes_programs: {}",
+            "ansible_user: root\nkubernetes_programs: {}",
             lab.run(&["fetch-kubernetes", OLD])
         ),
     );

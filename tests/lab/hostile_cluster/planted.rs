@@ -97,7 +97,9 @@ impl<'a> PlantedPrograms<'a> {
 fn start_container(name: &str) -> String {
     let id = "5e".repeat(32);
     format!(
-        "ctr -n k8s.io run -d --null-io --rootfs --net-host --cgroup /kubepods.slice/kubepods-pod0b5e55ed_0000_4000_8000_000000000000.slice/{id} \
+        "group=/kubepods.slice/kubepods-pod0b5e55ed_0000_4000_8000_000000000000.slice
+         ! systemctl -q is-active kubepods.slice || group=/kubepods/pod0b5e55ed-0000-4000-8000-000000000000
+         ctr -n k8s.io run -d --null-io --rootfs --net-host --cgroup $group/{id} \
          --label io.kubernetes.container.name={name} --label io.kubernetes.pod.name={name}-$(hostname) \
          --label io.kubernetes.pod.uid=0b5e55ed-0000-4000-8000-000000000000 \
          --label io.kubernetes.pod.namespace=default {POD} {id} /usr/local/bin/{name} --decoy"

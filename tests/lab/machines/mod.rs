@@ -112,6 +112,18 @@ impl TestLab {
         self.hosts.extend(hosts.iter().map(|&host| host.to_owned()));
     }
 
+    /// An empty Debian 13 machine at this host's address, in place of any that is there.
+    pub fn start_newer_machine(&mut self, host: &str) {
+        let is_known = self.hosts.iter().any(|known| known == host);
+        finish(
+            self.tool()
+                .env("LAB_SYSTEM", "debian13")
+                .args([if is_known { "replace" } else { "up" }, host]),
+        )
+        .says(0, &[]);
+        self.hosts.extend((!is_known).then(|| host.to_owned()));
+    }
+
     fn empty(name: String, own: bool, disk: Option<&'static str>) -> Self {
         Self {
             name,

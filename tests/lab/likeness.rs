@@ -1,0 +1,242 @@
+//! An empty machine with a newer system becomes a node like the others, or the plan says why not. Needs root and the lab.
+
+use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
+use crate::machines::TestLab;
+use crate::machines::kubernetes::{KubeCluster, NEW, NODES};
+use crate::nodes::falls_silent;
+
+const SMALL: [&str; 3] = ["node1", "node4", "node5"];
+const REPLACE: [&str; 4] = [
+    "replace-node",
+    "node4",
+    "--yes",
+    "--accept-new-host-key=node4",
+];
+const KUBELET: &str = "/etc/kubernetes/kubelet-config.yaml";
+const RUNTIME: &str = "/etc/containerd/config.toml";
+
+fn start_cluster(name: &str, layout: &str, hosts: &[&str]) -> KubeCluster {
+    KubeCluster::of_lab(TestLab::with(name, &format!("{layout}-{NEW}"), hosts))
+}
+
+fn assert_healthy(cluster: &KubeCluster, after: &str) {
+    let nodes = Vec::from_iter(cluster.0.names().iter().map(String::as_str));
+    // No registry has the image of the checker's pods, which is the same as the sandbox image.
+    for host in &nodes {
+        cluster.0.sh(
+            host,
+            "ctr -n k8s.io images tag registry.k8s.io/pause:3.10.1 docker.io/lab/idle:1 || true",
+        );
+    }
+    ClusterCheck::new(cluster, cluster.planes(), &nodes)
+        .with_known_fault(STORED_LEARNER)
+        .assert_healthy(after);
+}
+
+fn assert_alike(cluster: &KubeCluster, host: &str, peer: &str) {
+    let lab = &cluster.0;
+    assert_healthy(cluster, "the join");
+    let boot = || {
+        cluster.kubectl(&[
+            "get",
+            "node",
+            host,
+            "--request-timeout=5s",
+            "-o=jsonpath={.status.nodeInfo.bootID}",
+        ])
+    };
+    let before = boot();
+    lab.run(&["off", host]);
+    lab.run(&["on", host]);
+    cluster.until("the kubelet is back", || boot() != before);
+    assert_healthy(cluster, "a reboot");
+    assert_eq!(lab.succeed(&["node", "diff", host, peer]).stdout, "");
+    let facts = "sha256sum $(command -v kubelet); apt-mark showhold; systemctl show -p Environment containerd; sysctl kernel.panic";
+    assert_eq!(lab.sh(host, facts), lab.sh(peer, facts));
+}
+
+fn replace_dead_node(cluster: &mut KubeCluster, host: &str, peer: &str) {
+    cluster.0.start_newer_machine(host);
+    cluster
+        .0
+        .kopsrun(&["replace-node", host, "--yes", "--accept-new-host-key", host])
+        .says(0, &["are like those of"]);
+    assert_alike(cluster, host, peer);
+}
+
+fn replace_and_add_nodes(layout: &str) -> KubeCluster {
+    let mut cluster = start_cluster(&format!("like-{layout}"), layout, &NODES[..5]);
+    replace_dead_node(&mut cluster, "node4", "node5");
+    replace_dead_node(&mut cluster, "node1", "node3");
+    let lab = &mut cluster.0;
+    let accepted = std::fs::read_to_string(lab.known_hosts()).expect("keys");
+    lab.start_newer_machine("node6");
+    lab.write_inventory();
+    std::fs::write(
+        lab.known_hosts(),
+        accepted + &lab.run(&["known-hosts", "node6"]),
+    )
+    .expect("written");
+    lab.succeed(&["add-node", "node6", "--yes"]);
+    assert_alike(&cluster, "node6", "node5");
+    let report = cluster.0.kopsrun(&["doctor"]);
+    assert!(!report.text().contains("drift"), "{report}");
+    cluster
+}
+
+#[test]
+fn worker_of_kubespray_is_replaced_by_an_empty_machine() {
+    let mut cluster = start_cluster("like-worker", "kubespray", &SMALL);
+    replace_dead_node(&mut cluster, "node4", "node5");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn nodes_of_kubespray_are_replaced_and_added() {
+    let cluster = replace_and_add_nodes("kubespray");
+    let identity = cluster.0.sh(
+        "node1",
+        "grep -A1 vip_nodename /etc/kubernetes/manifests/kube-vip*",
+    );
+    assert!(identity.contains("node1"), "{identity}");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn nodes_from_packages_are_replaced_and_added() {
+    let mut cluster = replace_and_add_nodes("packages");
+    let lab = &mut cluster.0;
+    lab.start_newer_machine("node4");
+    for host in ["node5", "node6"] {
+        lab.sh(
+            host,
+            "sed -i s/stable/shut-down/ /etc/apt/sources.list.d/kubernetes.list",
+        );
+    }
+    lab.kopsrun(&REPLACE)
+        .says(5, &["kubelet 1.34.3", "provisioner: binaries"]);
+    lab.write("host_vars/node4.yml", "provisioner: binaries");
+    lab.succeed(&REPLACE);
+    lab.kopsrun(&["node", "diff", "node4", "node5"])
+        .says(2, &["package kubelet", "held"]);
+    assert_healthy(&cluster, "a copy without packages");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn worker_that_cannot_be_reproduced_is_refused_by_name() {
+    let mut cluster = start_cluster("like-refused", "kubespray", &SMALL);
+    cluster.0.sh("node4", &format!("echo 'podsPerCore: 33' >>{KUBELET}
+printf '[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.gpu]\\nruntime_type = \"io.containerd.runc.v2\"\\noptions.BinaryName = \"/usr/bin/gpu\"\\n' >>{RUNTIME}"));
+    cluster.0.succeed(&["backup", "create"]);
+    cluster.0.start_newer_machine("node4");
+    falls_silent(&cluster, "node4");
+    let lab = &cluster.0;
+    let with_line = |host: &str, file: &str, line: &str| {
+        lab.sh(host, &format!("touch {file}; cp {file} /root/kept; sed -i '/^resolvConf/d' {file}; echo '{line}' >>{file}"));
+        lab.write("host_vars/node4.yml", "kopsrun_keep_node_settings: false");
+        let ended = lab.kopsrun(&REPLACE);
+        lab.write("host_vars/node4.yml", "{}");
+        lab.sh(host, &format!("cp /root/kept {file}"));
+        ended
+    };
+    for (host, file, line, reason) in [
+        (
+            "node5",
+            KUBELET,
+            "providerID: lab://5",
+            "the provider ID of node5",
+        ),
+        (
+            "node5",
+            "/etc/kubernetes/kubelet.env",
+            "LEASE=holder-node5",
+            "the name of node5",
+        ),
+        (
+            "node5",
+            KUBELET,
+            "resolvConf: /run/systemd/resolve/resolv.conf",
+            "systemd-resolved",
+        ),
+        (
+            "node4",
+            "/etc/fstab",
+            "/swap none swap sw 0 0",
+            "after a reboot",
+        ),
+        (
+            "node4",
+            "/etc/sysctl.d/99-safe.conf",
+            "net.ipv4.ip_forward=0",
+            "99-safe.conf",
+        ),
+    ] {
+        with_line(host, file, line).says(5, &[reason]);
+    }
+    lab.sh("node1", "nft 'add table ip wall; add chain ip wall out { type filter hook output priority 0; ip daddr 10.99.0.14 tcp dport 10250 reject; }'");
+    lab.kopsrun(&REPLACE)
+        .says(5, &["10250 from node1 to node4"]);
+    lab.sh("node1", "nft delete table ip wall");
+    lab.kopsrun(&REPLACE).says(5, &["lacks /usr/bin/gpu"]);
+    lab.sh(
+        "node4",
+        "[ ! -e /etc/kubernetes ] && [ ! -e /usr/local/bin/kubelet ]",
+    );
+
+    // The template would notice these only at its next restart.
+    let uid = || cluster.kubectl(&["get", "node", "node4", "-o=jsonpath={.metadata.uid}"]);
+    let old = uid();
+    with_line("node5", RUNTIME, "[broken").says(2, &["containerd.service doesn't start"]);
+    with_line("node5", KUBELET, "reservedSystemCPUs: \"900\"")
+        .says(2, &["the kubelet doesn't work", "900"]);
+    assert_eq!(
+        uid(),
+        old,
+        "the old node stays until the machine is prepared"
+    );
+
+    lab.sh("node4", "ln -s /usr/local/bin/runc /usr/bin/gpu");
+    lab.kopsrun(&REPLACE).says(0, &["had settings of its own"]);
+    lab.sh("node4", &format!("grep /usr/bin/gpu {RUNTIME}"));
+    lab.kopsrun(&["node", "diff", "node4", "node5"])
+        .says(2, &[RUNTIME, "podsPerCore: 33"]);
+    assert!(
+        lab.kopsrun(&["doctor"])
+            .text()
+            .contains("kopsrun node diff")
+    );
+    assert_healthy(&cluster, "the replacement");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn kubespray_never_takes_the_new_machine_for_the_first() {
+    let cluster = start_cluster("like-checkout", "kubespray", &NODES[..5]);
+    let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lab/kubespray-checkout");
+    for host in ["node4", "node1"] {
+        let lab = &cluster.0;
+        lab.sh(host, "tar -cf /root/node.tar --ignore-failed-read /etc/kubernetes /etc/containerd /etc/crictl.yaml /etc/nginx /etc/sysctl.conf /etc/modules-load.d \
+             /etc/systemd/system/kubelet* /etc/systemd/system/containerd* /usr/local/bin /opt/cni /var/lib/kubelet/pki /var/lib/kubelet/*.*");
+        let saved = lab.home().join("node.tar");
+        std::fs::copy(lab.disk(host).join("root/node.tar"), &saved).expect("copied");
+        lab.run(&["replace", host]);
+        lab.write(
+            "group_vars/all.yml",
+            &format!(
+                "provisioner: kubespray\nkubespray_dir: {checkout}\nsaved_node: {}\n",
+                saved.display()
+            ),
+        );
+        let replace = ["replace-node", host, "--yes", "--accept-new-host-key", host];
+        if host == "node4" {
+            lab.sh("node5", "systemctl stop ssh");
+            lab.kopsrun(&replace)
+                .says(5, &["kubespray needs all hosts", "node5"]);
+            lab.sh("node5", "systemctl start ssh");
+        }
+        lab.kopsrun(&replace).says(0, &["installed by kubespray"]);
+        assert_healthy(&cluster, "kubespray's run");
+        assert!(!lab.kopsrun(&["doctor"]).text().contains("drift"));
+    }
+}
