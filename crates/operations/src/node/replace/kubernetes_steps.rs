@@ -110,6 +110,7 @@ pub(super) async fn build_steps(
     if same && member {
         return Ok(with_balancers(Default::default()));
     }
+    let mut joining = None;
     if let Some(old) = old {
         if same && is_ready(old) && !options.in_place {
             let node = &options.node;
@@ -124,8 +125,10 @@ pub(super) async fn build_steps(
             )));
         }
         if !same && !is_unreachable(old) && !is_unconfirmed {
+            // The new machine is judged as if the wait were over, so that a refusal comes at once.
+            forget_conditions(&mut all, node::name(old));
+            joining = Some(add::build_steps(site, request, &all, course, kube).await?);
             wait_until_unreachable(node::name(old), run, stop, kube).await?;
-            all = kube.nodes().await?;
         }
     }
     let mut part = PlanPart::default();
@@ -135,13 +138,14 @@ pub(super) async fn build_steps(
             .0;
     }
     part.keeps.push(before.as_run_file());
-    let joining = add::build_steps(site, request, &all, course, kube).await?;
     let add::JoinParts {
         machine,
         kubelet,
         node,
-        ..
-    } = joining;
+    } = match joining {
+        Some(joining) => joining,
+        None => add::build_steps(site, request, &all, course, kube).await?,
+    };
     // What the old node leaves on its own machine is of no use for the new one.
     Ok(with_balancers(match same || options.in_place {
         true => (
@@ -156,6 +160,14 @@ pub(super) async fn build_steps(
         }
         false => (machine, part.followed_by(node)),
     }))
+}
+
+/// In our copy of the list, the node no longer counts as Ready.
+fn forget_conditions(nodes: &mut [Node], name: &str) {
+    let named = nodes.iter_mut().filter(|one| node::name(one) == name);
+    for status in named.filter_map(|one| one.status.as_mut()) {
+        status.conditions = None;
+    }
 }
 
 /// The node is on the machine that stands at its address now. One that can't be entered isn't, unless its kubelet speaks.
