@@ -16,7 +16,7 @@ use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::quote;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// With places among the new nodes.
 type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
@@ -89,10 +89,16 @@ impl JoinContext {
 
     async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         self.register_node(new_node).await?;
+        // All waits share `--ready-timeout`.
+        let begin = Instant::now();
+        let time_left = || {
+            self.patience
+                .saturating_sub(Duration::from_secs(begin.elapsed().as_secs()))
+        };
         if self.plane {
-            api::wait_for_apiserver(&self.site, &new_node.host, self.patience, &self.stop).await?;
+            api::wait_for_apiserver(&self.site, &new_node.host, time_left(), &self.stop).await?;
             // Without its scheduler it is Ready too, and the old node would be removed.
-            control_plane::start_and_wait(&new_node.remote, self.patience, &self.stop).await?;
+            control_plane::start_and_wait(&new_node.remote, time_left(), &self.stop).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
@@ -119,7 +125,7 @@ impl JoinContext {
             taints: (is_new && !self.plane).then_some(new_node.marks.taints.as_slice()),
         };
         self.approve_serving_certificate(new_node).await;
-        let (wanted, begin) = (readiness::ReadinessConditions::default(), Instant::now());
+        let wanted = readiness::ReadinessConditions::default();
         let step = format!("join-{}", new_node.host);
         let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
         let admit = async {
@@ -132,7 +138,7 @@ impl JoinContext {
                 };
                 // The test pod runs while the node shows that it stays Ready.
                 let settle =
-                    readiness::wait(&self.kube, name, &wanted, self.patience, told, &self.stop);
+                    readiness::wait(&self.kube, name, &wanted, time_left(), told, &self.stop);
                 let test = async {
                     while !is_fit().await {
                         if self.stop.is_cancelled() || begin.elapsed() > self.patience {
@@ -140,7 +146,7 @@ impl JoinContext {
                         }
                         tokio::time::sleep(PAUSE).await;
                     }
-                    probe.verify_target(target, self.patience, None).await
+                    probe.verify_target(target, time_left(), None).await
                 };
                 let (settled, tested) = tokio::join!(settle, test);
                 settled.and(tested)?;
