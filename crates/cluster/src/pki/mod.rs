@@ -1,6 +1,8 @@
 //! Certificates, in memory and at ports.
 
 pub mod chain;
+#[cfg(test)]
+mod openssl_tests;
 pub(crate) mod pinned_tls;
 pub mod port_certificate;
 pub mod reissue;

@@ -1,44 +1,36 @@
-//! Certificates made anew: the same subject, key and extensions, another serial number and another time. And siblings of them for
-//! other hosts. The key of the authority stays where it is: what has to be signed goes there, and the signature comes back.
+//! Renews a certificate, or issues one like it for another host. The CA key stays on its host: the bytes to sign go there, and the
+//! signature comes back.
+//!
+//! `x509-parser` reads, because it accepts the irregular certificates of old tools. `x509-cert` and `der` write the fields that change.
+//! The other fields are copied: `x509_cert::Certificate` would refuse some, and sort the issuer's name so that it no longer matches.
 
 use base64::Engine as _;
+use der::asn1::{AnyRef, BitStringRef, ContextSpecific, Ia5String, OctetStringRef};
+use der::oid::db::{rfc5280, rfc5912};
+use der::{DateTime, Encode, ErrorKind, Tag, TagMode, TagNumber};
 use jiff::Timestamp;
 use rand::RngCore;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
+use std::time::Duration;
+use x509_cert::AlgorithmIdentifier;
+use x509_cert::certificate::Rfc5280;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::serial_number::SerialNumber;
+use x509_cert::time::{Time, Validity};
+use x509_parser::asn1_rs::{self, Class, ToDer};
 use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Extension, X509Name, X509Version};
 
-const SEQUENCE: u8 = 0x30;
-/// Set in the tag of what consists of other elements.
-const CONSTRUCTED: u8 = 0x20;
-const OBJECT: u8 = 0x06;
-const BYTES: u8 = 0x04;
-/// Names in a subject: UTF8String, PrintableString, IA5String.
-const TEXTS: [u8; 3] = [0x0c, 0x13, 0x16];
-/// Of a certificate's fields, the extensions.
-const EXTENSIONS: u8 = 0xa3;
-/// Of the alternative names, those of hosts and the addresses (RFC 5280, 4.2.1.6).
-const DNS_NAME: u8 = 0x82;
-const ADDRESS: u8 = 0x87;
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
-const KEY_IDENTIFIER: &[u8] = &[0x55, 0x1d, 0x0e];
-const INTEGER: u8 = 0x02;
-const BITS: u8 = 0x03;
-const UTC_TIME: u8 = 0x17;
-const TIME: u8 = 0x18;
-/// Of a certificate's fields, the version, which very old ones don't have.
-const VERSION: u8 = 0xa0;
+/// The tag numbers of a certificate's optional fields (RFC 5280, 4.1).
+const VERSION: TagNumber = TagNumber(0);
+const EXTENSIONS: TagNumber = TagNumber(3);
+/// The tag numbers of alternative names (RFC 5280, 4.2.1.6).
+const DNS_NAME: u32 = 2;
+const IP_ADDRESS: u32 = 7;
 
-/// AlgorithmIdentifiers of what `openssl dgst -sha256 -sign` makes.
-const SHA256_RSA: &[u8] = &[
-    0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0b, 0x05, 0x00,
-];
-const SHA256_ECDSA: &[u8] = &[
-    0x30, 0x0a, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x04, 0x03, 0x02,
-];
-const RSA: &str = "1.2.840.113549.1.1.1";
-const ELLIPTIC: &str = "1.2.840.10045.2.1";
+/// Gives the new host's name or address for one of the old host.
+type RenameHost<'a> = &'a dyn Fn(&str) -> String;
 
 /// A certificate as far as making it anew is concerned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,11 +68,9 @@ impl IssuedCertificate {
         let (rest, parsed) = X509Certificate::from_der(der).ok()?;
         let time =
             |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).ok();
-        let fields = fields(der)?;
         let mut hasher = Sha256::new();
-        for field in [&fields.issuer, &fields.subject_key_extensions] {
-            hasher.update(field);
-        }
+        hasher.update(parsed.issuer().as_raw());
+        hasher.update(fields_from(&parsed, parsed.subject().as_raw()).ok()?);
         Some(Self {
             der: der[..der.len() - rest.len()].to_vec(),
             subject: parsed.subject().to_string(),
@@ -105,100 +95,108 @@ impl IssuedCertificate {
                 .is_ok()
     }
 
-    /// What has to be signed with SHA-256 and the authority's key.
+    /// Returns this certificate with a new serial number and validity period, to be signed with SHA-256 and the CA key.
     ///
     /// # Errors
-    /// The authority has a key of another kind than RSA or ECDSA.
+    /// The CA key is neither RSA nor ECDSA, or a time is before 1970.
     pub fn renewal(
         &self,
         authority: &Self,
         not_before: Timestamp,
         not_after: Timestamp,
     ) -> Result<UnsignedCertificate, String> {
-        let fields = fields(&self.der).ok_or_else(|| self.unreadable_message())?;
-        self.tbs_certificate(
-            authority,
-            fields.subject_key_extensions,
-            [not_before, not_after],
-        )
+        self.reissue(authority, [not_before, not_after], |old| {
+            Ok(fields_from(old, old.subject().as_raw())?.to_vec())
+        })
     }
 
-    /// The same kind of certificate for another host: with that host's public key (SubjectPublicKeyInfo, DER), and with
-    /// `rename` applied to each name and address that this one is made out to. It is also made out to `hosts`.
+    /// Returns a certificate like this one for another host's public `key` (SubjectPublicKeyInfo, DER). `rename` is applied to each
+    /// name and address that this one is issued for, and `hosts` are added to them.
     ///
     /// # Errors
-    /// As of [`Self::renewal`], or the certificate has parts that aren't known here.
+    /// As for [`Self::renewal`]. It also fails if a name or address is malformed, before or after `rename`.
     pub fn issue_for_other_host(
         &self,
         authority: &Self,
         key: &[u8],
-        rename: &dyn Fn(&str) -> String,
+        rename: RenameHost<'_>,
         hosts: &[String],
-        time: [Timestamp; 2],
+        validity: [Timestamp; 2],
     ) -> Result<UnsignedCertificate, String> {
-        let own = fields(&self.der).map(|fields| fields.subject_key_extensions);
-        let rest = own.and_then(|own| {
-            let subject = element(own)?;
-            let old_key = element(subject.rest)?;
-            let mut made = [rename_subject(subject.whole, rename)?, key.to_vec()].concat();
-            let mut rest = old_key.rest;
-            let hosts = Vec::from_iter(hosts.iter().map(|host| encode_host(host)));
-            while !rest.is_empty() {
-                let field = element(rest)?;
-                match field.tag {
-                    EXTENSIONS => made.extend(extensions(field.content, rename, &hosts)?),
-                    _ => made.extend_from_slice(field.whole),
-                }
-                rest = field.rest;
+        self.reissue(authority, validity, |old| {
+            let mut fields = vec![rename_subject(old.subject(), rename)?, key.to_vec()];
+            // After the key come the unique identifiers and the extensions. X.509 v1 has neither.
+            let old_key = old.public_key().raw;
+            for field in split_elements(&fields_from(old, old_key)?[old_key.len()..])? {
+                fields.push(if field.tag().0 == EXTENSIONS.0 {
+                    rename_extensions(old.extensions(), rename, hosts)?
+                } else {
+                    copy_element(&field)?
+                });
             }
-            Some(made)
-        });
-        let rest = rest.ok_or_else(|| self.unreadable_message())?;
-        self.tbs_certificate(authority, &rest, time)
+            Ok(fields.concat())
+        })
     }
 
-    fn unreadable_message(&self) -> String {
-        format!("the certificate of '{}' can't be read", self.subject)
-    }
-
-    /// All of a certificate but the signature; `rest` begins with its subject.
-    fn tbs_certificate(
+    /// Builds the part that is signed. `last_fields` gives the encoded subject and all fields after it.
+    fn reissue(
         &self,
         authority: &Self,
-        rest: &[u8],
         [not_before, not_after]: [Timestamp; 2],
+        last_fields: impl FnOnce(&X509Certificate<'_>) -> der::Result<Vec<u8>>,
     ) -> Result<UnsignedCertificate, String> {
-        let fields = fields(&self.der).ok_or_else(|| self.unreadable_message())?;
-        let (_, parsed) =
-            X509Certificate::from_der(&authority.der).map_err(|_| self.unreadable_message())?;
-        let algorithm = match parsed.public_key().algorithm.algorithm.to_id_string() {
-            kind if kind == RSA => SHA256_RSA,
-            kind if kind == ELLIPTIC => SHA256_ECDSA,
-            kind => {
-                return Err(format!(
-                    "the CA '{}' has a key of type {kind}; only RSA and ECDSA are supported",
-                    authority.subject
-                ));
-            }
+        let algorithm = authority.signature_algorithm()?;
+        let old = self.parse()?;
+        let encode = || {
+            let mut serial = [0; 16];
+            rand::rng().fill_bytes(&mut serial);
+            // The number is positive and always has 16 bytes.
+            serial[0] = serial[0] & 0x7f | 0x40;
+            let version = (old.version() != X509Version::V1).then_some(ContextSpecific {
+                tag_number: VERSION,
+                tag_mode: TagMode::Explicit,
+                value: old.version().0,
+            });
+            let fields = [
+                version.to_der()?,
+                SerialNumber::<Rfc5280>::new(&serial)?.to_der()?,
+                algorithm.to_der()?,
+                old.issuer().as_raw().to_vec(),
+                Validity::<Rfc5280>::new(x509_time(not_before)?, x509_time(not_after)?).to_der()?,
+                last_fields(&old)?,
+            ];
+            join_elements(Tag::Sequence, &fields)
         };
-        let mut serial = [0; 16];
-        rand::rng().fill_bytes(&mut serial);
-        // Positive, and not shorter by chance.
-        serial[0] = serial[0] & 0x7f | 0x40;
-        let validity = [time(not_before), time(not_after)].concat();
-        let content = [
-            fields.version,
-            &item(INTEGER, &serial),
-            algorithm,
-            fields.issuer,
-            &item(SEQUENCE, &validity),
-            rest,
-        ]
-        .concat();
-        Ok(UnsignedCertificate {
-            to_sign: item(SEQUENCE, &content),
-            algorithm,
-        })
+        let to_sign = encode().map_err(|error| {
+            format!(
+                "the certificate of '{}' can't be reissued: {error}",
+                self.subject
+            )
+        })?;
+        Ok(UnsignedCertificate { to_sign, algorithm })
+    }
+
+    /// Returns the algorithm of the signatures that `openssl dgst -sha256 -sign` makes with this CA's key.
+    fn signature_algorithm(&self) -> Result<AlgorithmIdentifier, String> {
+        let parsed = self.parse()?;
+        let key_type = &parsed.public_key().algorithm.algorithm;
+        let (oid, parameters) = if key_type.as_bytes() == rfc5912::RSA_ENCRYPTION.as_bytes() {
+            (rfc5912::SHA_256_WITH_RSA_ENCRYPTION, Some(der::Any::null()))
+        } else if key_type.as_bytes() == rfc5912::ID_EC_PUBLIC_KEY.as_bytes() {
+            (rfc5912::ECDSA_WITH_SHA_256, None)
+        } else {
+            return Err(format!(
+                "the CA '{}' has a key of type {key_type}; only RSA and ECDSA are supported",
+                self.subject
+            ));
+        };
+        Ok(AlgorithmIdentifier { oid, parameters })
+    }
+
+    fn parse(&self) -> Result<X509Certificate<'_>, String> {
+        X509Certificate::from_der(&self.der)
+            .map(|(_, parsed)| parsed)
+            .map_err(|_| format!("the certificate of '{}' can't be read", self.subject))
     }
 
     pub fn pem(&self) -> String {
@@ -223,7 +221,7 @@ pub(crate) fn encode_pem(label: &str, der: &[u8]) -> String {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsignedCertificate {
     pub to_sign: Vec<u8>,
-    algorithm: &'static [u8],
+    algorithm: AlgorithmIdentifier,
 }
 
 impl UnsignedCertificate {
@@ -233,199 +231,145 @@ impl UnsignedCertificate {
         signature: &[u8],
         authority: &IssuedCertificate,
     ) -> Option<IssuedCertificate> {
-        let bits = item(BITS, &[&[0], signature].concat());
-        let content = [self.to_sign.as_slice(), self.algorithm, &bits].concat();
-        IssuedCertificate::der(&item(SEQUENCE, &content)).filter(|new| new.signed_by(authority))
+        let fields = [
+            self.to_sign.clone(),
+            self.algorithm.to_der().ok()?,
+            BitStringRef::from_bytes(signature).ok()?.to_der().ok()?,
+        ];
+        let der = join_elements(Tag::Sequence, &fields).ok()?;
+        IssuedCertificate::der(&der).filter(|new| new.signed_by(authority))
     }
 }
 
-/// The parts of a certificate between which serial number, algorithm and time stand.
-struct CertificateFields<'a> {
-    version: &'a [u8],
-    issuer: &'a [u8],
-    subject_key_extensions: &'a [u8],
+/// Returns the signed bytes of `certificate` from its field `first` to their end.
+fn fields_from<'a>(certificate: &'a X509Certificate<'_>, first: &[u8]) -> der::Result<&'a [u8]> {
+    let signed: &[u8] = certificate.tbs_certificate.as_ref();
+    let start = first.first().and_then(|byte| signed.element_offset(byte));
+    Ok(&signed[start.ok_or(ErrorKind::Failed)?..])
 }
 
-fn fields(der: &[u8]) -> Option<CertificateFields<'_>> {
-    let certificate = element(der)?;
-    let content = element(certificate.content)?.content;
-    let first = element(content)?;
-    let (version, rest) = match first.tag {
-        VERSION => (first.whole, first.rest),
-        _ => (&[][..], content),
-    };
-    let serial = element(rest)?;
-    let algorithm = element(serial.rest)?;
-    let issuer = element(algorithm.rest)?;
-    let validity = element(issuer.rest)?;
-    Some(CertificateFields {
-        version,
-        issuer: issuer.whole,
-        subject_key_extensions: validity.rest,
-    })
-}
-
-/// A subject with other names.
-fn rename_subject(der: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
-    let it = element(der)?;
-    if TEXTS.contains(&it.tag) {
-        let text = std::str::from_utf8(it.content).ok()?;
-        return Some(item(it.tag, rename(text).as_bytes()));
-    }
-    if it.tag & CONSTRUCTED == 0 {
-        return Some(it.whole.to_vec());
-    }
-    let mut content = Vec::new();
-    let mut rest = it.content;
-    while !rest.is_empty() {
-        let part = element(rest)?;
-        content.extend(rename_subject(part.whole, rename)?);
-        rest = part.rest;
-    }
-    Some(item(it.tag, &content))
-}
-
-/// Extensions for another host. The identifier of the key, which names the old one, is left out: it only helps to find chains.
-fn extensions(
-    sequence: &[u8],
-    rename: &dyn Fn(&str) -> String,
-    hosts: &[Vec<u8>],
-) -> Option<Vec<u8>> {
-    let (mut made, mut rest) = (Vec::new(), element(sequence)?.content);
-    let mut lacks_names = !hosts.is_empty();
-    while !rest.is_empty() {
-        let extension = element(rest)?;
-        let object = element(extension.content).filter(|object| object.tag == OBJECT)?;
-        match object.content {
-            KEY_IDENTIFIER => {}
-            ALTERNATIVE_NAMES => {
-                made.extend(alternative_names(&extension, &object, rename, hosts)?);
-                lacks_names = false;
-            }
-            _ => made.extend_from_slice(extension.whole),
+/// Each attribute keeps its position and its string type.
+fn rename_subject(subject: &X509Name<'_>, rename: RenameHost<'_>) -> der::Result<Vec<u8>> {
+    let mut parts = Vec::new();
+    for part in subject.iter() {
+        let mut attributes = Vec::new();
+        for attribute in part.iter() {
+            let value = attribute.attr_value();
+            let rename_as =
+                |tag| AnyRef::new(tag, rename(str::from_utf8(value.data)?).as_bytes())?.to_der();
+            let value = match value.tag() {
+                asn1_rs::Tag::Utf8String => rename_as(Tag::Utf8String),
+                asn1_rs::Tag::PrintableString => rename_as(Tag::PrintableString),
+                asn1_rs::Tag::Ia5String => rename_as(Tag::Ia5String),
+                _ => copy_element(value),
+            };
+            let oid = AnyRef::new(Tag::ObjectIdentifier, attribute.attr_type().as_bytes())?;
+            attributes.push(join_elements(Tag::Sequence, &[oid.to_der()?, value?])?);
         }
-        rest = extension.rest;
+        parts.push(join_elements(Tag::Set, &attributes)?);
     }
-    if lacks_names {
-        let value = item(BYTES, &item(SEQUENCE, &hosts.concat()));
-        made.extend(item(
-            SEQUENCE,
-            &[item(OBJECT, ALTERNATIVE_NAMES), value].concat(),
-        ));
-    }
-    Some(item(EXTENSIONS, &item(SEQUENCE, &made)))
+    join_elements(Tag::Sequence, &parts)
 }
 
-/// As an alternative name.
-fn encode_host(host: &str) -> Vec<u8> {
-    match host.parse() {
-        Ok(IpAddr::V4(address)) => item(ADDRESS, &address.octets()),
-        Ok(IpAddr::V6(address)) => item(ADDRESS, &address.octets()),
-        Err(_) => item(DNS_NAME, host.as_bytes()),
+/// The subject key identifier is left out: it names the old key, and only helps to find chains.
+fn rename_extensions(
+    old: &[X509Extension<'_>],
+    rename: RenameHost<'_>,
+    hosts: &[String],
+) -> der::Result<Vec<u8>> {
+    let names_oid = rfc5280::ID_CE_SUBJECT_ALT_NAME;
+    let mut extensions = Vec::new();
+    for extension in old {
+        let oid = extension.oid.as_bytes();
+        if oid == names_oid.as_bytes() {
+            let (_, list) =
+                asn1_rs::Any::from_der(extension.value).map_err(|_| ErrorKind::Failed)?;
+            let names = rename_alternative_names(&split_elements(list.data)?, rename, hosts)?;
+            extensions.push(encode_extension(oid, extension.critical, &names)?);
+        } else if oid != rfc5280::ID_CE_SUBJECT_KEY_IDENTIFIER.as_bytes() {
+            extensions.push(encode_extension(oid, extension.critical, extension.value)?);
+        }
     }
+    if !hosts.is_empty()
+        && old
+            .iter()
+            .all(|old| old.oid.as_bytes() != names_oid.as_bytes())
+    {
+        let names = rename_alternative_names(&[], rename, hosts)?;
+        extensions.push(encode_extension(names_oid.as_bytes(), false, &names)?);
+    }
+    let tag = EXTENSIONS.context_specific(true);
+    join_elements(tag, &[join_elements(Tag::Sequence, &extensions)?])
 }
 
-fn alternative_names(
-    extension: &DerElement<'_>,
-    object: &DerElement<'_>,
-    rename: &dyn Fn(&str) -> String,
-    hosts: &[Vec<u8>],
-) -> Option<Vec<u8>> {
-    // Whether it is critical may stand before the value.
-    let mut value = element(object.rest)?;
-    let before = &object.rest[..object.rest.len() - value.whole.len() - value.rest.len()];
-    let mut critical = before.to_vec();
-    if value.tag != BYTES {
-        critical.extend_from_slice(value.whole);
-        value = element(value.rest)?;
-    }
-    let (mut names, mut rest) = (Vec::new(), element(value.content)?.content);
-    while !rest.is_empty() {
-        let name = element(rest)?;
-        names.push(match name.tag {
-            DNS_NAME => item(
-                DNS_NAME,
-                rename(std::str::from_utf8(name.content).ok()?).as_bytes(),
-            ),
-            ADDRESS => item(ADDRESS, &address(name.content, rename)?),
-            _ => name.whole.to_vec(),
+/// `x509_cert::ext::Extension` has no room for all object identifiers, such as those made of a UUID.
+fn encode_extension(oid: &[u8], critical: bool, value: &[u8]) -> der::Result<Vec<u8>> {
+    let fields = [
+        AnyRef::new(Tag::ObjectIdentifier, oid)?.to_der()?,
+        critical.then_some(true).to_der()?,
+        OctetStringRef::new(value)?.to_der()?,
+    ];
+    join_elements(Tag::Sequence, &fields)
+}
+
+fn rename_alternative_names(
+    old: &[asn1_rs::Any<'_>],
+    rename: RenameHost<'_>,
+    hosts: &[String],
+) -> der::Result<Vec<u8>> {
+    let mut names = Vec::new();
+    for name in old {
+        names.push(match (name.class(), name.tag().0) {
+            // It is no `Ia5String`, because openssl also writes names that are not ASCII.
+            (Class::ContextSpecific, DNS_NAME) => {
+                let tag = TagNumber(DNS_NAME).context_specific(false);
+                AnyRef::new(tag, rename(str::from_utf8(name.data)?).as_bytes())?.to_der()?
+            }
+            (Class::ContextSpecific, IP_ADDRESS) => {
+                let address = rename_address(name.data, rename);
+                GeneralName::from(address.ok_or(ErrorKind::Failed)?).to_der()?
+            }
+            _ => copy_element(name)?,
         });
-        rest = name.rest;
     }
     for host in hosts {
-        if !names.contains(host) {
-            names.push(host.clone());
+        let name = match host.parse::<IpAddr>() {
+            Ok(address) => GeneralName::from(address).to_der()?,
+            Err(_) => GeneralName::DnsName(Ia5String::new(host)?).to_der()?,
+        };
+        if !names.contains(&name) {
+            names.push(name);
         }
     }
-    let value = item(BYTES, &item(SEQUENCE, &names.concat()));
-    let content = [object.whole, &critical, &value].concat();
-    Some(item(extension.tag, &content))
+    join_elements(Tag::Sequence, &names)
 }
 
-fn address(bytes: &[u8], rename: &dyn Fn(&str) -> String) -> Option<Vec<u8>> {
-    let old = match bytes.len() {
-        4 => IpAddr::from(<[u8; 4]>::try_from(bytes).ok()?),
-        _ => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+fn rename_address(bytes: &[u8], rename: RenameHost<'_>) -> Option<IpAddr> {
+    let old = match <[u8; 4]>::try_from(bytes) {
+        Ok(v4) => IpAddr::from(v4),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
     };
-    Some(match rename(&old.to_string()).parse().ok()? {
-        IpAddr::V4(new) => new.octets().to_vec(),
-        IpAddr::V6(new) => new.octets().to_vec(),
-    })
+    rename(&old.to_string()).parse().ok()
 }
 
-struct DerElement<'a> {
-    tag: u8,
-    content: &'a [u8],
-    /// With tag and length.
-    whole: &'a [u8],
-    rest: &'a [u8],
+fn split_elements(bytes: &[u8]) -> der::Result<Vec<asn1_rs::Any<'_>>> {
+    asn1_rs::SequenceIterator::<_, asn1_rs::DerParser>::new(bytes)
+        .map(|element| element.map_err(|_| ErrorKind::Failed.into()))
+        .collect()
 }
 
-fn element(der: &[u8]) -> Option<DerElement<'_>> {
-    let (&tag, after) = der.split_first()?;
-    let (&first, after) = after.split_first()?;
-    let (length, after) = match first {
-        short if short < 0x80 => (usize::from(short), after),
-        long => {
-            let (digits, after) = after.split_at_checked(usize::from(long & 0x7f))?;
-            let length = digits.iter().try_fold(0usize, |n, digit| {
-                n.checked_mul(256)?.checked_add(usize::from(*digit))
-            })?;
-            (length, after)
-        }
-    };
-    let (content, rest) = after.split_at_checked(length)?;
-    Some(DerElement {
-        tag,
-        content,
-        whole: &der[..der.len() - rest.len()],
-        rest,
-    })
+/// `der` can't copy every element: it refuses tags that it doesn't know, such as UniversalString.
+fn copy_element(element: &asn1_rs::Any<'_>) -> der::Result<Vec<u8>> {
+    element.to_der_vec().map_err(|_| ErrorKind::Failed.into())
 }
 
-fn item(tag: u8, content: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![tag];
-    match u8::try_from(content.len()) {
-        Ok(short) if short < 0x80 => bytes.push(short),
-        _ => {
-            let digits = content.len().to_be_bytes();
-            let digits: Vec<u8> = digits.into_iter().skip_while(|digit| *digit == 0).collect();
-            // A length has at most eight digits.
-            bytes.push(0x80 | digits.len() as u8);
-            bytes.extend(digits);
-        }
-    }
-    bytes.extend_from_slice(content);
-    bytes
+fn join_elements(tag: Tag, elements: &[Vec<u8>]) -> der::Result<Vec<u8>> {
+    AnyRef::new(tag, &elements.concat())?.to_der()
 }
 
-/// Years up to 2049 have two digits (RFC 5280, 4.1.2.5).
-fn time(at: Timestamp) -> Vec<u8> {
-    let text = at.strftime("%Y%m%d%H%M%SZ").to_string();
-    match text.as_str() < "2050" {
-        true => item(UTC_TIME, &text.as_bytes()[2..]),
-        false => item(TIME, text.as_bytes()),
-    }
+fn x509_time(time: Timestamp) -> der::Result<Time> {
+    let seconds = u64::try_from(time.as_second()).map_err(|_| ErrorKind::DateTime)?;
+    Ok(DateTime::from_unix_duration(Duration::from_secs(seconds))?.into())
 }
 
 #[cfg(test)]
