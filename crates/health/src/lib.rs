@@ -8,6 +8,7 @@ pub mod api_server;
 pub mod certificate;
 pub mod clock;
 pub mod disk;
+pub mod http_client;
 pub mod memory;
 pub mod prometheus;
 pub mod window;

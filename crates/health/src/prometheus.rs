@@ -1,6 +1,7 @@
 //! Queries to Prometheus.
 
-use reqwest::Client;
+use crate::http_client::{TrustedCas, client_builder, innermost_reason};
+use reqwest::redirect;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,8 +42,13 @@ pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels
     struct QuerySeries {
         metric: SeriesLabels,
     }
-    let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let client = Client::builder().timeout(PROMETHEUS).build();
+    // Prometheus redirects to its route prefix, and the query carries no token.
+    let client = client_builder(TrustedCas::SystemAnd(None)).and_then(|builder| {
+        builder
+            .redirect(redirect::Policy::default())
+            .timeout(PROMETHEUS)
+            .build()
+    });
     let mut address = url::Url::parse(&format!("{}/api/v1/query", url.trim_end_matches('/')))
         .map_err(|error| format!("{url}: {error}"))?;
     address.query_pairs_mut().append_pair("query", query);
@@ -64,13 +70,4 @@ pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels
     let series: Vec<QuerySeries> = serde_json::from_value(answer.data.result)
         .map_err(|error| format!("unexpected response from Prometheus: {error}"))?;
     Ok(series.into_iter().map(|series| series.metric).collect())
-}
-
-/// The innermost reason says most.
-pub fn innermost_reason(error: &reqwest::Error) -> String {
-    let mut reason: &dyn std::error::Error = error;
-    while let Some(source) = reason.source() {
-        reason = source;
-    }
-    reason.to_string()
 }

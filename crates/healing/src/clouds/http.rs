@@ -3,9 +3,10 @@
 use super::CloudError;
 use super::error::brief;
 use jiff::SignedDuration;
+use kopsrun_health::http_client::{TrustedCas, client_builder, error_chain};
 use kopsrun_safe_types::secret::Secret;
 use reqwest::header::{HeaderMap, HeaderValue};
-use reqwest::{Certificate, Client, Method, StatusCode, Url, redirect};
+use reqwest::{Client, Method, StatusCode, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::error::Error;
@@ -46,22 +47,16 @@ impl CloudHttpClient {
         timeout: SignedDuration,
         authorities: Option<&[u8]>,
     ) -> Result<Self, CloudError> {
-        let wrong = |error: &dyn Error| CloudError::Settings(chain(error));
+        let wrong = |error: &dyn Error| CloudError::Settings(brief(&error_chain(error)));
         let timeout = Duration::try_from(timeout).map_err(|error| wrong(&error))?;
-        // The one provider of the whole tree; who came first has set the same.
-        let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let mut client = Client::builder()
-            .connect_timeout(CONNECT.min(timeout))
-            .timeout(timeout)
-            // A token isn't carried to where an answer points.
-            .redirect(redirect::Policy::none())
-            .user_agent("kopsrun");
-        if let Some(authorities) = authorities {
-            let bundle =
-                Certificate::from_pem_bundle(authorities).map_err(|error| wrong(&error))?;
-            client = client.tls_certs_merge(bundle);
-        }
-        let client = client.build().map_err(|error| wrong(&error))?;
+        let client = client_builder(TrustedCas::SystemAnd(authorities))
+            .and_then(|builder| {
+                builder
+                    .connect_timeout(CONNECT.min(timeout))
+                    .timeout(timeout)
+                    .build()
+            })
+            .map_err(|error| wrong(&error))?;
         Ok(Self {
             client,
             quiet: Mutex::new(None),
@@ -90,7 +85,7 @@ impl CloudHttpClient {
             why: if error.is_timeout() {
                 "the request timed out".to_owned()
             } else {
-                chain(&error.without_url())
+                brief(&error_chain(&error.without_url()))
             },
         };
         let mut builder = self
@@ -240,17 +235,6 @@ fn api_message(body: &[u8]) -> String {
         Some(text) => brief(text),
         None => brief(&String::from_utf8_lossy(body)),
     }
-}
-
-/// An error with those below it, which often say the most.
-fn chain(error: &dyn Error) -> String {
-    let (mut texts, mut cause) = (vec![error.to_string()], error.source());
-    while let Some(error) = cause {
-        texts.push(error.to_string());
-        cause = error.source();
-    }
-    texts.dedup();
-    brief(&texts.join(": "))
 }
 
 #[cfg(test)]

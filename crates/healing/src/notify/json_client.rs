@@ -1,7 +1,8 @@
 //! Handing JSON to other programs.
 
+use kopsrun_health::http_client::{TrustedCas, client_builder, error_chain};
 use kopsrun_safe_types::secret::Secret;
-use reqwest::{Certificate, Client, StatusCode, Url, redirect};
+use reqwest::{Client, StatusCode, Url};
 use serde::Serialize;
 use std::error::Error;
 use std::time::Duration;
@@ -71,21 +72,11 @@ impl JsonClient {
         if let (false, Ok(mut segments)) = (path.is_empty(), url.path_segments_mut()) {
             segments.pop_if_empty().extend(path);
         }
-        // The one provider of the whole tree; who came first has set the same.
-        let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let wrong = |error: reqwest::Error| TargetError::Authorities(chain(&error));
-        let mut client = Client::builder()
-            .connect_timeout(CONNECT)
-            .timeout(ANSWER)
-            // A password isn't carried to where an answer points.
-            .redirect(redirect::Policy::none())
-            .user_agent("kopsrun");
-        if let Some(authorities) = &target.authorities {
-            client =
-                client.tls_certs_merge(Certificate::from_pem_bundle(authorities).map_err(wrong)?);
-        }
+        let client = client_builder(TrustedCas::SystemAnd(target.authorities.as_deref()))
+            .and_then(|builder| builder.connect_timeout(CONNECT).timeout(ANSWER).build())
+            .map_err(|error| TargetError::Authorities(error_chain(&error)))?;
         Ok(Self {
-            client: client.build().map_err(wrong)?,
+            client,
             url,
             login: target.login.clone(),
         })
@@ -107,7 +98,7 @@ impl JsonClient {
             .body(body);
         let answer = request.send().await.map_err(|error| PostRefusal {
             // The URL may be a secret.
-            why: format!("{}: {}", self.host(), chain(&error.without_url())),
+            why: format!("{}: {}", self.host(), error_chain(&error.without_url())),
             lasting: false,
             pause: None,
         })?;
@@ -136,7 +127,7 @@ impl JsonClient {
 impl PostRefusal {
     fn permanent_error(error: &dyn Error) -> Self {
         Self {
-            why: chain(error),
+            why: error_chain(error),
             lasting: true,
             pause: None,
         }
@@ -153,12 +144,4 @@ pub(super) fn note(trouble: &mut Option<String>, now: Option<String>) {
         None => tracing::info!("notifications work again"),
     }
     *trouble = now;
-}
-
-/// An error with its causes: the last one often says the most.
-fn chain(error: &dyn Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| (**error).source());
-    let mut texts: Vec<String> = causes.map(ToString::to_string).collect();
-    texts.dedup();
-    texts.join(": ")
 }

@@ -111,6 +111,7 @@ async fn read(body: Body) -> Result<super::firing_alerts::AlertmanagerMessage, S
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kopsrun_health::http_client::{TrustedCas, client_builder};
     use std::sync::atomic::{AtomicBool, Ordering};
 
     const MESSAGE: &str = r#"{"version":"4","status":"firing","alerts":[{"status":"firing",
@@ -146,12 +147,12 @@ mod tests {
             }),
         };
         tokio::spawn(server.serve(listener, CancellationToken::new()));
-        let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let builder = client_builder(TrustedCas::SystemAnd(None)).expect("a builder");
         ServedStatus {
             url,
             alerts,
             ready,
-            client: reqwest::Client::new(),
+            client: builder.build().expect("a client"),
         }
     }
 

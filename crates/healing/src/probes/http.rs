@@ -5,10 +5,11 @@ use crate::policy::CheckResult;
 use crate::settings::{HealSettings, HealthCheck, ProbeKind};
 use futures::future::join_all;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_health::prometheus::{SeriesLabels, innermost_reason, query_prometheus};
+use kopsrun_health::http_client::{TrustedCas, client_builder, innermost_reason};
+use kopsrun_health::prometheus::{SeriesLabels, query_prometheus};
 use kopsrun_operations::node;
 use kopsrun_operations::node::api_route::url_host;
-use reqwest::{Certificate, Client, redirect};
+use reqwest::{Certificate, Client, ClientBuilder};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -83,28 +84,24 @@ impl HttpProber {
         if let Some(client) = clients.get(ca) {
             return Ok(client.clone());
         }
-        // The one provider of the whole tree; who came first has set the same.
-        let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-        let mut builder = Client::builder().redirect(redirect::Policy::none());
-        let only = match ca {
-            "system" => Vec::new(),
+        let trusted = match ca {
+            "system" => Ok(TrustedCas::SystemAnd(None)),
             "cluster" => {
                 let authorities = kube.authorities().iter();
                 let read = authorities.map(|der| Certificate::from_der(der));
-                read.collect::<Result<_, _>>()
-                    .map_err(|e| innermost_reason(&e))?
+                read.collect::<Result<_, _>>().map(TrustedCas::Only)
             }
             file => {
                 let pem = tokio::fs::read(file)
                     .await
                     .map_err(|e| format!("{file}: {e}"))?;
-                Certificate::from_pem_bundle(&pem).map_err(|e| innermost_reason(&e))?
+                Certificate::from_pem_bundle(&pem).map(TrustedCas::Only)
             }
         };
-        if ca != "system" {
-            builder = builder.tls_certs_only(only);
-        }
-        let client = builder.build().map_err(|error| innermost_reason(&error))?;
+        let client = trusted
+            .and_then(client_builder)
+            .and_then(ClientBuilder::build)
+            .map_err(|error| innermost_reason(&error))?;
         clients.insert(ca.to_owned(), client.clone());
         Ok(client)
     }
