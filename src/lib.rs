@@ -4,6 +4,7 @@
 
 pub use kopsrun_backup as backup;
 pub mod cli;
+pub mod cluster_actions;
 mod commands;
 pub use kopsrun_cluster as cluster;
 pub use kopsrun_connection as connection;

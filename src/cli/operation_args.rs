@@ -9,6 +9,7 @@ use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, HostArgs, RecordArgs};
 use crate::backup::{DecryptionKeys, SetDirectory, encryption};
 use crate::cli::inventory_scope::InventoryHostVars;
+use crate::cluster_actions::ClusterActions;
 use crate::connection::{ConnectionPool, ConnectionTarget};
 use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
@@ -271,6 +272,9 @@ impl OperationArgs {
             PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), Arc::clone(inventory));
         request.forks = Some(context.forks(self.connection.forks));
         request.escalate = escalate;
+        request.actions = Some(Arc::new(ClusterActions {
+            state: context.state(),
+        }));
         request.remote_user.clone_from(&self.connection.user);
         request.connection.clone_from(&self.connection.connection);
         request.facts.cache = Some(context.state().join("facts"));

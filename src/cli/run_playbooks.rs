@@ -11,6 +11,7 @@ use super::run_programs;
 use super::run_record;
 use super::shared_args::{BecomeArgs, ConnectionArgs, RunArgs};
 use super::warnings;
+use crate::cluster_actions::ClusterActions;
 use crate::journal::{self, EventSink, RunEnd, RunEvent};
 use crate::language::inventory::{Inventory, UnknownNamePolicy};
 use crate::language::semantics::AnsibleSemantics;
@@ -35,7 +36,9 @@ pub(crate) fn fill(
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     fill_for_reading(request, &run.extra_vars, context)?;
-    request.state = Some(context.state());
+    request.actions = Some(Arc::new(ClusterActions {
+        state: context.state(),
+    }));
     request.check = run.check;
     request.diff = run.diff || context.config.flag("DIFF_ALWAYS");
     request.forks = Some(context.forks(connection.forks));

@@ -3,11 +3,13 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use crate::cluster::EtcdEndpoint;
+use crate::cluster_actions::EtcdShardCoordinator;
 use crate::journal::{self, LockHolder};
 use crate::runner::{PlaySource, PlaybookRequest, ShardOptions};
 use clap::Args;
 use sha2::{Digest, Sha256};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Args)]
@@ -66,12 +68,12 @@ impl ShardArgs {
         };
         let mut holder = LockHolder::from_run(record.meta());
         holder.run = place(request, count)?;
+        let endpoint = etcd_endpoint(self.shard_etcd.clone(), context)?;
+        let patience = Duration::from_secs(self.shard_wait);
         Ok(Some(ShardOptions {
             index,
             count,
-            way: etcd_endpoint(self.shard_etcd.clone(), context)?,
-            patience: Duration::from_secs(self.shard_wait),
-            holder,
+            coordinator: Arc::new(EtcdShardCoordinator::new(endpoint, patience, holder)),
         }))
     }
 }

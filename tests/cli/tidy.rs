@@ -76,6 +76,38 @@ fn only_cli_reads_the_environment_and_the_terminal() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The list in ARCHITECTURE.md is the order of the layers.
+#[test]
+fn crates_use_only_the_crates_below_them() {
+    let page = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("a page");
+    let rows = page.lines().skip_while(|line| *line != "crates/").skip(1);
+    let layers: Vec<&str> = rows
+        .take_while(|row| row.starts_with(' '))
+        .flat_map(|row| {
+            row.split_whitespace()
+                .map_while(|word| word.strip_suffix('/'))
+        })
+        .collect();
+    let position = |name: &str| layers.iter().position(|layer| *layer == name);
+    for entry in fs::read_dir(root().join("crates")).expect("a folder") {
+        let entry = entry.expect("an entry");
+        let name = entry.file_name().into_string().expect("a name");
+        assert!(position(&name).is_some(), "ARCHITECTURE.md lacks {name}");
+        let manifest = fs::read_to_string(entry.path().join("Cargo.toml")).expect("a manifest");
+        let lines = manifest
+            .lines()
+            .skip_while(|line| *line != "[dependencies]");
+        for line in lines.skip(1).take_while(|line| !line.starts_with('[')) {
+            let key = line.split(['.', ' ']).next().unwrap_or_default();
+            let used = position(key.trim_start_matches("kopsrun-"));
+            assert!(
+                used.is_none() || used > position(&name),
+                "{name} uses {key}"
+            );
+        }
+    }
+}
+
 /// `kopsrun config` shows the settings of the table as honoured: each must be read somewhere.
 #[test]
 fn settings_that_are_honoured_are_read() {

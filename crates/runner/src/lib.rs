@@ -18,7 +18,6 @@ mod dynamic_groups;
 pub mod facts;
 mod free_strategy;
 mod handlers;
-mod host_access;
 mod host_order;
 mod host_states;
 mod host_task;
@@ -33,6 +32,7 @@ mod omitted;
 mod pipelining;
 mod prepare;
 pub mod profile;
+mod program_actions;
 mod prompt;
 mod report;
 mod request;
@@ -48,12 +48,14 @@ mod task_variables;
 mod transport;
 
 pub use list::{PlayListing, PlaybookListing, TaskListing, lint, list};
+pub use program_actions::{ActionCall, ProgramActions};
 pub use request::{
     BecomeSettings, FactSettings, GatheringPolicy, OptionalEvents, PlayError, PlaySource,
     PlaybookRequest, PlaybookSummary, PromptAnswerer, RetryFiles,
 };
-pub use shards::ShardOptions;
+pub use shards::{ShardCoordinator, ShardOptions};
 pub use ssh_transport::SshTransport;
+pub use task_result::TaskResult;
 pub use transport::{
     BlobContent, BlobsByName, HostTarget, HostTransport, HostTunnel, RawOutput, TransportError,
 };

@@ -1,6 +1,7 @@
 //! What a run of playbooks is asked to do, and what comes of it.
 
 use super::profile::RunProfile;
+use super::program_actions::ProgramActions;
 use super::shadow::ShadowReplay;
 use super::shards::ShardOptions;
 use indexmap::IndexMap;
@@ -83,8 +84,8 @@ pub struct PlaybookRequest {
     pub environment: Arc<BTreeMap<String, String>>,
     /// Where relative paths start that no playbook gives a place (ad hoc).
     pub working_directory: PathBuf,
-    /// The controller's state directory. `etcd_snapshot` needs it for its signing key.
-    pub state: Option<PathBuf>,
+    /// Actions beside Ansible's.
+    pub actions: Option<Arc<dyn ProgramActions>>,
     /// `--step`: who decides before every task whether it is run.
     pub step: Option<Arc<dyn PromptAnswerer>>,
     /// The person who answers when `pause` asks; none: nobody is there.
@@ -256,7 +257,7 @@ impl PlaybookRequest {
             config: Arc::default(),
             environment: Arc::default(),
             working_directory: PathBuf::from("."),
-            state: None,
+            actions: None,
             step: None,
             asker: None,
             profile: None,

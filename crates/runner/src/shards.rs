@@ -5,31 +5,41 @@
 //! count together.
 
 use super::run::StopReason;
-use super::run_state::lock;
+use futures::future::BoxFuture;
 use indexmap::IndexMap;
-use kopsrun_cluster::EtcdEndpoint;
-use kopsrun_cluster::etcd::shard_barrier::{MeetingError, ShardBarrier, ShardIdentity, SyncPoint};
-use kopsrun_journal::{EventSink, HostRecap, LockHolder, MessageLevel, RunEvent};
+use kopsrun_journal::{EventSink, HostRecap, MessageLevel, RunEvent};
 use kopsrun_language::inventory::HostName;
-use kopsrun_language::source_location::{Diagnostic, DiagnosticCause};
+use kopsrun_language::source_location::Diagnostic;
 use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Which part of the hosts, and where the processes of the other parts are met.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct ShardOptions {
     /// From 0.
     pub index: u32,
     pub count: u32,
-    pub way: EtcdEndpoint,
-    /// How long a missing process is waited for.
-    pub patience: Duration,
-    /// Processes belong together that name the same run.
-    pub holder: LockHolder,
+    pub coordinator: Arc<dyn ShardCoordinator>,
+}
+
+/// Where the processes of a run wait for each other. An error means that they can't go on as one run.
+pub trait ShardCoordinator: Send + Sync {
+    fn join(&self, index: u32, count: u32) -> BoxFuture<'_, Result<(), Diagnostic>>;
+
+    /// Waits until all shards have reached this point of this play, and returns their messages.
+    fn wait_at<'a>(
+        &'a self,
+        play: u32,
+        point: u32,
+        message: Json,
+        warn: &'a (dyn Fn(String) + Send + Sync),
+    ) -> BoxFuture<'a, Result<Vec<Json>, Diagnostic>>;
+
+    fn leave<'a>(&'a self, why: &'a str) -> BoxFuture<'a, ()>;
 }
 
 /// The last point of a play.
@@ -49,23 +59,22 @@ struct ShardTally {
     recap: IndexMap<String, [u32; 7]>,
 }
 
-impl ShardOptions {
-    /// The number of the shard that has the host; the same for all versions of kopsrun.
-    fn shard_of(&self, host: &str) -> u32 {
-        let hash = Sha256::digest(host);
-        let number = hash.iter().take(8).fold(0, |n, b| n << 8 | u64::from(*b));
-        u32::try_from(number % u64::from(self.count)).expect("less than the count")
-    }
+/// The number of the shard that has the host; the same for all versions of kopsrun.
+fn shard_of(host: &str, count: u32) -> u32 {
+    let hash = Sha256::digest(host);
+    let number = hash.iter().take(8).fold(0, |n, b| n << 8 | u64::from(*b));
+    u32::try_from(number % u64::from(count)).expect("less than the count")
+}
 
+impl ShardOptions {
     pub(super) fn owns_host(&self, host: &str) -> bool {
-        self.shard_of(host) == self.index
+        shard_of(host, self.count) == self.index
     }
 }
 
 /// The processes of a run, as one of them sees them.
 pub(super) struct ShardGroup {
     shard: ShardOptions,
-    meeting: Mutex<Option<Arc<ShardBarrier>>>,
     play: AtomicU32,
     sink: Arc<dyn EventSink>,
     cancel: CancellationToken,
@@ -78,26 +87,12 @@ impl ShardGroup {
         sink: &Arc<dyn EventSink>,
         cancel: &CancellationToken,
     ) -> Result<Self, StopReason> {
-        let holder = &shard.holder;
-        let run = holder.run.clone();
-        let invitation = ShardIdentity {
-            place: run.clone(),
-            index: shard.index,
-            count: shard.count,
-            who: format!("{}, process {}", holder.host, holder.pid),
-            patience: shard.patience,
-            lock: serde_json::to_string(holder).unwrap_or_default(),
-        };
-        let ours = move |held: &str| {
-            serde_json::from_str::<LockHolder>(held).is_ok_and(|holder| holder.run == run)
-        };
-        let meeting = tokio::select! {
-            joined = ShardBarrier::join(&shard.way, invitation, ours) => joined.map_err(stop)?,
+        tokio::select! {
+            joined = shard.coordinator.join(shard.index, shard.count) => joined.map_err(StopReason::Fault)?,
             () = cancel.cancelled() => return Err(StopReason::Cancelled),
-        };
+        }
         let together = Self {
             shard: shard.clone(),
-            meeting: Mutex::new(Some(Arc::new(meeting))),
             play: AtomicU32::new(0),
             sink: Arc::clone(sink),
             cancel: cancel.clone(),
@@ -183,10 +178,7 @@ impl ShardGroup {
         point: u32,
         tally: &ShardTally,
     ) -> Result<Vec<ShardTally>, StopReason> {
-        let Some(meeting) = lock(&self.meeting).clone() else {
-            return Ok(Vec::new());
-        };
-        let point = SyncPoint(self.play.load(Ordering::Relaxed), point);
+        let play = self.play.load(Ordering::Relaxed);
         let said = serde_json::to_value(tally).unwrap_or_default();
         let tell = |text: String| {
             self.sink.emit(RunEvent::Note {
@@ -196,21 +188,18 @@ impl ShardGroup {
             });
         };
         let words = tokio::select! {
-            words = meeting.wait_at(point, said, &tell) => words.map_err(stop)?,
+            words = self.shard.coordinator.wait_at(play, point, said, &tell) => words.map_err(StopReason::Fault)?,
             () = self.cancel.cancelled() => return Err(StopReason::Cancelled),
         };
-        let words = words.into_values().flatten();
         Ok(words
+            .into_iter()
             .filter_map(|said| serde_json::from_value(said).ok())
             .collect())
     }
 
     /// Go, and tell the others why.
     pub(super) async fn leave(&self, why: &str) {
-        let meeting = lock(&self.meeting).take();
-        if let Some(meeting) = meeting.and_then(Arc::into_inner) {
-            meeting.leave(why).await;
-        }
+        self.shard.coordinator.leave(why).await;
     }
 }
 
@@ -238,57 +227,20 @@ fn unpack([ok, changed, unreachable, failed, skipped, rescued, ignored]: [u32; 7
     }
 }
 
-/// The run can't go on as one.
-fn stop(error: MeetingError) -> StopReason {
-    let fault = match &error {
-        MeetingError::Locked(held) => {
-            lock_error(LockHolder::describe_holder(held)).hint("the lock of a crashed run expires after 30 seconds")
-        }
-        MeetingError::Taken { .. } => lock_error(error.to_string()),
-        MeetingError::Missing(..) => Diagnostic::new(error.to_string())
-            .hint("All shards must use the same playbooks, inventory, limit and tags, and the same N.")
-            .hint("Run the same command again for all shards. Idempotent tasks that are already done change nothing."),
-        MeetingError::Left(..) => Diagnostic::new(error.to_string())
-            .hint("See that shard's output for the cause. Fix it, then run the same command again for all shards."),
-        _ => Diagnostic::new(error.to_string()),
-    };
-    StopReason::Fault(fault)
-}
-
-fn lock_error(message: String) -> Diagnostic {
-    Diagnostic {
-        cause: DiagnosticCause::Locked,
-        ..Diagnostic::new(message)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kopsrun_journal::RunMeta;
-
-    fn shard(index: u32, count: u32) -> ShardOptions {
-        ShardOptions {
-            index,
-            count,
-            way: EtcdEndpoint::default(),
-            patience: Duration::ZERO,
-            holder: LockHolder::from_run(&RunMeta::new("play", &[], Vec::new())),
-        }
-    }
 
     #[test]
     fn every_host_has_one_shard_and_keeps_it() {
         let hosts: Vec<String> = (0..10_000).map(|n| format!("node{n}")).collect();
         let mut sizes = vec![0; 7];
         for host in &hosts {
-            let takers: Vec<u32> = (0..7).filter(|i| shard(*i, 7).owns_host(host)).collect();
-            assert_eq!(takers.len(), 1, "{host}");
-            sizes[takers[0] as usize] += 1;
+            sizes[shard_of(host, 7) as usize] += 1;
         }
         assert!(sizes.iter().all(|n| (1300..1560).contains(n)), "{sizes:?}");
         // Written down: another version must not move hosts in the middle of a run.
-        let three = ["node1", "node2", "node3", "node4"].map(|host| shard(0, 3).shard_of(host));
+        let three = ["node1", "node2", "node3", "node4"].map(|host| shard_of(host, 3));
         assert_eq!(three, [0, 2, 1, 2]);
     }
 }

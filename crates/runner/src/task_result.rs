@@ -12,9 +12,9 @@ use std::sync::Arc;
 
 /// The result of one call, as `register` sees it, and what else it does to what the run knows.
 #[derive(Default)]
-pub(super) struct TaskResult {
+pub struct TaskResult {
     pub result: Map<String, Json>,
-    pub effects: Vec<TaskEffect>,
+    pub(super) effects: Vec<TaskEffect>,
     /// What to do about a failure, and where it comes from.
     pub fault: Option<Diagnostic>,
     /// The host couldn't be worked on.
@@ -113,11 +113,11 @@ impl TaskResult {
         Self::default()
     }
 
-    pub(super) fn changed(changed: bool) -> Self {
+    pub fn changed(changed: bool) -> Self {
         Self::default().with("changed", changed)
     }
 
-    pub(super) fn failed(message: impl Into<String>) -> Self {
+    pub fn failed(message: impl Into<String>) -> Self {
         Self::default()
             .with("failed", true)
             .with("msg", message.into())
@@ -131,7 +131,7 @@ impl TaskResult {
     }
 
     #[must_use]
-    pub(super) fn with(mut self, name: &str, value: impl Into<Json>) -> Self {
+    pub fn with(mut self, name: &str, value: impl Into<Json>) -> Self {
         self.result.insert(name.to_owned(), value.into());
         self
     }
@@ -185,7 +185,7 @@ impl TaskResult {
     }
 
     /// `failed_when` decides where it was asked, also over retries that ran out.
-    pub(super) fn is_failed(&self) -> bool {
+    pub fn is_failed(&self) -> bool {
         match self.result.get("failed_when_result") {
             Some(Json::Bool(decided)) => *decided,
             _ => self.flag("failed"),
@@ -266,7 +266,7 @@ pub(super) struct HostTaskResult {
     pub looped: bool,
     /// Effects with the host that they are for.
     /// With `delegate_facts` also whose they are; else they are the host's, or with `run_once` everybody's.
-    pub effects: Vec<(Option<HostName>, TaskEffect)>,
+    pub(super) effects: Vec<(Option<HostName>, TaskEffect)>,
     pub ignored: bool,
     /// Unreachable, but the task says that the host stays.
     pub stays: bool,

@@ -6,7 +6,6 @@ mod assemble;
 mod assert;
 mod copy;
 mod debug;
-mod etcd;
 pub(super) mod external_module;
 mod fetch;
 mod gather_facts;
@@ -27,6 +26,7 @@ mod uri;
 mod wait_for_connection;
 
 use super::module_call::ModuleCall;
+use super::program_actions::ActionCall;
 use super::task_result::{TaskProblem, TaskResult};
 use super::transport::BlobsByName;
 use kopsrun_language::playbook::{ArgumentStyle, wrong_arguments};
@@ -94,6 +94,11 @@ async fn dispatch(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
             _ => external_module::run(call, module).await,
         };
     }
+    if let Some(actions) = &call.attempt.batch.run.request.actions
+        && let Some(action) = actions.run(&call.does, ActionCall(call))
+    {
+        return Ok(action.await?);
+    }
     match &*call.does {
         "add_host" => groups::add_host(call),
         "assert" => assert::run(call),
@@ -107,9 +112,6 @@ async fn dispatch(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
                 Some(said) => done.with("msg", said),
             })
         }
-        "etcd_health" => etcd::health::run(call).await,
-        "etcd_member" => etcd::member::run(call).await,
-        "etcd_snapshot" => etcd::snapshot::run(call).await,
         "fetch" => fetch::run(call).await,
         "gather_facts" => gather_facts::run(call).await,
         // The task that a play begins with.

@@ -3,7 +3,7 @@
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use crate::transport::BlobsByName;
-use kopsrun_cluster::quote;
+use host::words::quote;
 
 pub(super) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
     let line = call.free.clone().unwrap_or_default();

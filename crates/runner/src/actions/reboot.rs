@@ -4,7 +4,7 @@ use crate::keywords::number;
 use crate::module_call::ModuleCall;
 use crate::task_result::{TaskProblem, TaskResult};
 use crate::transport::{BlobsByName, HostTarget};
-use kopsrun_cluster::quote;
+use host::words::quote;
 use kopsrun_language::source_location::Diagnostic;
 use serde_json::{Map, Value as Json};
 use std::time::{Duration, Instant};

@@ -1,10 +1,11 @@
 //! `etcd_snapshot`: the database of one member as a backup set on the controller, read back before it counts.
 
 use super::{failure_result, open};
-use crate::module_call::ModuleCall;
-use crate::task_result::{TaskProblem, TaskResult};
-use kopsrun_backup::snapshot::{SnapshotMember, take};
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use crate::backup::SetDirectory;
+use crate::backup::snapshot::{SnapshotMember, take};
+use crate::journal::{EventSink, MessageLevel, RunEvent};
+use crate::language::source_location::Diagnostic;
+use crate::runner::{ActionCall, TaskResult};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
@@ -32,27 +33,26 @@ impl EventSink for WarningSink {
     }
 }
 
-pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+pub(super) async fn run(call: ActionCall<'_>, state: &Path) -> Result<TaskResult, Diagnostic> {
     let sink = WarningSink::default();
-    let done = take_snapshot(call, &sink).await;
+    let done = take_snapshot(call, state, &sink).await;
     for text in sink.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
-        call.attempt.batch.run.warn(&text);
+        call.warn(&text);
     }
     done
 }
 
 async fn take_snapshot(
-    call: &ModuleCall<'_>,
+    call: ActionCall<'_>,
+    state: &Path,
     sink: &WarningSink,
-) -> Result<TaskResult, TaskProblem> {
+) -> Result<TaskResult, Diagnostic> {
+    let missing =
+        || Diagnostic::new("etcd_snapshot: the argument dest is missing").at(call.place());
     let dest = call
-        .text("dest")
-        .ok_or_else(|| call.fault("etcd_snapshot: the argument dest is missing"))?;
-    let dest = call.attempt.batch.play.dir().join(Path::new(&dest));
-    let state = call.attempt.batch.run.request.state.as_ref();
-    let state =
-        state.ok_or_else(|| call.fault("etcd_snapshot: this run has no state directory"))?;
-    let dest = kopsrun_backup::SetDirectory::in_state(state).at(dest);
+        .playbook_dir()
+        .join(call.text("dest").ok_or_else(missing)?);
+    let dest = SetDirectory::in_state(state).at(dest);
     let etcd = match open(call).await? {
         Ok(etcd) => etcd,
         Err(done) => return Ok(done),
@@ -76,7 +76,7 @@ async fn take_snapshot(
         ));
     }
     let from = source.member.label().to_owned();
-    if call.check {
+    if call.is_check_mode() {
         return Ok(TaskResult::changed(true)
             .with("member", from)
             .with("msg", "a snapshot would be taken"));

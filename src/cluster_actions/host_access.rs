@@ -1,15 +1,14 @@
-//! A play's host as the room `cluster` enters it: files read as root, and ports reached, over the play's connection.
+//! A play's host for the crate `cluster`: its files are read, and its ports are reached, over the play's connection.
 
-use super::module_call::ModuleCall;
-use super::transport::{BlobsByName, HostTarget, HostTransport};
+use crate::cluster::host_access::HostAccess;
+use crate::connection::HostTunnel;
+use crate::language::source_location::Diagnostic;
+use crate::runner::{ActionCall, BlobsByName, HostTarget, HostTransport};
+use crate::secret::Secret;
 use base64::Engine as _;
 use futures::future::BoxFuture;
 use host::ModuleTask;
-use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_connection::HostTunnel;
-use kopsrun_language::source_location::Diagnostic;
-use kopsrun_safe_types::secret::Secret;
-use serde_json::{Map, Value as Json};
+use serde_json::Value as Json;
 use std::io;
 use std::sync::Arc;
 
@@ -21,11 +20,11 @@ pub(super) struct TransportHostAccess {
 }
 
 impl TransportHostAccess {
-    pub(super) fn new(call: &ModuleCall<'_>) -> Result<Self, Diagnostic> {
-        let mut slurp = call.task("slurp", Map::new())?;
+    pub(super) fn new(call: ActionCall<'_>) -> Result<Self, Diagnostic> {
+        let mut slurp = call.module_task("slurp")?;
         slurp.check = false;
         Ok(Self {
-            connect: Arc::clone(&call.attempt.batch.run.connect),
+            connect: call.transport(),
             at: call.host_target()?,
             slurp,
         })

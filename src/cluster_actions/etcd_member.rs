@@ -1,20 +1,20 @@
 //! `etcd_member`: one member added as a learner, promoted, or removed, behind the gates of `kopsrun replace-node`.
 
 use super::{add_cluster_facts, failure_result, open};
-use crate::module_call::ModuleCall;
-use crate::task_result::{TaskProblem, TaskResult};
-use kopsrun_cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount, may_remove};
-use kopsrun_cluster::{
+use crate::cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount, may_remove};
+use crate::cluster::{
     ClusterLock, ClusterView, EtcdCluster, EtcdError, EtcdMember, MemberHealth, ObservedMember,
 };
-use kopsrun_journal::LockHolder;
+use crate::journal::LockHolder;
+use crate::language::source_location::Diagnostic;
+use crate::runner::{ActionCall, TaskResult};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// Members are changed one after the other: a play on several hosts does it at the same time.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
-pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> {
     let _guard = ONE_AT_A_TIME.lock().await;
     let etcd = match open(call).await? {
         Ok(etcd) => Arc::new(etcd),
@@ -46,7 +46,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
             &view,
         ));
     }
-    if call.check {
+    if call.is_check_mode() {
         let done = TaskResult::changed(true).with("msg", todo.sentence());
         return Ok(add_cluster_facts(done, &view));
     }
@@ -242,14 +242,14 @@ fn words(why: UnsafeChange, now: VoterCount) -> String {
 
 /// Under the lock that kopsrun's operations take, and judged once more when it is held.
 async fn carry_out(
-    call: &ModuleCall<'_>,
+    call: ActionCall<'_>,
     etcd: &Arc<EtcdCluster>,
     wanted: &MemberArgs,
     todo: MemberStep,
 ) -> Result<u64, String> {
     let text = |error: EtcdError| error.to_string();
     let holder = LockHolder {
-        run: format!("play task at {}", call.attempt.task.place),
+        run: format!("play task at {}", call.place()),
         user: String::new(),
         host: String::new(),
         pid: std::process::id(),

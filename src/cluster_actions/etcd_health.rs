@@ -1,16 +1,16 @@
 //! `etcd_health`: how well the members are, by a linearizable read on each.
 
 use super::{add_cluster_facts, failure_result, open};
-use crate::module_call::ModuleCall;
-use crate::task_result::{TaskProblem, TaskResult};
-use kopsrun_cluster::{ClusterView, MemberHealth};
+use crate::cluster::{ClusterView, MemberHealth};
+use crate::language::source_location::Diagnostic;
+use crate::runner::{ActionCall, TaskResult};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
+pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> {
     let require = call.text("require").unwrap_or_else(|| "all".to_owned());
     let wait = call
         .text("wait")
@@ -26,10 +26,7 @@ pub(in crate::actions) async fn run(call: &ModuleCall<'_>) -> Result<TaskResult,
     }
 }
 
-async fn check_etcd_health(
-    call: &ModuleCall<'_>,
-    require: &str,
-) -> Result<TaskResult, TaskProblem> {
+async fn check_etcd_health(call: ActionCall<'_>, require: &str) -> Result<TaskResult, Diagnostic> {
     let etcd = match open(call).await? {
         Ok(etcd) => etcd,
         Err(done) => return Ok(done),
