@@ -1,6 +1,15 @@
 //! kopsrun: an Ansible-style orchestrator for the life of Kubernetes clusters, over SSH.
 //!
 //! The map of the rooms, who may call whom and the flow of one command are in ARCHITECTURE.md.
+//!
+//! ```
+//! use kopsrun::language::inventory::Inventory;
+//!
+//! // The library re-exports the crates. `examples/play.rs` goes on to run a playbook.
+//! let inventory = Inventory::load(&["node1,node2".into()])?;
+//! assert!(inventory.has_host("node2"));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub use kopsrun_backup as backup;
 pub mod cli;

@@ -1,5 +1,13 @@
 //! The agent on its way to a host: blocks of LZ4, each with a header, and a sum of all at the end. They unpack ten times
 //! faster than what gzip makes.
+//!
+//! ```
+//! // One LZ4 block: the two bytes "ab", then six bytes copied from two bytes back, then "c".
+//! let block = [0x22, b'a', b'b', 2, 0, 0x10, b'c'];
+//! let mut unpacked = [0; 64];
+//! let length = agent_loader::unpack(&block, &mut unpacked).expect("an intact block");
+//! assert_eq!(&unpacked[..length], b"ababababc");
+//! ```
 #![no_std]
 
 /// The last bytes of a file that holds a packed agent.

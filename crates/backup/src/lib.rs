@@ -1,4 +1,18 @@
 //! Backups: archives of certificates, snapshots of etcd. Taken, listed, verified, put back.
+//!
+//! ```
+//! use kopsrun_backup::retention::{self, PruneCandidate, RetentionDecision, RetentionPolicy};
+//!
+//! let sets = ["2026-01-01T03:00:00Z", "2026-01-02T03:00:00Z"].map(|time| PruneCandidate {
+//!     taken: time.parse().expect("a time"),
+//!     verified: true,
+//!     complete: true,
+//!     ours: true,
+//! });
+//! let policy = RetentionPolicy { last: 1, ..RetentionPolicy::default() };
+//! let decisions = retention::plan(&sets, &policy);
+//! assert_eq!(decisions, [RetentionDecision::Remove, RetentionDecision::Keep(vec!["last"])]);
+//! ```
 
 mod added_files;
 mod api_server_files;

@@ -1,5 +1,14 @@
 //! Typed clients of what runs on the hosts: etcd's members, Kubernetes' nodes and pods. No policy: what may be done is decided
 //! in `operations`; here is how it is done and counted.
+//!
+//! ```
+//! use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount};
+//!
+//! // One of three etcd members is dead, so no other may fail. Removing a healthy one would lose the quorum.
+//! let voters = VoterCount { total: 3, healthy: 2, learners: 0 };
+//! assert_eq!(voters.tolerance(), 0);
+//! assert!(voters.apply(MembershipChange::RemoveHealthy).is_ok_and(|after| !after.has_quorum()));
+//! ```
 
 pub mod common_cause;
 mod error;

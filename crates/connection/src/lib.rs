@@ -2,6 +2,20 @@
 //!
 //! All of them end in one byte stream to an agent, on which tasks run concurrently by id. This room knows nothing of
 //! plays, clusters or terminals, and reads no environment: `cli` says everything in [`ConnectionSettings`].
+//!
+//! ```
+//! use kopsrun_connection::{ConnectionMethod, ConnectionSettings, ConnectionTarget};
+//!
+//! // Decide how a host is reached. `ConnectionPool::link` would then connect to it.
+//! let settings = ConnectionSettings::new("/nonexistent", "alice");
+//! let vars = |name: &str| (name == "ansible_host").then(|| "10.0.0.11".to_owned());
+//! let target = ConnectionTarget::resolve("node1", &vars, &settings)?;
+//! match target.connection {
+//!     ConnectionMethod::Ssh(hops) => assert_eq!(hops.last().expect("the host").address, "10.0.0.11"),
+//!     other => println!("ssh_config needs another method: {other:?}"),
+//! }
+//! # Ok::<(), kopsrun_connection::LinkError>(())
+//! ```
 
 mod agent;
 mod agent_binaries;

@@ -1,4 +1,9 @@
 //! Hostile input for tests: real files, changed at random, over and over; and thousands of simulated histories. For tests only.
+//!
+//! ```should_panic
+//! // The simulation fails for one seed. That seed is printed, so that the failure can be reproduced.
+//! kopsrun_fuzz_support::histories("example", |seed| assert_ne!(seed % 100, 42));
+//! ```
 #![allow(
     clippy::disallowed_methods,
     clippy::print_stderr,

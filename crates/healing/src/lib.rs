@@ -2,6 +2,15 @@
 //!
 //! `policy` decides and knows nothing of the world; `reconciler` is the loop around it; `live_environment` is the real cluster, which
 //! `probes` read and `remediation` changes. `reporter` tells people.
+//!
+//! ```
+//! use kopsrun_healing::settings::{self, HealMode};
+//!
+//! let text = "rules: [{name: workers, hosts: kube_node, checks: [{kind: tcp, port: 10250}]}]";
+//! let settings = settings::read(text, "heal.yml".as_ref()).expect("valid settings");
+//! // Nothing is changed until the settings say `mode: act`.
+//! assert_eq!(settings.mode, HealMode::Plan);
+//! ```
 
 pub mod clouds;
 pub mod environment;

@@ -3,6 +3,14 @@
 //! A check of a clock or disk is a line of shell, what reads its output, and its limits. Callers join the lines that they need into one
 //! script, so a host is asked once. Nodes and etcd members are judged where they are read: `kube::ready` and `MemberHealth` of the crate
 //! `cluster`.
+//!
+//! ```
+//! use kopsrun_health::disk;
+//!
+//! // The shell function `disk::FUNCTION` prints the path, the device, all and free KiB, and all and free inodes.
+//! let disks = disk::read("disk /var/lib/etcd 2049 1000000 50000 1000 900");
+//! assert!(disks["/var/lib/etcd"].space < disk::SPACE);
+//! ```
 
 pub mod api_server;
 pub mod certificate;

@@ -3,6 +3,16 @@
 //! The same code runs in three places: in the static agent on a host, in a child of the controller for
 //! `connection: local`, and (argument checks only) in the controller itself. It is synchronous and makes no glibc
 //! name-service call, because in a static program those crash.
+//!
+//! ```
+//! // The controller checks a task's arguments before it connects to any host.
+//! let file = host::spec("ansible.builtin.file").expect("a built-in module");
+//! let arguments = serde_json::from_str(r#"{"path": "/etc/motd", "state": "absent"}"#)?;
+//! assert!(host::validate(file, &arguments).is_ok());
+//! let misspelt = serde_json::from_str(r#"{"path": "/etc/motd", "stat": "absent"}"#)?;
+//! assert!(host::validate(file, &misspelt).is_err());
+//! # Ok::<(), serde_json::Error>(())
+//! ```
 
 pub mod clock;
 pub mod compression;

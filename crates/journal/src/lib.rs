@@ -1,6 +1,17 @@
 //! Run records, the events in them, and the lock on a cluster. A leaf: it knows nothing of the other rooms.
 //!
 //! The stream of events is the product: the terminal, `runs show`, `resume` and every report read the same one.
+//!
+//! ```
+//! use kopsrun_journal::{RecordedRun, RunMeta};
+//!
+//! let root = tempfile::tempdir()?;
+//! let arguments = ["site.yml", "-e", "password=hunter2"].map(str::to_owned);
+//! let run = RecordedRun::create(root.path(), RunMeta::new("play", &arguments, Vec::new()), None)?;
+//! assert_eq!(run.meta().line(), "play site.yml -e password=***");
+//! assert_eq!(kopsrun_journal::find(root.path(), run.id())?, run.id());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod event;
 mod load;

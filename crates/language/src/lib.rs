@@ -1,5 +1,15 @@
 //! What people write: inventories, variables, playbooks, roles and templates, as values that know their place.
 //! Reads files that it was given, never the network, the environment or the terminal.
+//!
+//! ```
+//! use kopsrun_language::inventory::{Inventory, UnknownNamePolicy};
+//!
+//! // As in Ansible, a source is a file, a directory or a list of hosts.
+//! let inventory = Inventory::load(&["node1,node2,node3".into()])?;
+//! let selection = inventory.select("all:!node2", None, UnknownNamePolicy::Fault)?;
+//! assert_eq!(selection.hosts.join(" "), "node1 node3");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 pub mod configparser;
 pub mod inventory;

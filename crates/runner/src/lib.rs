@@ -1,5 +1,22 @@
 //! Runs plays: hosts, batches, loops, handlers, delegation, facts. Knows nothing of terminals: what happens goes to a
 //! [`journal::EventSink`](kopsrun_journal::Sink) as events.
+//!
+//! ```
+//! use kopsrun_language::inventory::Inventory;
+//! use kopsrun_runner::{PlaySource, PlaybookRequest};
+//!
+//! let dir = tempfile::tempdir()?;
+//! let playbook = dir.path().join("site.yml");
+//! std::fs::write(&playbook, "- {hosts: all, tasks: [{name: Check the connection, ping: {}}]}")?;
+//! let inventory = Inventory::load(&["node1,node2".into()])?;
+//! let request = PlaybookRequest::new(PlaySource::Playbooks(vec![playbook]), inventory.into());
+//!
+//! // `list` needs no host. `run` takes the same request.
+//! let play = &kopsrun_runner::list(&request)?[0].plays[0];
+//! assert_eq!(play.hosts, ["node1", "node2"]);
+//! assert_eq!(play.tasks[0].name, "Check the connection");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod actions;
 mod adhoc;

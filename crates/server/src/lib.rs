@@ -2,6 +2,14 @@
 //!
 //! `schedule` says when a job is due (pure), `scheduler` runs it on the leader, in `run_processes`. `http` authenticates requests;
 //! `api` and `pages` answer them from `cluster_cache`.
+//!
+//! ```
+//! let read = |text| kopsrun_server::read(text, "serve.yml".as_ref());
+//!
+//! // Tokens must not cross the network unencrypted.
+//! assert!(read("listen: 0.0.0.0:8443").is_err());
+//! assert!(read("{listen: '0.0.0.0:8443', tls: {}}").is_ok());
+//! ```
 
 pub mod api;
 mod auto_apply;
