@@ -33,7 +33,7 @@ pub enum RunEvent {
         pid: u32,
         version: String,
     },
-    /// Another process goes on with the run.
+    /// Another process resumes the run.
     RunResumed {
         user: String,
         host: String,
@@ -93,12 +93,12 @@ pub enum RunEvent {
         /// The result as `register` sees it, scrubbed (`no_log`, secrets); null where nothing is worth keeping.
         #[serde(default, skip_serializing_if = "Value::is_null")]
         result: Value,
-        /// What the module returned as `diff`: a dictionary or a list of them (before, after, before_header, after_header, prepared).
+        /// The module's `diff`: a dictionary or a list of them (before, after, before_header, after_header, prepared).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         diff: Option<Value>,
         #[serde(default, skip_serializing_if = "DelegateHost::is_none")]
         delegate: DelegateHost,
-        /// How much of the result is for people.
+        /// How much of the result is shown.
         #[serde(default, skip_serializing_if = "ResultDetail::is_normal")]
         detail: ResultDetail,
         /// Where the task was written, when something went wrong.
@@ -120,7 +120,7 @@ pub enum RunEvent {
         delegate: DelegateHost,
         duration: f64,
     },
-    /// A task begins on a host; told where settings ask for it.
+    /// A task starts on a host. This is emitted only if a setting asks for it.
     HostStarted {
         host: String,
         task: String,
@@ -147,7 +147,7 @@ pub enum RunEvent {
         #[serde(default, skip_serializing_if = "DelegateHost::is_none")]
         delegate: DelegateHost,
     },
-    /// A task in the background was looked at.
+    /// An async task was polled.
     Polled {
         host: String,
         jid: String,
@@ -214,14 +214,14 @@ pub enum RunEvent {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         hints: Vec<String>,
     },
-    /// Something worth a line that isn't the end of anything.
+    /// A message that is not the result of a task or step.
     Note {
         level: MessageLevel,
         text: String,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         host: Option<String>,
     },
-    /// How far something long is. Drawn over itself; not synced.
+    /// The progress of a long action. Each one replaces the last on the terminal, and none is synced to disk.
     Progress {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         step: Option<String>,
@@ -236,7 +236,7 @@ pub enum RunEvent {
         exit_code: u8,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         message: Option<String>,
-        /// What can follow: a sentence or a command each.
+        /// The suggested next actions, each a sentence or a command.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         next: Vec<String>,
     },
@@ -276,12 +276,12 @@ impl DelegateHost {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ResultDetail {
-    /// With `-v`.
+    /// The result is shown with `-v`.
     #[default]
     Normal,
-    /// Always, over several lines: what the task is for.
+    /// The result is always shown in full, because it is the task's purpose.
     Always,
-    /// Never: too long to be read.
+    /// The result is never shown, because it is too long.
     Never,
 }
 
@@ -291,7 +291,7 @@ impl ResultDetail {
     }
 }
 
-/// How a task in the background is.
+/// The state of an async task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AsyncPollState {
@@ -324,15 +324,15 @@ pub struct PlannedStep {
     /// Already true: the step will find nothing to do.
     #[serde(default)]
     pub done: bool,
-    /// After this step there is only forward.
+    /// This step can't be undone.
     #[serde(default)]
     pub point_of_no_return: bool,
-    /// What the cluster can bear after the step; none where the step isn't about members.
+    /// The failure tolerance after the step. It is `None` if the step doesn't affect etcd members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tolerance: Option<QuorumTolerance>,
 }
 
-/// What a quorum can bear.
+/// An etcd cluster's quorum and failure tolerance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumTolerance {
     pub voters: usize,
@@ -348,9 +348,9 @@ pub struct QuorumTolerance {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepOutcome {
-    /// It did something.
+    /// The step changed something.
     Done,
-    /// What it is for was already true.
+    /// The step had nothing to do.
     AlreadyTrue,
 }
 
@@ -367,7 +367,7 @@ pub enum MessageLevel {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunEnd {
-    /// Everything that was asked is true.
+    /// The run succeeded.
     Done,
     /// Nothing was changed: refused, or a wrong input.
     Refused,
@@ -412,7 +412,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_one_flat_object() {
+    fn record_serializes_as_one_flat_object() {
         let record = EventRecord {
             seq: 3,
             time: "2026-11-20T22:40:00Z".parse().expect("a timestamp"),

@@ -1,4 +1,4 @@
-//! Run records, the events in them, and the lock on a cluster. A leaf: it knows nothing of the other rooms.
+//! Run records, their events, and the controller's lock on a cluster. This crate uses no other crate of kopsrun.
 //!
 //! The stream of events is the product: the terminal, `runs show`, `resume` and every report read the same one.
 //!
@@ -32,7 +32,7 @@ pub use load::{
 pub use lock::{FileLock, LockError, LockHolder};
 pub use run::{EventObserver, RecordedRun, RunError, RunMeta, adopt, shorten_line};
 
-/// Arguments as they may be written down: values of names that sound secret become `***`.
+/// Returns the arguments as they may be recorded: the values of names that sound secret become `***`.
 pub fn scrub(arguments: &[String]) -> Vec<String> {
     let mut hide_next = false;
     arguments

@@ -1,4 +1,4 @@
-//! Reading run records: what is torn is tolerated, what can't have happened is refused.
+//! Reads run records. A torn last line is tolerated, but an impossible order of events is refused.
 
 use super::event::{EventRecord, RunEnd, RunEvent};
 use super::run::{RunError, RunMeta, time_in_name};
@@ -191,7 +191,7 @@ pub enum RunState {
 }
 
 impl RunSummary {
-    /// It was begun and has come to no end of its own: somebody has to go on with it.
+    /// Returns whether the run was killed, interrupted or got stuck, so that it has to be resumed.
     pub fn is_unfinished(&self) -> bool {
         let open = [RunEnd::Stuck, RunEnd::Interrupted].map(RunState::Ended);
         (self.state == RunState::Killed || open.contains(&self.state)) && !self.meta.only_plans()
@@ -199,7 +199,7 @@ impl RunSummary {
 }
 
 impl RunState {
-    /// One word, as tables and programs get it.
+    /// Returns the state as one word, for tables and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Running => "running",
@@ -215,17 +215,26 @@ impl RunState {
 }
 
 /// All runs under `root`, oldest first. Directories that aren't runs are passed over.
+///
+/// # Errors
+/// `root` exists, but can't be read.
 pub fn list(root: &Path) -> Result<Vec<RunSummary>, RunError> {
     runs_by_name(root, |_| true)
 }
 
-/// Those that began then or later, without reading the others: names begin with the time.
+/// Lists the runs that started at `then` or later. The others are not read, because a run's name begins with its time.
+///
+/// # Errors
+/// `root` exists, but can't be read.
 pub fn list_since(root: &Path, then: Timestamp) -> Result<Vec<RunSummary>, RunError> {
     let first = time_in_name(then);
     runs_by_name(root, |name| *name >= *first)
 }
 
-/// Those that have ended, and of which nothing was recorded since then.
+/// Lists the runs that are not running, and have no event since `then`.
+///
+/// # Errors
+/// `root` exists, but can't be read.
 pub fn list_old(root: &Path, then: Timestamp) -> Result<Vec<RunSummary>, RunError> {
     let mut runs = list(root)?;
     runs.retain(|run| run.last < then && run.state != RunState::Running);
@@ -239,7 +248,7 @@ pub fn summary(root: &Path, id: &str) -> Option<RunSummary> {
         .flatten()
 }
 
-/// It can name a run, and no other file.
+/// Returns whether `id` has the form of a run's name, so that it can't lead to another file.
 pub fn is_name(id: &str) -> bool {
     !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
 }
@@ -256,7 +265,7 @@ fn runs_by_name(root: &Path, wanted: impl Fn(&str) -> bool) -> Result<Vec<RunSum
             runs.extend(read_summary(&entry.path()));
         }
     }
-    // Not by name: names of one second end in any order.
+    // Names would not sort correctly, because those of one second have random endings.
     runs.sort_by(|a, b| (a.meta.started, &a.meta.id).cmp(&(b.meta.started, &b.meta.id)));
     Ok(runs)
 }
@@ -308,13 +317,16 @@ pub fn alive(events: &Path) -> bool {
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// The run was recorded here and its process is gone. Proof enough to take over what it held.
+/// Returns whether the run was recorded on this controller, and its process is gone. Its locks may then be taken over.
 pub fn is_dead(root: &Path, id: &str) -> bool {
     let events = root.join(id).join("events.jsonl");
     events.exists() && !alive(&events)
 }
 
 /// Removes the record of the run of exactly this name, if its process has ended.
+///
+/// # Errors
+/// The run is still running, or its directory can't be removed.
 pub fn remove(root: &Path, id: &str) -> Result<(), RunError> {
     let dir = root.join(id);
     if alive(&dir.join("events.jsonl")) {
@@ -324,6 +336,9 @@ pub fn remove(root: &Path, id: &str) -> Result<(), RunError> {
 }
 
 /// All that was recorded of a run. `id` may be shortened to its last letters or be `last`.
+///
+/// # Errors
+/// `id` matches no run or several, or the record is unreadable or corrupt.
 pub fn open(root: &Path, id: &str) -> Result<(RunMeta, Vec<EventRecord>), RunError> {
     let id = find(root, id)?;
     let dir = root.join(id);
@@ -332,6 +347,9 @@ pub fn open(root: &Path, id: &str) -> Result<(RunMeta, Vec<EventRecord>), RunErr
 }
 
 /// The full name of a run that was named in full, by its last letters, or as `last`.
+///
+/// # Errors
+/// `root` can't be read, or `id` matches no run or several.
 pub fn find(root: &Path, id: &str) -> Result<String, RunError> {
     if summary(root, id).is_some() {
         return Ok(id.to_owned());

@@ -1,4 +1,4 @@
-//! One run at a time on a cluster: the lock on the controller. (The one in the cluster belongs to `cluster`.)
+//! The lock on the controller that allows one run at a time for each cluster. The lock in etcd is in the crate `cluster`.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ impl LockHolder {
         }
     }
 
-    /// Who has the lock of the cluster, by what its key holds.
+    /// Describes the holder of the cluster lock, from the value of its etcd key.
     pub fn describe_holder(held: &str) -> String {
         let holder = serde_json::from_str::<Self>(held);
         let holder = holder.map_or_else(|_| held.to_owned(), |holder| holder.to_string());
@@ -55,11 +55,11 @@ impl fmt::Display for LockHolder {
     }
 }
 
-/// Held until it is dropped, or until the process dies: the kernel lets go of it then.
+/// A lock that is held until it is dropped. If the process dies, the kernel releases it.
 #[derive(Debug)]
 pub struct FileLock {
     file: File,
-    /// A run that held it and died without letting go.
+    /// The previous holder, if it died without releasing the lock.
     pub left_by: Option<LockHolder>,
 }
 
@@ -72,7 +72,10 @@ pub enum LockError {
 }
 
 impl FileLock {
-    /// Take the lock of `cluster` (any text that names it) in the directory `dir`, or say who has it.
+    /// Takes the lock of `cluster` (any text that names it) in the directory `dir`.
+    ///
+    /// # Errors
+    /// Another run holds the lock, or the lock file can't be written.
     pub fn take(dir: &Path, cluster: &str, holder: &LockHolder) -> Result<Self, LockError> {
         let safe: String = cluster
             .chars()
@@ -134,7 +137,7 @@ fn write_holder(file: &mut File, holder: Option<&LockHolder>) -> io::Result<()> 
 
 impl Drop for FileLock {
     fn drop(&mut self) {
-        // Best effort: what stays written is only a name, the kernel's lock goes with the file.
+        // A failure is harmless: only the holder's name stays, and the kernel releases the lock with the file.
         drop(write_holder(&mut self.file, None));
     }
 }

@@ -26,7 +26,7 @@ pub struct RunMeta {
     pub pid: u32,
     pub version: String,
     pub started: Timestamp,
-    /// What the command needs to go on: its settings, without secrets.
+    /// The settings that are needed to resume the command, without secrets.
     #[serde(default)]
     pub options: Value,
 }
@@ -54,17 +54,17 @@ impl RunMeta {
 }
 
 impl RunMeta {
-    /// Nobody has agreed to more than to see its plan.
+    /// Returns whether the run was started only to show its plan.
     pub fn only_plans(&self) -> bool {
         self.options.get("plan_only").and_then(Value::as_bool) == Some(true)
     }
 
-    /// It is run again rather than gone on with: a task whose goal is reached changes nothing.
+    /// Returns whether the command is run again instead of resumed. Its tasks are idempotent.
     pub fn is_repeated(&self) -> bool {
         ["play", "exec", "facts"].contains(&self.command.as_str())
     }
 
-    /// What was typed, as far as it may be written down, without `kopsrun`.
+    /// Returns the command line without `kopsrun`, and with secrets replaced.
     pub fn line(&self) -> String {
         // `backup create` is a verb of two words, and the second is an argument too.
         let last = self.command.split_once(' ').map(|(_, last)| last);
@@ -83,7 +83,7 @@ impl RunMeta {
     }
 }
 
-/// For those who may not see a command's options, any of which can hold a password: the verb and the names right behind it.
+/// Cuts a command line to the verb and the names after it. It is for viewers who may not see options, which can hold passwords.
 pub fn shorten_line(line: &str) -> String {
     let is_name = |word: &&str| {
         !word.starts_with('-')
@@ -110,7 +110,7 @@ pub(super) fn time_in_name(then: Timestamp) -> String {
     then.strftime("%Y%m%d-%H%M%S").to_string()
 }
 
-/// Who looks on while events are recorded: the terminal.
+/// A callback for each recorded event, such as the terminal's output.
 pub type EventObserver = Box<dyn Fn(&EventRecord) + Send + Sync>;
 
 /// A run that is being recorded. Holds a lock on its events file, so that it is known to be alive.
@@ -151,6 +151,9 @@ impl RunError {
 
 impl RecordedRun {
     /// Make the directory `root/ID` (0700) and record that the run started.
+    ///
+    /// # Errors
+    /// The directory already exists, or the record can't be written.
     pub fn create(
         root: &Path,
         meta: RunMeta,
@@ -189,7 +192,10 @@ impl RecordedRun {
         Ok(run)
     }
 
-    /// Go on with a run whose process ended; returns it with all that was recorded before.
+    /// Resumes a run whose process has ended, and returns it with its earlier events.
+    ///
+    /// # Errors
+    /// The run is still running, or its record is corrupt or can't be read or written.
     pub fn reopen(
         root: &Path,
         id: &str,
@@ -233,7 +239,7 @@ impl RecordedRun {
         observer: Option<EventObserver>,
     ) -> Self {
         let (boundary, wake) = mpsc::channel::<()>();
-        // Its own opening of the file: a clone would share the lock and hold it a moment too long.
+        // The file is opened again, because a cloned handle would share the lock and hold it too long.
         if let Ok(twin) = File::open(dir.join("events.jsonl")) {
             // Ends when the run is dropped, because the sender goes with it.
             std::thread::spawn(move || {
@@ -289,6 +295,9 @@ impl RecordedRun {
     }
 
     /// Keep a file with the run, complete and on the disk when this returns.
+    ///
+    /// # Errors
+    /// The file can't be written or synced.
     pub fn write_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
         write_whole(&self.dir.join(name), content)
     }
@@ -341,7 +350,7 @@ impl EventSink for RecordedRun {
         let boundary = matches!(event, RunEvent::TaskStarted { .. } | RunEvent::Stats { .. });
         drop(self.append(event));
         if boundary {
-            // Nobody listens only while the run ends.
+            // The send fails only while the run is ending.
             self.boundary.send(()).ok();
         }
     }
@@ -379,12 +388,15 @@ fn task_result(
     }
 }
 
-/// Begin the record of a run that another controller has lost: it is there as one that was killed.
+/// Creates a local record for a run that another controller left unfinished. It is listed as killed.
+///
+/// # Errors
+/// As for [`RecordedRun::create`].
 pub fn adopt(root: &Path, meta: RunMeta) -> Result<(), RunError> {
     RecordedRun::create(root, meta, None).map(drop)
 }
 
-/// Write a file that is complete when it appears: beside it, synced, renamed.
+/// Writes a file atomically: to a temporary name first, then synced and renamed.
 pub(super) fn write_whole(path: &Path, content: &[u8]) -> io::Result<()> {
     let part = path.with_extension("part");
     let mut file = OpenOptions::new()

@@ -49,7 +49,7 @@ fn an_ambiguous_short_id_names_its_runs() {
 }
 
 #[test]
-fn records_go_when_their_process_has_ended() {
+fn record_is_removable_only_after_its_process_ends() {
     let root = tempfile::tempdir().expect("a directory");
     let run = RecordedRun::create(root.path(), RunMeta::new("play", &[], Vec::new()), None)
         .expect("a run");
@@ -83,7 +83,7 @@ fn a_run_reads_back_as_it_was_recorded() {
 }
 
 #[test]
-fn a_killed_run_is_known_as_such_and_goes_on_after_a_torn_line() {
+fn killed_run_is_detected_and_resumes_after_a_torn_line() {
     let root = tempfile::tempdir().expect("a directory");
     let run = start(root.path());
     let id = run.id().to_owned();
@@ -119,7 +119,7 @@ fn a_killed_run_is_known_as_such_and_goes_on_after_a_torn_line() {
     assert_eq!(records.len(), 6);
 }
 
-/// What can't have happened, and the words that say so.
+/// Each impossible order of events has its own message.
 #[test]
 fn illegal_transitions_are_refused() {
     let undo = |name: &str| RunEvent::UndoStarted {
@@ -181,7 +181,7 @@ fn a_missing_event_is_noticed() {
 }
 
 #[test]
-fn the_second_run_is_told_who_holds_the_lock() {
+fn second_run_gets_the_lock_holders_name() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut meta = RunMeta::new("replace-node", &["node3".to_owned()], Vec::new());
     meta.user = "ada".into();
@@ -221,7 +221,7 @@ fn a_lock_left_by_a_dead_run_is_taken_over_and_named() {
 }
 
 #[test]
-fn secrets_are_not_written_down() {
+fn secret_arguments_are_scrubbed() {
     let given = [
         "-e",
         "db_password=x user=me",
@@ -248,7 +248,7 @@ fn secrets_are_not_written_down() {
 }
 
 #[test]
-fn runs_of_one_second_are_in_the_order_of_their_beginnings() {
+fn runs_of_one_second_are_listed_in_start_order() {
     let root = tempfile::tempdir().expect("a directory");
     let begun: Vec<String> = (0..8).map(|_| start(root.path()).id().to_owned()).collect();
     let listed: Vec<String> = list(root.path())
