@@ -1,6 +1,6 @@
 //! Whether an API server is ready (<https://kubernetes.io/docs/reference/using-api/health-checks/>).
 
-/// What is asked for, through TLS.
+/// The URL path of the readiness check.
 pub const PATH: &str = "/readyz";
 
 /// A request without credentials was refused. That proves only that the server runs: it may have `--anonymous-auth=false`, or it is
@@ -9,7 +9,7 @@ pub fn is_refusal(status: Option<u16>) -> bool {
     matches!(status, Some(401 | 403))
 }
 
-/// By the HTTP status of the answer, if there was one. None: it is ready, or it [refuses](is_refusal) to say.
+/// Explains the HTTP status of the check, or a missing answer. Returns `None` if the server is ready, or [refuses](is_refusal) to say.
 pub fn why_not_ready(status: Option<u16>) -> Option<String> {
     match status {
         Some(200) => None,

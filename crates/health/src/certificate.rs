@@ -1,16 +1,16 @@
-//! How near the end of a certificate is.
+//! Classifies a certificate by the time until it expires.
 
 use jiff::SignedDuration;
 use serde::Serialize;
 
-/// How soon an end is worth a word.
+/// How long before its expiry a certificate is reported.
 #[derive(Debug, Clone, Copy)]
 pub struct ExpiryLimits {
     pub warning: SignedDuration,
     pub critical: SignedDuration,
 }
 
-/// From best to worst.
+/// The states are ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateState {
@@ -29,7 +29,7 @@ impl ExpiryLimits {
         }
     }
 
-    /// Of a certificate that has so much time left.
+    /// Returns the state of a certificate that expires after `left`.
     pub fn state(self, left: SignedDuration) -> CertificateState {
         match left {
             left if left <= SignedDuration::ZERO => CertificateState::Expired,

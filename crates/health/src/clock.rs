@@ -1,17 +1,17 @@
-//! A host's clock against this machine's.
+//! Compares a host's clock with the controller's.
 
 use jiff::{SignedDuration, Timestamp};
 
 pub const SCRIPT: &str = r#"echo "time $(date +%s.%N)""#;
 /// etcd complains of members whose clocks are further apart.
 pub const WARNING: SignedDuration = SignedDuration::from_secs(1);
-/// From here on leases break, and new certificates aren't valid yet.
+/// Beyond this offset, leases break and new certificates aren't valid yet.
 pub const LIMIT: SignedDuration = SignedDuration::from_secs(30);
 
-/// By how much it is ahead at least, when it was asked between these two times. A slow answer is no wrong clock.
+/// Returns the least offset of the host's clock, given that it was read between the two times. So a slow answer doesn't count as an offset.
 pub fn offset(output: &str, [mut before, after]: [Timestamp; 2]) -> SignedDuration {
     let text = crate::readings(output, "time").next().unwrap_or_default();
-    // BusyBox knows no parts of a second.
+    // BusyBox's `date` has no fractions of a second.
     let text = text.trim_end_matches(['.', '%', 'N']);
     if !text.contains('.') {
         before -= SignedDuration::from_secs(1);

@@ -14,12 +14,12 @@ pub const FULL: f64 = 0.02;
 pub struct DiskUse {
     pub device: u64,
     pub free_mib: u64,
-    /// Shares that are left, from 0 to 1.
+    /// The free shares of space and inodes, from 0 to 1.
     pub space: f64,
     pub inodes: f64,
 }
 
-/// By path.
+/// Parses the output of [`FUNCTION`] into the disk use of each path.
 pub fn read(output: &str) -> BTreeMap<String, DiskUse> {
     crate::readings(output, "disk")
         .filter_map(read_line)

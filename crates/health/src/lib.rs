@@ -1,8 +1,7 @@
-//! One file a check, for `doctor`, the preconditions of operations, and healing.
+//! Health checks for `doctor`, the preconditions of operations, and healing. Each check has one file.
 //!
-//! A check of a clock or disk is a line of shell, what reads its output, and its limits. Callers join the lines that they need into one
-//! script, so a host is asked once. Nodes and etcd members are judged where they are read: `kube::ready` and `MemberHealth` of the crate
-//! `cluster`.
+//! A clock or disk check consists of a line of shell, a parser for its output, and limits. Callers join the lines into one script, so a
+//! host is asked once. The crate `cluster` has the health of nodes and etcd members: `kube::ready` and `MemberHealth`.
 //!
 //! ```
 //! use kopsrun_health::disk;
@@ -21,14 +20,14 @@ pub mod memory;
 pub mod prometheus;
 pub mod window;
 
-/// What follows `word` in the lines that begin with it.
+/// Returns the rest of each line that begins with `word`.
 fn readings<'a>(output: &'a str, word: &'a str) -> impl Iterator<Item = &'a str> {
     output
         .lines()
         .filter_map(move |line| line.strip_prefix(word)?.strip_prefix(' '))
 }
 
-/// What is left, from 0 to 1. Some file systems have no end of inodes, and say 0.
+/// Returns the free share, from 0 to 1. A file system without an inode limit reports a total of 0.
 #[expect(clippy::cast_precision_loss, reason = "a share, for a limit")]
 fn share([all, left]: [u64; 2]) -> f64 {
     match all {

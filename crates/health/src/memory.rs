@@ -1,4 +1,4 @@
-//! Memory that programs can still get.
+//! A host's available memory.
 
 /// Below this kubelets evict pods.
 pub const LIMIT_MIB: u64 = 100;
@@ -6,7 +6,7 @@ pub const LIMIT_MIB: u64 = 100;
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct MemoryUse {
     pub free_mib: u64,
-    /// What is left, from 0 to 1.
+    /// The available share, from 0 to 1.
     pub share: f64,
 }
 

@@ -12,7 +12,10 @@ pub const CRITICAL_ALERTS: &str = r#"ALERTS{alertstate="firing",severity="critic
 
 pub type SeriesLabels = BTreeMap<String, String>;
 
-/// An error while the query has a result: nothing disruptive begins then.
+/// Checks that the query has no result. Disruptive actions start only then.
+///
+/// # Errors
+/// The query has a result, or fails.
 pub async fn gate(url: &str, query: &str) -> Result<(), String> {
     match query_prometheus(url, query).await {
         Ok(series) if series.is_empty() => Ok(()),
@@ -21,12 +24,15 @@ pub async fn gate(url: &str, query: &str) -> Result<(), String> {
             let name = name.map_or_else(|| query.to_owned(), Clone::clone);
             Err(format!("Prometheus reports {name}"))
         }
-        // As kured: who can't be asked hasn't agreed.
+        // A failed query closes the gate, as in kured.
         Err(why) => Err(format!("the Prometheus query failed: {why}")),
     }
 }
 
 /// The labels of each series of an instant query's result.
+///
+/// # Errors
+/// The URL is invalid, Prometheus is unreachable or returns an error, or the result is not a vector.
 pub async fn query_prometheus(url: &str, query: &str) -> Result<Vec<SeriesLabels>, String> {
     #[derive(Deserialize)]
     struct QueryResponse {

@@ -1,4 +1,4 @@
-//! Hours in which disruptive work may begin.
+//! The maintenance window: the hours in which disruptive actions may start.
 
 use jiff::Timestamp;
 use jiff::civil::{Time, Weekday};
@@ -47,7 +47,10 @@ impl std::str::FromStr for WeeklyHours {
 }
 
 impl WeeklyHours {
-    /// An error says which part can't be read.
+    /// Returns whether `now` is inside the window.
+    ///
+    /// # Errors
+    /// The time zone, a time or a day is invalid.
     pub fn is_open(&self, now: Timestamp) -> Result<bool, String> {
         let zone =
             TimeZone::get(&self.tz).map_err(|_| format!("there is no time zone {}", self.tz))?;
