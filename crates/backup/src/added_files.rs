@@ -10,10 +10,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// By node: absolute paths and contents.
+/// Maps a node's name to the absolute paths and contents of its added files.
 pub type AddedFiles = BTreeMap<String, Vec<(String, Vec<u8>)>>;
 
-/// Rewrites the archives in `dir`, and what the manifest will say of them.
+/// Rewrites the archives in `dir`, and updates their manifest entries.
 pub(super) fn add_files(
     dir: &Path,
     nodes: &mut [NodeArchive],
@@ -36,7 +36,7 @@ pub(super) fn add_files(
     Ok(())
 }
 
-/// In front, because the first entry of a name is the one that is read.
+/// The new entries go first, because readers take the first entry with a given name.
 fn prepend_entries(tar: &Path, files: &[(String, Vec<u8>)], into: File) -> io::Result<()> {
     let mut builder = tar::Builder::new(into);
     for (path, content) in files {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn added_files_are_read_beside_the_nodes_own() {
+    fn added_files_are_readable_beside_the_nodes_files() {
         let dir = tempfile::tempdir().expect("a directory");
         let [empty, first, second] = ["empty", "first", "second"].map(|name| dir.path().join(name));
         fs::write(&empty, "").expect("written");

@@ -16,7 +16,7 @@ use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeSet;
 
-/// An API server with every option names about 40.
+/// An API server with every option set names about 40 files.
 const MOST_FILES: usize = 100;
 /// Each file is read by a process on the host.
 const AT_ONCE: usize = 8;
@@ -24,13 +24,13 @@ const AT_ONCE: usize = 8;
 /// A file that an API server needs.
 #[derive(Debug, Clone)]
 pub struct ApiServerFile {
-    /// The flag that names it, or that names the file which does. Empty for the manifest, the unit and its environment files.
+    /// The flag that names this file, directly or through another file. It is empty for the manifest, the unit and its environment files.
     pub flag: String,
-    /// As the API server sees it: absolute, without `..`.
+    /// The path as the API server sees it: absolute, without `..`.
     pub path: HostPath,
-    /// Where the node has to have it: differs from `path` when a pod mounts it elsewhere.
+    /// The path on the node. It differs from `path` when a pod mounts the file elsewhere.
     pub host_path: HostPath,
-    /// Its entry in the archive, with mode and owner: differs from `host_path` when that is a link.
+    /// The path of the archive entry, which has the mode and owner. It differs from `host_path` when that is a link.
     pub archive_path: HostPath,
     pub content: Secret<Vec<u8>>,
 }
@@ -61,7 +61,7 @@ impl BackupSet {
 }
 
 impl ApiServerFiles {
-    /// The file that a flag names itself.
+    /// Returns the file that a flag names directly.
     pub fn file_of_flag(&self, flag: &str) -> Option<&ApiServerFile> {
         let path = clean_path(&self.command.directory, self.command.flag(flag)?)?;
         self.files.iter().find(|file| *file.path == *path)
@@ -86,11 +86,11 @@ impl ApiServerFiles {
             let named = unit_values(&texts.join("\n"), "EnvironmentFile")
                 .into_iter()
                 .take(16);
-            // The model lacks those that are missing, and they are a gap of the set.
+            // The model leaves out missing environment files, but they are a gap in the set.
             settings
                 .extend(named.filter(|path| !path.starts_with('-') && server.file(path).is_none()));
         } else {
-            // So is a manifest that can't be parsed.
+            // A manifest that can't be parsed is a gap too.
             node.read(&HostPath::new(API_SERVER_MANIFEST)?)
                 .await
                 .ok()??;

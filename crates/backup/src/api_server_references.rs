@@ -3,9 +3,9 @@
 use kopsrun_cluster::machine::config::parse_yaml;
 use kopsrun_language::yaml::YamlNode;
 
-/// By the name and not by the value: `--etcd-prefix=/registry` names no file, and a new flag keeps to these endings.
+/// File flags are recognised by these name endings, which new flags follow too. Values would mislead: `--etcd-prefix=/registry` is no file.
 const ENDINGS: [&str; 5] = ["file", "config", "-certificate", "-authority", "-key"];
-/// These end so too, and name no file that the API server reads.
+/// These flags have such an ending, but name no file that the API server reads.
 const EXCEPTIONS: [&str; 2] = ["runtime-config", "log-file"];
 const ADMISSION: &str = "admission-control-config-file";
 
@@ -20,7 +20,7 @@ const FILE_KEYS: [&str; 8] = [
     "clientCert",
     "clientKey",
 ];
-/// Aliases make a short text into a huge tree.
+/// Limits the YAML nodes that are visited, because aliases expand a short text into a huge tree.
 const MOST_NODES: usize = 20_000;
 
 /// The paths in the value of a flag.
@@ -39,7 +39,7 @@ pub fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
     paths.into_iter().filter(|path| !path.is_empty()).collect()
 }
 
-/// The paths in a file that `flag` leads to, as they are written. Certificates and the like have none.
+/// Returns the paths in a file that `flag` names, as they are written. Only configuration files have any.
 pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
     let is_settings = flag.ends_with("config") || flag.ends_with("config-file");
     let text = std::str::from_utf8(content).ok().filter(|_| is_settings);
@@ -71,8 +71,8 @@ pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
 
 const LONGEST_PATH: usize = 1024;
 
-/// An absolute path without `.` and `..`, as Go's `filepath.Join` makes it. None for what modules would expand, and for
-/// the kernel's own files.
+/// Returns an absolute path without `.` and `..`, like Go's `filepath.Join`. Returns `None` for a path that modules would expand, and for
+/// /proc, /sys and /dev.
 pub fn clean_path(directory: &str, path: &str) -> Option<String> {
     let directory = if path.starts_with('/') { "" } else { directory };
     let mut parts = Vec::new();

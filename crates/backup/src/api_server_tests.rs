@@ -1,4 +1,4 @@
-//! API servers of all shapes, read from an archive.
+//! Tests that read API servers of each layout from an archive.
 
 use super::api_server_files::ApiServerFiles;
 use super::api_server_references::{clean_path, paths_in_file, paths_of_flag};
@@ -77,7 +77,7 @@ fn host_paths(found: &ApiServerFiles) -> Vec<&str> {
 }
 
 #[test]
-fn a_pod_is_followed_through_its_mounts_and_its_files() {
+fn pod_files_are_found_through_mounts_and_references() {
     let found = read(&[
         (MANIFEST, POD),
         ("/srv/api/enc.yaml", ENCRYPTION),
@@ -121,7 +121,7 @@ fn a_pod_is_followed_through_its_mounts_and_its_files() {
 }
 
 #[test]
-fn a_service_is_followed_through_drop_ins_and_environment_files() {
+fn unit_files_are_found_through_drop_ins_and_environment_files() {
     let unit = "[Service]\nExecStart=/old --token-auth-file=/old\nEnvironmentFile=-/none\nEnvironmentFile=/etc/api.env\n";
     let drop_in = "[Service]\nEnvironment=\"PKI=/pki\"\nWorkingDirectory=/work\nExecStart=\n\
                    ExecStart=/bin/kube-apiserver \\\n# a comment\n  --client_ca_file=${PKI}/ca.crt $MORE $UNSET\n";
@@ -145,7 +145,7 @@ fn a_service_is_followed_through_drop_ins_and_environment_files() {
 }
 
 #[test]
-fn a_host_names_only_plain_paths_and_not_too_many() {
+fn paths_from_a_host_are_validated_and_limited() {
     for bad in [
         "/proc/kcore",
         "/a/../dev/zero",
@@ -192,7 +192,7 @@ fn a_host_names_only_plain_paths_and_not_too_many() {
 }
 
 #[test]
-fn a_file_that_only_the_host_named_is_restored_only_on_request() {
+fn file_named_only_by_the_host_is_restored_only_on_request() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut archive = archive_of(&dir, &[("/etc/cron.d/job", ""), ("/etc/pki/ca.crt", "")]);
     let path = HostPath::new("/etc/cron.d/job").expect("a path");
@@ -215,7 +215,7 @@ fn a_file_that_only_the_host_named_is_restored_only_on_request() {
 }
 
 #[test]
-fn keys_that_the_snapshot_needs_are_looked_for() {
+fn missing_encryption_keys_are_reported_as_gaps() {
     let values = [
         "k8s:enc:aescbc:v1:one:x",
         "k8s:enc:aescbc:v1:two:x",

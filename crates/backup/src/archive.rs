@@ -1,4 +1,4 @@
-//! Reading the tar of one node: what is in it, and single files out of it.
+//! Lists a node's tar archive, and reads single files from it.
 
 use super::certificate::CertificateInfo;
 use super::manifest::{EntryKind, FileEntry};
@@ -10,10 +10,13 @@ use std::io::{self, Read};
 use std::path::{Component, Path};
 use tar::{Archive, Entry, EntryType};
 
-/// Certificates are small; what is bigger isn't one.
+/// A file with more bytes than this is not parsed as a certificate.
 const MAX_CERTIFICATE: u64 = 1 << 20;
 
 /// SHA-256 of a whole file, hexadecimal, and its size.
+///
+/// # Errors
+/// The file can't be read.
 pub fn digest(path: &Path) -> io::Result<(String, u64)> {
     let mut file = File::open(path)?;
     let mut hasher = Sha256::new();
@@ -29,7 +32,10 @@ pub fn digest(path: &Path) -> io::Result<(String, u64)> {
     }
 }
 
-/// All that is in the archive, in its order.
+/// Lists all entries in the archive's order.
+///
+/// # Errors
+/// The archive can't be read, or an entry has an invalid path.
 pub fn entries(path: &Path) -> io::Result<Vec<FileEntry>> {
     let mut archive = Archive::new(File::open(path)?);
     archive
@@ -39,6 +45,9 @@ pub fn entries(path: &Path) -> io::Result<Vec<FileEntry>> {
 }
 
 /// The content of one file of the archive, by its absolute path on the node.
+///
+/// # Errors
+/// The archive can't be read, has an invalid path, or lacks the file ([`io::ErrorKind::NotFound`]).
 pub fn content(archive: &Path, path: &str) -> io::Result<Secret<Vec<u8>>> {
     let mut archive = Archive::new(File::open(archive)?);
     for entry in archive.entries()? {
@@ -77,7 +86,7 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
             .read_to_end(&mut bytes)?;
         hasher.update(&bytes);
         certificate = CertificateInfo::read(&bytes);
-        // Keys went through here too.
+        // The bytes may be a private key, so they are wiped.
         drop(Secret::new(bytes));
         io::copy(&mut entry, &mut FileHash(&mut hasher))?;
         sha256 = hex::encode(hasher.finalize());
@@ -117,7 +126,7 @@ impl io::Write for FileHash<'_> {
     }
 }
 
-/// `etc/ssl/x` or `/etc/ssl/x` → `/etc/ssl/x`. A path that climbs is refused.
+/// Turns `etc/ssl/x` or `/etc/ssl/x` into `/etc/ssl/x`. A path with `..` is refused.
 fn absolute(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     for part in path.components() {

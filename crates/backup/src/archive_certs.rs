@@ -1,4 +1,4 @@
-//! Archives of certificates: all nodes at once into one set.
+//! Archives the certificates of all nodes concurrently into one backup set.
 
 use super::archive;
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
@@ -20,7 +20,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Where certificates lie on nodes of kubespray, kubeadm and distributions.
+/// The certificate directories of kubespray, kubeadm and Linux distributions.
 pub const PATHS: &[&str] = &[
     KUBESPRAY_PKI,
     KUBEADM_PKI,
@@ -28,10 +28,10 @@ pub const PATHS: &[&str] = &[
     "/usr/local/share/ca-certificates",
 ];
 
-/// By node: the files of its etcd, and a sentence for each that is named and can't be had.
+/// Maps a node's name to its etcd files, and to a message for each configured file that can't be read.
 pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
 
-/// What the archives lack of etcd's files.
+/// Returns a gap for each etcd file that the archives lack.
 pub(super) fn find_etcd_gaps(archives: &[NodeArchive], etcd: &EtcdFilesOfNodes) -> Vec<SetGap> {
     let mut gaps = Vec::new();
     for archive in archives {
@@ -65,6 +65,9 @@ pub(super) fn warn_of_gaps(gaps: &[SetGap], sink: &dyn EventSink) {
 
 /// Archive `paths` of all `nodes` into a new set under `root`. A set appears only when it is complete on the disk; nodes
 /// that couldn't be read are named in it.
+///
+/// # Errors
+/// No node can be read, or the set can't be written.
 pub async fn take(
     root: &SetDirectory,
     paths: &[String],
@@ -103,7 +106,7 @@ pub async fn take(
     made.finish(manifest)
 }
 
-/// One archive a node in `part`, all at once; and the nodes that couldn't be read.
+/// Writes one archive for each node into `part`, concurrently. Also returns the nodes that couldn't be read.
 pub(super) async fn archive_all(
     part: &Path,
     paths_of: &(dyn Fn(&str) -> Vec<String> + Sync),
@@ -118,7 +121,7 @@ pub(super) async fn archive_all(
             .get(&node)
             .map(|(files, _)| files.clone())
             .unwrap_or_default();
-        // The others come with their directory.
+        // Files below `paths` are archived with their directory.
         let is_outside = |file: &&str| !paths.iter().any(|path| Path::new(file).starts_with(path));
         let outside = Vec::from_iter(etcd_files.paths().filter(is_outside).map(str::to_owned));
         paths.extend(outside);

@@ -1,4 +1,4 @@
-//! The archive of a node as a host that can be read: what its settings were.
+//! Lets a node's archive be read like a host, to learn the settings that the node had.
 
 use super::archive;
 use super::read_file::PlainFile;
@@ -13,7 +13,7 @@ use std::io;
 /// A node as it was when the set was taken.
 pub struct ArchivedHost {
     pub node: String,
-    /// Its tar.
+    /// The node's unpacked tar archive.
     pub tar: PlainFile,
     /// The files that configured its etcd. Empty in older sets.
     configuration: Vec<HostPath>,

@@ -1,4 +1,4 @@
-//! Sets of backups on the disk: made under another name, found when they are whole, read back with their hashes.
+//! Backup sets on disk. A set is written under a temporary name, and is listed only when it is complete.
 
 use super::error::BackupError;
 use super::manifest::SetManifest;
@@ -12,9 +12,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The file that says what a set holds.
+/// The name of the file that lists a set's contents.
 pub const MANIFEST: &str = "manifest.json";
-/// What names of sets begin with: certificates alone, a snapshot alone, all that a cluster needs.
+/// The prefixes of set names: only certificates, only a snapshot, or the whole cluster.
 const KINDS: [&str; 3] = ["certs", "etcd", "cluster"];
 
 /// A set on the disk: its directory and manifest.
@@ -22,11 +22,11 @@ const KINDS: [&str; 3] = ["certs", "etcd", "cluster"];
 pub struct BackupSet {
     pub dir: PathBuf,
     pub manifest: SetManifest,
-    /// Where it lies.
+    /// The directory of sets that contains this one.
     pub directory: SetDirectory,
 }
 
-/// A set that is being made, in the state directory: it has plain files at first. It is locked for as long as its process lives.
+/// A set that is being written. It is in the state directory, because its files are unencrypted at first. Its process holds a lock on it.
 pub(super) struct IncompleteSet {
     pub(super) set: String,
     pub(super) directory: SetDirectory,
@@ -35,7 +35,7 @@ pub(super) struct IncompleteSet {
 }
 
 impl IncompleteSet {
-    /// `kind` begins the set's name.
+    /// `kind` is the prefix of the set's name.
     pub(super) fn new(
         directory: &SetDirectory,
         kind: &str,
@@ -64,7 +64,7 @@ impl IncompleteSet {
         }
     }
 
-    /// One that comes from elsewhere and has its name.
+    /// Starts a set that already has a name, because it is downloaded from a store.
     pub(super) fn with_name(directory: &SetDirectory, set: &str) -> Result<Self, BackupError> {
         private_dir(&directory.path)?;
         let part = prepare_private(directory)?.entry(format!(".{set}.part"));
@@ -100,7 +100,7 @@ impl IncompleteSet {
         self.publish(manifest)
     }
 
-    /// All of the set is written: from here on it is found.
+    /// Moves the finished set to its final name, under which it is listed.
     pub(super) fn publish(&self, manifest: SetManifest) -> Result<BackupSet, BackupError> {
         let root = &self.directory.path;
         let dir = root.entry(&self.set);
@@ -143,7 +143,7 @@ impl IncompleteSet {
     }
 }
 
-/// The private directory, without what killed processes have left in it.
+/// Returns the private directory, after removing the leftovers of killed processes.
 pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupError> {
     let private = directory.private();
     private_dir(private)?;
@@ -151,7 +151,7 @@ pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupE
     Ok(private)
 }
 
-/// Removes what processes left behind that were killed while they took a set: private keys lie in it.
+/// Removes the unfinished sets of killed processes, because they contain private keys.
 fn remove_incomplete_sets(root: &Path, before: fn(&Path)) -> Result<(), BackupError> {
     for entry in fs::read_dir(root).map_err(BackupError::io(root))? {
         let path = entry.map_err(BackupError::io(root))?.path();
@@ -169,7 +169,7 @@ fn remove_incomplete_sets(root: &Path, before: fn(&Path)) -> Result<(), BackupEr
     Ok(())
 }
 
-/// Ends the throwaway etcd of a process that was killed: what works in this very directory.
+/// Kills the temporary etcd of a killed run, which is found by its working directory.
 fn end_orphan(dir: &Path) {
     if let Ok(dir) = fs::canonicalize(dir) {
         let kill = ProcessesArgs {
@@ -180,13 +180,13 @@ fn end_orphan(dir: &Path) {
     }
 }
 
-/// When a set was begun, as its name says.
+/// Returns the timestamp in a set's name.
 fn stamp(name: &str) -> &str {
     name.split_once('-').map_or(name, |(_, stamp)| stamp)
 }
 
 impl Drop for IncompleteSet {
-    /// Nothing is left of a set that came to no end.
+    /// Removes the files of a set that was not finished.
     fn drop(&mut self) {
         if self.part.exists() {
             let _swept_later = fs::remove_dir_all(&self.part);
@@ -194,7 +194,7 @@ impl Drop for IncompleteSet {
     }
 }
 
-/// A private directory in the state directory, for what is unpacked for a while. Goes with its owner, or with the next set.
+/// A private temporary directory for unpacked files, in the state directory. It is removed on drop, or after a kill by the next backup.
 #[derive(Debug)]
 pub struct UnpackDirectory {
     path: PathBuf,
@@ -202,6 +202,8 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
+    /// # Errors
+    /// The directory can't be created or locked.
     pub fn new(directory: &SetDirectory) -> Result<Self, BackupError> {
         let root = prepare_private(directory)?;
         for count in 0u32.. {
@@ -247,8 +249,7 @@ pub(super) fn private_file(path: &Path) -> Result<File, BackupError> {
         .map_err(BackupError::io(path))
 }
 
-/// A small private file: whole or not there, also after a crash. `dir` may be a set on a share, so no link is followed: neither one
-/// in the place of `dir`, nor one in the place of the file.
+/// Writes a small private file atomically and durably. `dir` may be on a share, so neither `dir` nor the file is followed if it is a link.
 pub(super) fn write_private(dir: &Path, name: &str, text: &[u8]) -> Result<(), BackupError> {
     use rustix::fs::{AtFlags, Mode, OFlags};
     let write = || -> io::Result<()> {
@@ -273,21 +274,24 @@ pub(super) fn write_private(dir: &Path, name: &str, text: &[u8]) -> Result<(), B
     write().map_err(BackupError::io(&dir.entry(name)))
 }
 
-/// What lies under the directory of backups.
+/// The contents of a directory of backup sets.
 #[derive(Debug, Default)]
 pub struct SetListing {
-    /// The oldest first.
+    /// The readable sets, oldest first.
     pub sets: Vec<BackupSet>,
     /// Sets whose manifest can't be read or isn't trusted: name and reason.
     pub damaged: Vec<(String, BackupError)>,
 }
 
 /// All sets of a directory.
+///
+/// # Errors
+/// The directory can't be read. A damaged set is no error: it is in [`SetListing::damaged`].
 pub fn list(directory: &SetDirectory) -> Result<SetListing, BackupError> {
     list_as(directory, &directory.path)
 }
 
-/// The same for the copies of manifests that lie elsewhere. Errors name that place, `origin`.
+/// Like [`list`], for local copies of a store's manifests. Errors name the store, `origin`.
 pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetListing, BackupError> {
     let root = &directory.path;
     let mut found = SetListing::default();
@@ -341,7 +345,7 @@ fn load_as(directory: &SetDirectory, name: &str, origin: &Path) -> Result<Backup
     }
 }
 
-/// The manifest of the set `name`, which lies in `origin`.
+/// Parses and validates the manifest of the set `name`. Errors name `origin` as its location.
 pub(super) fn parse_manifest(
     text: &[u8],
     name: &str,
@@ -353,7 +357,7 @@ pub(super) fn parse_manifest(
     };
     let manifest: SetManifest =
         serde_json::from_slice(text).map_err(|error| damaged(MANIFEST, error.to_string()))?;
-    // A signature says nothing about the place. Copies of one manifest would count as so many sets.
+    // A signature doesn't cover the directory's name. Without this check, copies of one set would count as several sets.
     if manifest.set != name {
         let reason = format!(
             "it belongs to {}: sets were swapped, copied or renamed",
@@ -371,7 +375,7 @@ pub(super) fn parse_manifest(
 /// A file's content, and why it isn't trusted.
 type SignedFile = (Vec<u8>, Option<SignatureDoubt>);
 
-/// A manifest or a drill's proof. None: there is no such file.
+/// Reads a manifest or a drill's verification, and checks its signature. Returns `None` if the file doesn't exist.
 pub(super) fn read_signed(
     directory: &SetDirectory,
     set: &str,
@@ -390,7 +394,7 @@ pub(super) fn read_signed(
     Ok(Some((text, doubt)))
 }
 
-/// No manifest is longer.
+/// The largest size of a manifest, in bytes.
 pub(super) const LONGEST: u64 = 256 << 20;
 
 pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
@@ -403,7 +407,7 @@ pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
     }
 }
 
-/// A link may lead to a secret of the controller, and a pipe or a device has no end.
+/// Opens only a regular file: a link may lead to a secret of the controller, and a pipe or device may never end.
 pub(super) fn open_regular(path: &Path) -> io::Result<File> {
     let flags = rustix::fs::OFlags::NOFOLLOW | rustix::fs::OFlags::NONBLOCK;
     let mut options = fs::OpenOptions::new();
@@ -418,7 +422,10 @@ pub(super) fn open_regular(path: &Path) -> io::Result<File> {
 }
 
 impl BackupSet {
-    /// Remove it. Half-removed it isn't found any more, and the rest goes with the next set.
+    /// Removes the set. It is renamed first, so a half-removed set is never listed. The next backup removes the rest.
+    ///
+    /// # Errors
+    /// The directory can't be renamed or removed.
     pub fn remove(&self) -> Result<(), BackupError> {
         let root = self.dir.parent().unwrap_or(&self.dir);
         let gone = root.entry(format!(".{}.part", self.manifest.set));
@@ -431,7 +438,10 @@ impl BackupSet {
 
 /// The newest set that has `node`, or the one that is named.
 ///
-/// A damaged set that may be newer isn't passed over in silence: whoever wants an older one has to name it.
+/// A damaged set that may be newer is never skipped silently. The operator has to name an older set.
+///
+/// # Errors
+/// The directory can't be read, no set matches, or a set that may be the right one is damaged.
 pub fn newest(
     root: &SetDirectory,
     node: &str,
@@ -440,7 +450,10 @@ pub fn newest(
     newest_of(root, node, set, &|_| true)
 }
 
-/// The same among the sets that are `wanted`.
+/// Like [`newest`], among the sets that `wanted` accepts.
+///
+/// # Errors
+/// As for [`newest`].
 pub fn newest_of(
     root: &SetDirectory,
     node: &str,

@@ -1,4 +1,4 @@
-//! What a certificate says, as far as it decides whether it can be used again.
+//! The fields of a certificate that decide whether it can be used again.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub struct CertificateInfo {
     #[serde(default)]
     pub sans: Vec<String>,
     pub not_after: Timestamp,
-    /// It may sign others.
+    /// The certificate is a CA.
     #[serde(default)]
     pub ca: bool,
     /// SHA-256 of the public key with its algorithm (SubjectPublicKeyInfo), hexadecimal. The same for a renewed
@@ -34,7 +34,7 @@ impl CertificateInfo {
         Self::from_x509(&block.parse_x509().ok()?)
     }
 
-    /// From DER.
+    /// Parses a DER certificate.
     pub fn der(der: &[u8]) -> Option<Self> {
         Self::from_x509(&X509Certificate::from_der(der).ok()?.1)
     }
@@ -63,7 +63,7 @@ impl CertificateInfo {
         })
     }
 
-    /// It is made out to this address or name.
+    /// Returns whether the certificate is issued for this address or name.
     pub fn covers_host(&self, host: &str) -> bool {
         let wanted = match host.parse::<IpAddr>() {
             Ok(address) => format!("IP:{address}"),
@@ -110,7 +110,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, SanType};
 
     #[test]
-    fn a_certificate_says_for_whom_it_is() {
+    fn certificate_covers_exactly_its_alternative_names() {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::new(vec!["node3".to_owned()]).expect("names");
         params

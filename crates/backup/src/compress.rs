@@ -1,4 +1,4 @@
-//! Files of a set, compressed by zstd and encrypted by age on request: written, read back, unpacked. Streams throughout.
+//! Compresses a set's files with zstd, optionally encrypts them with age, and reverses both. All of it is streamed.
 use super::encryption::{decrypting_reader, encryptor};
 use age::{Recipient, x25519};
 use sha2::{Digest, Sha256};
@@ -9,14 +9,14 @@ use std::path::Path;
 /// zstd's own default: most of what higher levels give, at the speed of a disk.
 const LEVEL: i32 = 3;
 
-/// Hash and length of what went through.
+/// The hash and length of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct StreamDigest {
     pub(super) sha256: String,
     pub(super) size: u64,
 }
 
-/// Passes on and hashes.
+/// A writer that hashes the bytes which it passes on.
 struct HashingWriter<W> {
     inner: W,
     sum: Sha256,
@@ -54,7 +54,7 @@ impl<W: Write> Write for HashingWriter<W> {
     }
 }
 
-/// Compress `plain` into `into`, encrypted for `recipients` unless there are none. Returns what lies on the disk, synced.
+/// Compresses `plain` into `into`, and encrypts it if there are `recipients`. Returns the digest of the synced file.
 pub(super) fn pack(
     plain: &mut File,
     into: File,
@@ -80,7 +80,7 @@ fn compress<W: Write>(plain: &mut File, into: W) -> io::Result<W> {
     encoder.finish()
 }
 
-/// What really lies on the disk: read anew, not from memory where the system lets go of it.
+/// Hashes the file as it is on disk, bypassing the page cache where the system allows it.
 pub(super) fn on_disk(path: &Path) -> io::Result<StreamDigest> {
     let mut file = File::open(path)?;
     host::platform::bypass_cache(&file);
@@ -89,7 +89,7 @@ pub(super) fn on_disk(path: &Path) -> io::Result<StreamDigest> {
     Ok(sum.finish().1)
 }
 
-/// Write the content of a packed file to `into`. `keys`: none where it isn't encrypted.
+/// Writes the content of a packed file to `into`. `keys` is `None` for an unencrypted file.
 pub(super) fn unpack(
     path: &Path,
     keys: Option<&[x25519::Identity]>,
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_comes_back_and_only_with_the_key() {
+    fn packed_file_unpacks_only_with_its_key() {
         let dir = tempfile::tempdir().expect("a directory");
         let plain = dir.path().join("plain");
         let content: Vec<u8> = (0..300_000u32)

@@ -1,7 +1,7 @@
 //! Encryption of backup sets by age: for public keys, or with a passphrase.
 //!
-//! A passphrase encrypts one key of the set's own, because deriving a key from a passphrase takes a second on purpose and
-//! a set has a file a node. Everything can be read with the program `age` too: `age -d key.age`, then `age -d -i`.
+//! A passphrase encrypts one key for the whole set, because deriving a key takes a second and a set has a file for each node. The program
+//! `age` can read everything too: `age -d key.age`, then `age -d -i`.
 
 use super::error::BackupError;
 use super::key_directory::KeyDirectory;
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// The file in a set that holds its own key, encrypted with a passphrase.
 pub const KEY_FILE: &str = "key.age";
-/// Longer work than this isn't begun for a set that somebody else may have made: 2^22 takes about 16 s and 4 GiB.
+/// The highest scrypt work factor that is accepted, because a set may come from an attacker. 2^22 takes about 16 s and 4 GiB.
 const MOST_WORK: u8 = 22;
 
 /// A public key of age.
@@ -26,9 +26,9 @@ pub use age::x25519::Recipient as PublicKey;
 #[derive(Debug, Clone)]
 pub enum SetEncryption {
     Open,
-    /// For these public keys (`age1…`).
+    /// Encrypts for these public keys (`age1…`).
     Recipients(Vec<x25519::Recipient>),
-    /// For secret keys that are at hand, so that the set can be read back, and for more public keys.
+    /// Encrypts for secret keys that the controller has, so that the set can be read back, and for further public keys.
     Identities {
         keys: DecryptionKeys,
         others: Vec<x25519::Recipient>,
@@ -36,7 +36,7 @@ pub enum SetEncryption {
     Passphrase(Secret<String>),
 }
 
-/// What sets are opened with.
+/// The keys that can decrypt backup sets.
 #[derive(Clone, Default)]
 pub struct DecryptionKeys {
     pub identities: Vec<x25519::Identity>,
@@ -46,7 +46,7 @@ pub struct DecryptionKeys {
     opened: Arc<Mutex<OpenedKeyFiles>>,
 }
 
-/// What a passphrase has opened, by the content of the key file: it takes a second each time.
+/// Maps a key file's content to its decrypted keys. They are cached because each decryption takes a second.
 type OpenedKeyFiles = HashMap<Vec<u8>, Vec<x25519::Identity>>;
 
 impl std::fmt::Debug for DecryptionKeys {
@@ -58,7 +58,7 @@ impl std::fmt::Debug for DecryptionKeys {
 /// Public keys from text: one a line, comments begin with `#`.
 ///
 /// # Errors
-/// The line that isn't a public key of age, by its number.
+/// A line is not an age public key. The message has its number.
 pub fn recipients(text: &str) -> Result<Vec<x25519::Recipient>, String> {
     lines(text)
         .map(|(number, line)| {
@@ -72,7 +72,7 @@ pub fn recipients(text: &str) -> Result<Vec<x25519::Recipient>, String> {
 /// Secret keys from the text of an identity file: `AGE-SECRET-KEY-1…`, comments begin with `#`.
 ///
 /// # Errors
-/// The number of the line that isn't one; never its text.
+/// The text has no key, or a line is not an age secret key. The message has the line's number, never its text.
 pub fn identities(text: &str) -> Result<Vec<x25519::Identity>, String> {
     let found: Vec<x25519::Identity> = lines(text)
         .map(|(number, line)| {
@@ -107,7 +107,7 @@ impl SetEncryption {
         matches!(self, Self::Open)
     }
 
-    /// Empty with a passphrase, where each set has a key of its own.
+    /// Returns the recipients of a new set. With a passphrase there are none, because each set gets its own key.
     pub fn public_keys(&self) -> Vec<PublicKey> {
         match self {
             Self::Open | Self::Passphrase(_) => Vec::new(),
@@ -119,7 +119,7 @@ impl SetEncryption {
         }
     }
 
-    /// What opens the new set. Empty where only the owners of public keys can.
+    /// Returns the keys that decrypt the new set. There are none if only public keys are known.
     pub(super) fn decryption_keys(&self) -> DecryptionKeys {
         match self {
             Self::Open | Self::Recipients(_) => DecryptionKeys::default(),
@@ -131,8 +131,7 @@ impl SetEncryption {
         }
     }
 
-    /// The public keys for the files of a new set in `dir`; empty: they stay open. A passphrase leaves the set's own key
-    /// there.
+    /// Returns the recipients for a new set in `dir`, or none if it stays unencrypted. With a passphrase, it writes the set's key file.
     pub(super) fn begin(&self, dir: &Path) -> Result<Vec<x25519::Recipient>, BackupError> {
         match self {
             Self::Open | Self::Recipients(_) | Self::Identities { .. } => Ok(self.public_keys()),
@@ -156,7 +155,7 @@ fn write_sealed(file: File, lock: &scrypt::Recipient, content: &[u8]) -> io::Res
     writer.finish()?.sync_all()
 }
 
-/// An encryptor for these.
+/// Returns an encryptor for the recipients.
 pub(super) fn encryptor(recipients: &[&dyn Recipient]) -> io::Result<Encryptor> {
     Encryptor::with_recipients(recipients.iter().copied()).map_err(io::Error::other)
 }
@@ -193,7 +192,7 @@ impl DecryptionKeys {
         }
     }
 
-    /// No key was given. The controller's own does not count.
+    /// Returns true if the operator gave no key. The controller's own key does not count.
     pub fn is_empty(&self) -> bool {
         self.identities.is_empty() && self.passphrase.is_none()
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with a backup.
+//! The errors of backup operations.
 
 use super::manifest::MissingNode;
 use super::store::BackupStore;
@@ -15,25 +15,25 @@ pub enum BackupError {
     /// Nothing was archived: no node could be read.
     #[error("no node could be backed up: {}", .0.iter().map(|m| format!("{} ({})", m.node, m.reason)).collect::<Vec<_>>().join(", "))]
     Nothing(Vec<MissingNode>),
-    /// What was looked for, and the names of the sets that there are.
+    /// No set matches. `wanted` describes the search, and `sets` are the names of the existing sets.
     #[error("there is no backup set{wanted}")]
     NoSet { wanted: String, sets: Vec<String> },
-    /// What was asked for would do harm.
+    /// The request is refused, because it would do harm.
     #[error("{message}")]
     Refused { message: String, hints: Vec<String> },
-    /// Of a store, by its name.
+    /// A request to the named store failed.
     #[error("{store}: {reason}")]
     Store {
         store: String,
         reason: String,
-        /// It didn't take the credentials.
+        /// The store rejected the credentials.
         denied: bool,
     },
     #[error(transparent)]
     RemoteHost(#[from] RemoteHostError),
     #[error("the snapshot failed: {0}")]
     Snapshot(SnapshotError),
-    /// What the member sent can't be used.
+    /// The snapshot that the etcd member sent is invalid.
     #[error("the snapshot from {member} is invalid and was discarded: {reason}")]
     Unsound { member: String, reason: String },
 }

@@ -1,4 +1,4 @@
-//! Every certificate in a tar of a node: in PEM files, inside of kubeconfigs, with the keys that belong to them. In memory.
+//! Finds the certificates and their keys in a node's tar archive, in PEM files and in kubeconfigs. It all happens in memory.
 
 use super::api_server_references::clean_path;
 use super::certificate::CertificateInfo;
@@ -13,27 +13,27 @@ use std::io::{self, Read};
 use tar::{Archive, EntryType};
 use x509_parser::pem::Pem;
 
-/// Files that are longer hold something else.
+/// A file with more bytes than this is no certificate, key or kubeconfig.
 const LONGEST: u64 = 1 << 20;
 
 /// Whether the private key that belongs to a certificate was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
-    /// It lies there, and fits.
+    /// The key exists and belongs to the certificate.
     Match,
-    /// It lies there, and is another certificate's.
+    /// The key exists, but belongs to another certificate.
     Mismatch,
-    /// It lies there in a form that isn't read here.
+    /// The key exists, but has a format that kopsrun can't read.
     Unread,
-    /// There is none, as for authorities of others.
+    /// There is no key, as is usual for an external CA.
     None,
 }
 
 /// A certificate and where it was found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FoundCertificate {
-    /// The file, and inside of a kubeconfig the entry behind a `#`.
+    /// The file's path. For a kubeconfig, `#` and the entry's name follow.
     pub place: String,
     #[serde(flatten)]
     pub certificate: CertificateInfo,
@@ -43,14 +43,14 @@ pub struct FoundCertificate {
     pub key_mode: Option<String>,
 }
 
-/// What kopsrun has put beside a file before it wrote a new one (`certs renew`): of no account any more.
+/// Marks the name of an old file that `certs renew` has kept beside the new one. Such files are ignored.
 pub const BEFORE: &str = ".before-";
 
 /// A file of a node.
 #[derive(Clone)]
 pub struct HostFile {
     pub mode: u32,
-    /// Name, or number where the node knew none.
+    /// The owner's name, or the numeric id if the node has no name for it.
     pub owner: String,
     pub group: String,
     pub bytes: Secret<Vec<u8>>,
@@ -66,7 +66,10 @@ impl HostFile {
     }
 }
 
-/// The small files in the tar by their absolute path, without those that are of no account any more.
+/// Returns the small files in the tar by absolute path, without the old copies that [`BEFORE`] marks.
+///
+/// # Errors
+/// The tar is malformed.
 pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
     let mut files = BTreeMap::new();
     let name = |name: Option<&[u8]>, id: u64| match name.map(String::from_utf8_lossy) {
@@ -80,7 +83,7 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
             continue;
         }
         let path = format!("/{}", entry.path()?.display());
-        // A path that climbs would be written elsewhere on the next node.
+        // A path with `..` would be written to another directory on the next node.
         if path.contains(BEFORE) || HostPath::new(&path).is_none() {
             continue;
         }
@@ -98,6 +101,9 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
 }
 
 /// The links in the tar, each with the absolute path of its target.
+///
+/// # Errors
+/// The tar is malformed.
 pub fn links(tar: &[u8]) -> io::Result<BTreeMap<String, String>> {
     let mut links = BTreeMap::new();
     for entry in Archive::new(tar).entries()? {
@@ -113,7 +119,7 @@ pub fn links(tar: &[u8]) -> io::Result<BTreeMap<String, String>> {
     Ok(links)
 }
 
-/// A CA whose private key lies on the host.
+/// A CA whose private key is on the host.
 #[derive(Debug, Clone)]
 pub struct AuthorityWithKey {
     pub issued: IssuedCertificate,
@@ -121,7 +127,7 @@ pub struct AuthorityWithKey {
     pub key: String,
 }
 
-/// The CAs in `files` that can sign there. A CA may stand anywhere in a bundle or a chain, and its key may have any name.
+/// Returns the CAs in `files` that have their key there. A CA may be anywhere in a bundle or chain, and its key may have any name.
 pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWithKey> {
     let keys = list_keys(files);
     let mut proven: Vec<AuthorityWithKey> = Vec::new();
@@ -137,7 +143,7 @@ pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWith
         for ca in all.iter().filter(|issued| issued.ca) {
             proven.extend(match_key(path, ca.pem().as_bytes(), &keys).map(|key| with_key(ca, key)));
         }
-        // openssl may read a key that isn't read here, and says what is wrong with one that it can't use.
+        // openssl may read a key that kopsrun can't, and it explains what is wrong with an unusable key.
         if proven.len() == known && all.iter().all(|issued| issued.ca) {
             let key = key_names(path)
                 .into_iter()
@@ -181,7 +187,7 @@ fn private_key_block(pem: &[u8]) -> Option<Pem> {
     blocks.find(|block| block.label.ends_with("PRIVATE KEY"))
 }
 
-/// The files whose name promises a certificate, a key or a kubeconfig, and that are empty or cut off, as a full disk leaves them.
+/// Returns the certificate, key and kubeconfig files that are empty or truncated, as after a full disk.
 pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item = &String> {
     let is_damaged = |path: &str, content: &[u8]| {
         let text = String::from_utf8_lossy(content);
@@ -198,6 +204,9 @@ pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item =
 }
 
 /// All certificates in the tar, ordered by path.
+///
+/// # Errors
+/// The tar is malformed.
 pub fn certificates(tar: &[u8]) -> io::Result<Vec<FoundCertificate>> {
     let files = files(tar)?;
     let mut found = Vec::new();
@@ -229,7 +238,7 @@ fn of_file(
         .find_map(|name| files.get(&name))
         .unwrap_or(content);
     let all = CertificateInfo::all(content.bytes.expose());
-    // The key is that of the first one, and those behind it are its CAs. In a bundle of CAs it may be that of any.
+    // In a chain the key belongs to the first certificate. In a CA bundle it may belong to any.
     let is_bundle = all.len() > 1 && all.iter().all(|(certificate, _)| certificate.ca);
     let fits =
         |(_, bits): &(_, Vec<u8>)| compare_key(beside.bytes.expose(), bits, 0).0 == KeyState::Match;
@@ -275,7 +284,7 @@ fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>)
     (state, Some(format!("{mode:04o}")))
 }
 
-/// Certificates that a kubeconfig carries itself. Those of files that it names are found as files.
+/// Collects the certificates embedded in a kubeconfig. Files that it refers to are found separately.
 fn kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificate>) {
     let values = |name: &str| -> Vec<Secret<Vec<u8>>> {
         text.lines()

@@ -1,4 +1,4 @@
-//! Whose backup it is: told by what a cluster keeps over its life.
+//! Identifies the cluster of a backup set, by values that stay the same over a cluster's life.
 
 use super::manifest::NodeArchive;
 use constcat::concat;
@@ -8,15 +8,15 @@ use kopsrun_cluster::machine::layout::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What tells one cluster from another.
+/// The values that distinguish one cluster from another.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFingerprint {
     /// etcd's id of the cluster in hexadecimal. A restore gives a new one.
     pub etcd_cluster_id: String,
-    /// SHA-256 of the public keys of certificate authorities, by the path of their certificate.
+    /// Maps the path of each CA certificate to the SHA-256 of its public key.
     #[serde(default)]
     pub authorities: BTreeMap<String, String>,
-    /// Of the namespace kube-system: Kubernetes' own way to name a cluster.
+    /// The UID of the namespace kube-system, which is the usual identifier of a Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kube_system_uid: Option<String>,
 }
@@ -25,12 +25,12 @@ pub struct ClusterFingerprint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FingerprintMatch {
     Same,
-    /// They aren't, for this reason.
+    /// The fingerprints belong to different clusters, for this reason.
     Other(String),
 }
 
-/// Authorities that tell clusters apart: etcd's and Kubernetes' own, where kubespray and kubeadm keep them. What lies
-/// elsewhere may be an authority that a whole company trusts.
+/// The CAs that identify a cluster: those of etcd and Kubernetes, at the paths of kubespray and kubeadm. A CA at another path may be shared
+/// by a whole company.
 pub const AUTHORITIES: &[&str] = &[
     KUBESPRAY_ETCD_CA,
     concat!(KUBEADM_ETCD_PKI, "/ca.crt"),
@@ -40,7 +40,7 @@ pub const AUTHORITIES: &[&str] = &[
 ];
 
 impl ClusterFingerprint {
-    /// At one path they have different CAs.
+    /// Returns true if the fingerprints have different CAs at the same path.
     pub fn has_other_ca(&self, other: &Self) -> bool {
         self.authorities.iter().any(|(path, key)| {
             other
@@ -50,10 +50,9 @@ impl ClusterFingerprint {
         })
     }
 
-    /// Compare with the cluster that is meant. `earlier` are ids that it had before it was restored.
+    /// Compares with the target cluster, `meant`. `earlier` are the etcd cluster ids that it had before restores.
     ///
-    /// The namespace's id decides where both have one; then authorities: one that differs is another cluster. Without
-    /// either, only etcd's id is left.
+    /// A different kube-system UID or a different CA means another cluster. Otherwise the UID or the etcd cluster id must be equal.
     pub fn compare(&self, meant: &Self, earlier: &BTreeSet<String>) -> FingerprintMatch {
         if let (Some(ours), Some(theirs)) = (&self.kube_system_uid, &meant.kube_system_uid)
             && ours != theirs
@@ -86,10 +85,13 @@ impl ClusterFingerprint {
     }
 }
 
-/// The authorities that tell clusters apart, from archives of nodes. An error: nodes have different ones at one path.
+/// Collects the CAs that identify the cluster from the nodes' archives.
+///
+/// # Errors
+/// Two nodes have different CAs at the same path.
 pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, String> {
     let mut found: BTreeMap<String, (String, String)> = BTreeMap::new();
-    // Workers count only in a set that is about them alone.
+    // Workers count only in a set that has no other nodes.
     let has_others = nodes.iter().any(|node| !node.is_of_worker());
     for node in nodes
         .iter()
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_are_told_apart() {
+    fn fingerprints_of_different_clusters_do_not_match() {
         let none = BTreeSet::new();
         let live = print("a1", Some("ca"), Some("uid"));
         let same =

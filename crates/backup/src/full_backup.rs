@@ -22,26 +22,26 @@ use std::path::Path;
 
 /// Where the snapshot of a set comes from.
 pub enum SnapshotSource<'a> {
-    /// A member that serves.
+    /// A running etcd member.
     Member {
         etcd: &'a EtcdCluster,
         source: &'a SnapshotMember,
     },
-    /// This sound file, which is moved into the set, made from the data of a member that served no more.
+    /// A checked snapshot file, made from the data of a stopped member. It is moved into the set.
     File {
         path: &'a Path,
         told: Box<SnapshotManifest>,
     },
 }
 
-/// What a complete set is made of.
+/// The inputs of a complete backup set.
 pub struct FullBackup<'a> {
     pub origin: SnapshotSource<'a>,
     pub paths: &'a [String],
     /// The part of `paths` that a worker is asked for.
     pub worker_paths: &'a [String],
     pub roles: &'a RolesOfHosts<'a>,
-    /// Hosts, or why they can't be entered.
+    /// Each node's connection, or the reason why it is unreachable.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
     pub etcd_files: EtcdFilesOfNodes,
     pub added: AddedFiles,
@@ -49,8 +49,11 @@ pub struct FullBackup<'a> {
     pub seal: &'a SetEncryption,
 }
 
-/// Take a complete set under `root`. It appears only when everything was read back from the disk and found to be what was
-/// written; nodes that couldn't be read are named in it.
+/// Takes a complete set under `root`. The set appears only after all files were read back and compared. Its manifest names the nodes that
+/// couldn't be read.
+///
+/// # Errors
+/// No node can be read, the snapshot fails or is invalid, or the set can't be written and read back.
 pub async fn take(
     root: &SetDirectory,
     what: FullBackup<'_>,
@@ -59,7 +62,7 @@ pub async fn take(
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "cluster", taken)?;
     let IncompleteSet { set, part, .. } = &made;
-    // The machines first: what is in the snapshot then is at least as new.
+    // The nodes are archived first, so that the snapshot is at least as new as their files.
     let api_servers = list_named_files(&what.nodes, what.roles, what.paths).await;
     let paths_of = |node: &str| {
         let named = api_servers
@@ -95,10 +98,13 @@ pub async fn take(
     add_files(part, &mut nodes, &what.added)?;
     let snapshot = match what.origin {
         SnapshotSource::Member { etcd, source } => snapshot_into(part, etcd, source, sink).await?,
-        SnapshotSource::File { path, told } => {
-            let place = part.entry(&told.file);
+        SnapshotSource::File {
+            path,
+            told: manifest,
+        } => {
+            let place = part.entry(&manifest.file);
             fs::rename(path, &place).map_err(BackupError::io(&place))?;
-            *told
+            *manifest
         }
     };
     let authorities = authorities(&nodes).unwrap_or_else(|why| {
@@ -135,7 +141,7 @@ pub async fn take(
     made.finish(manifest)
 }
 
-/// The tag of the API server's image in the first manifest of it.
+/// Returns the image tag in the first API server manifest.
 fn kubernetes_version(part: &Path, nodes: &[NodeArchive]) -> Option<String> {
     ControlPlaneArchive::select(nodes)
         .into_iter()
@@ -165,7 +171,7 @@ mod tests {
     use super::image_tag;
 
     #[test]
-    fn versions_are_tags_of_images() {
+    fn image_tag_is_read_and_registry_port_is_not() {
         let tag = |line: &str| image_tag(&format!("spec:\n  containers:\n{line}\n"));
         assert_eq!(
             tag("    image: registry.k8s.io/kube-apiserver:v1.31.4").as_deref(),

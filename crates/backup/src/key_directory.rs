@@ -16,7 +16,7 @@ const IDENTITY: &str = "identity.txt";
 const PASSPHRASE: &str = "passphrase.txt";
 const RECIPIENTS: &str = "recipients.txt";
 
-/// Its files are read each time: a daemon outlives the making of a key.
+/// The directory of the controller's backup key. Its files are read on each use, because a key may be made while a daemon runs.
 #[derive(Debug, Clone)]
 pub struct KeyDirectory {
     dir: PathBuf,
@@ -47,6 +47,9 @@ impl KeyDirectory {
     }
 
     /// How new sets are encrypted. None: nothing was chosen yet.
+    ///
+    /// # Errors
+    /// A key file exists, but can't be read or parsed.
     pub fn read_choice(&self) -> Result<Option<SetEncryption>, BackupError> {
         if let Some(passphrase) = self.read_passphrase()? {
             return Ok(Some(SetEncryption::Passphrase(passphrase)));
@@ -59,6 +62,8 @@ impl KeyDirectory {
         Ok((!identities.is_empty()).then(|| SetEncryption::for_identities(identities, Vec::new())))
     }
 
+    /// # Errors
+    /// The passphrase file exists, but can't be read or has an empty first line.
     pub fn read_passphrase(&self) -> Result<Option<Secret<String>>, BackupError> {
         self.read(PASSPHRASE, |text| match text.lines().next() {
             None | Some("") => Err("its first line is empty".to_owned()),
@@ -66,6 +71,8 @@ impl KeyDirectory {
         })
     }
 
+    /// # Errors
+    /// The recipients file exists, but can't be read or parsed, or has no key.
     pub fn read_recipients(&self) -> Result<Vec<PublicKey>, BackupError> {
         let found = self.read(RECIPIENTS, |text| match encryption::recipients(text)? {
             none if none.is_empty() => Err("it contains no public key".to_owned()),
@@ -74,6 +81,8 @@ impl KeyDirectory {
         Ok(found?.unwrap_or_default())
     }
 
+    /// # Errors
+    /// The identity file exists, but can't be read or parsed, or has no key.
     pub fn read_identities(&self) -> Result<Vec<Identity>, BackupError> {
         Ok(self
             .read(IDENTITY, encryption::identities)?
@@ -102,6 +111,9 @@ impl KeyDirectory {
     }
 
     /// Makes an identity unless there is one.
+    ///
+    /// # Errors
+    /// The signing key or the identity file can't be written or read.
     pub fn create_identity(&self) -> Result<Vec<Identity>, BackupError> {
         let identity = Identity::generate();
         let text = Secret::new(format!(
@@ -114,15 +126,19 @@ impl KeyDirectory {
         self.read_identities()
     }
 
+    /// # Errors
+    /// The file can't be written. An existing passphrase is kept, and is no error.
     pub fn remember_passphrase(&self, passphrase: &Secret<String>) -> Result<(), BackupError> {
         self.write_once(PASSPHRASE, passphrase.expose())
     }
 
+    /// # Errors
+    /// The file can't be written. Existing recipients are kept, and are no error.
     pub fn remember_recipient(&self, recipient: &PublicKey) -> Result<(), BackupError> {
         self.write_once(RECIPIENTS, &format!("{recipient}\n"))
     }
 
-    /// Of two processes the first wins, and both use what it wrote: a key is never replaced.
+    /// Never replaces a key. If two processes write at once, both use the file of the first.
     fn write_once(&self, name: &str, text: &str) -> Result<(), BackupError> {
         private_dir(&self.dir)?;
         let path = self.dir.entry(name);

@@ -1,4 +1,4 @@
-//! What was last seen of a cluster, kept in the state directory: the one thing that is left to compare with when it is lost.
+//! The last known state of each cluster, kept in the state directory. After a disaster, it is all that a backup can be compared with.
 
 use super::backup_set::private_dir;
 use super::error::BackupError;
@@ -12,12 +12,12 @@ use std::io;
 
 const FILE: &str = ".seen.json";
 
-/// A cluster when it was seen last.
+/// The last known state of one cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct KnownCluster {
     pub at: Timestamp,
     pub fingerprint: ClusterFingerprint,
-    /// Ids that its etcd had before it was restored.
+    /// The etcd cluster ids that it had before restores.
     #[serde(default)]
     pub earlier: BTreeSet<String>,
     pub revision: i64,
@@ -29,18 +29,20 @@ impl KnownCluster {
         print.compare(&self.fingerprint, &self.earlier) == crate::FingerprintMatch::Same
     }
 
-    /// Its etcd has, or had, the cluster id.
+    /// Returns whether the cluster's etcd has this id now, or had it before a restore.
     pub fn had_cluster_id(&self, id: u64) -> bool {
         let id = format!("{id:x}");
         self.fingerprint.etcd_cluster_id == id || self.earlier.contains(&id)
     }
 }
 
-/// All clusters that were seen, by what names them on this controller.
+/// Maps each inventory on this controller to the last known state of its cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct KnownClusters(pub BTreeMap<String, KnownCluster>);
 
 impl KnownClusters {
+    /// # Errors
+    /// The file exists, but can't be read or parsed.
     pub fn read(directory: &SetDirectory) -> Result<Self, BackupError> {
         let path = directory.private().join(FILE);
         match fs::read(&path) {
@@ -53,7 +55,7 @@ impl KnownClusters {
         }
     }
 
-    /// What is seen now, with what was seen of the same cluster before, through whichever inventory.
+    /// Merges `now` with the earlier records of the same cluster, from any inventory.
     pub fn with_history(&self, mut now: KnownCluster) -> KnownCluster {
         for before in self.0.values() {
             // A copy that was restored elsewhere is no part of the history of its origin.
@@ -74,11 +76,13 @@ impl KnownClusters {
         now
     }
 
-    /// Note what was seen now through this inventory.
+    /// Records the current state of this inventory's cluster.
     pub fn note(&mut self, inventory: &str, now: KnownCluster) {
         self.0.insert(inventory.to_owned(), self.with_history(now));
     }
 
+    /// # Errors
+    /// The file can't be written.
     pub fn write(&self, directory: &SetDirectory) -> Result<(), BackupError> {
         let root = directory.private();
         private_dir(root)?;

@@ -1,4 +1,4 @@
-//! Backups: archives of certificates, snapshots of etcd. Taken, listed, verified, put back.
+//! Creates, lists, verifies and restores backup sets: archives of the nodes' files, and etcd snapshots.
 //!
 //! ```
 //! use kopsrun_backup::retention::{self, PruneCandidate, RetentionDecision, RetentionPolicy};

@@ -1,4 +1,4 @@
-//! What a backup set holds, in words and hashes, so that it can be judged without being unpacked.
+//! The manifest lists a backup set's contents and hashes, so that the set can be checked without unpacking it.
 
 use super::certificate::CertificateInfo;
 use super::fingerprint::ClusterFingerprint;
@@ -13,7 +13,7 @@ use std::fmt;
 /// `manifest.json` of one set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetManifest {
-    /// Of this format; 1.
+    /// The version of the manifest format, which is 1.
     pub version: u32,
     #[serde(deserialize_with = "foreign::plain_name")]
     pub set: String,
@@ -21,19 +21,19 @@ pub struct SetManifest {
     /// Files and directories that were asked for.
     pub paths: Vec<String>,
     pub nodes: Vec<NodeArchive>,
-    /// Nodes that are missing from the set, and why. Not empty: the set is partial.
+    /// The nodes that are missing from the set, with reasons. If there are any, the set is partial.
     #[serde(default)]
     pub missing: Vec<MissingNode>,
-    /// Of etcd.
+    /// The etcd snapshot, if the set has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotManifest>,
-    /// Whose it is. None in sets of certificates or of a snapshot alone.
+    /// Identifies the cluster. It is `None` in a set with only certificates or only a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterFingerprint>,
-    /// Of Kubernetes' API servers, where their manifests say it.
+    /// The version of the API servers, if their static pod manifests have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kubernetes_version: Option<String>,
-    /// Files that are compressed or encrypted; what isn't named here lies as it is.
+    /// The files that are compressed or encrypted. All other files are stored unchanged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored: Vec<StoredFile>,
     /// What the API servers need and the set doesn't have.
@@ -77,24 +77,24 @@ impl fmt::Display for SetGap {
 /// A file that a node's API server needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedFileEntry {
-    /// The flag that leads to it. Empty for the manifest, the unit and its environment files.
+    /// The flag that names this file. It is empty for the manifest, the unit and its environment files.
     pub flag: String,
-    /// On the node.
+    /// The path on the node.
     pub path: HostPath,
-    /// In the archive: where links lead.
+    /// The path in the archive, with links resolved.
     pub file: HostPath,
-    /// It is outside the set's `paths`: only the node's own word put it into the archive.
+    /// The file is outside the set's `paths`. It was archived only because the node named it.
     pub extra: bool,
 }
 
-/// How a file of the set lies on the disk.
+/// Describes a compressed or encrypted file on disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// Its name elsewhere in the manifest, where size and hash of the content are too.
+    /// The name of the plain file. The manifest has the plain size and hash under that name.
     pub of: FileName,
-    /// Its name on the disk: `.zst` with zstd, `.age` behind it when that is encrypted by age.
+    /// The name on disk. It ends in `.zst`, or in `.zst.age` if the file is encrypted.
     pub file: FileName,
-    /// Of the file on the disk.
+    /// The size of the file on disk.
     pub size: u64,
     pub sha256: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -105,9 +105,9 @@ pub struct StoredFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SetRecipients {
-    /// For public keys.
+    /// The set is encrypted for public keys.
     Recipients,
-    /// For a key of the set's own, which lies beside it, encrypted with a passphrase (`key.age`).
+    /// The set is encrypted for its own key, which is stored beside it in `key.age`, encrypted with a passphrase.
     Passphrase,
 }
 
@@ -118,36 +118,36 @@ pub struct SnapshotManifest {
     pub file: FileName,
     pub size: u64,
     pub sha256: String,
-    /// In hexadecimal, as etcdctl prints it.
+    /// The etcd cluster id in hexadecimal, as etcdctl prints it.
     pub cluster_id: String,
     /// Id and name of the member that it was taken from.
     pub member_id: String,
     pub member: String,
     pub etcd_version: String,
-    /// Of the cluster, before the snapshot was begun: everything up to here is in it.
+    /// The cluster's revision just before the snapshot. The snapshot contains all writes up to it.
     pub revision_before: i64,
-    /// The highest raft index of all members then; a restore has to begin beyond it.
+    /// The highest raft index of all members at that time. A restored cluster has to start above it.
     pub raft_index: u64,
-    /// The cluster had no majority: writes that it had accepted last may be missing.
+    /// The cluster had no quorum, so its last accepted writes may be missing.
     pub without_majority: bool,
-    /// What was read back from the file.
+    /// The figures that were read back from the file.
     pub summary: SnapshotSummary,
-    /// All members that answered then.
+    /// The etcd members at the time of the snapshot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberThen>,
-    /// What the member said of its keys after the snapshot, to compare a restored one with.
+    /// The member's hash of its keys after the snapshot. A restored etcd is compared with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<HashKv>,
-    /// None: its member was not compared with another.
+    /// It is `None` if the snapshot's member was not compared with another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<MemberComparison>,
 }
 
-/// The members' data just before a snapshot, by their names.
+/// The result of comparing the members' data just before a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberComparison {
     pub revision: i64,
-    /// A quorum. The snapshot is from one of them.
+    /// The members with equal data, which form a quorum. The snapshot is from one of them.
     pub equal: Vec<String>,
     pub different: Vec<String>,
 }
@@ -166,7 +166,7 @@ impl fmt::Display for MemberComparison {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberThen {
     pub name: String,
-    /// In hexadecimal.
+    /// The member id in hexadecimal.
     pub id: String,
     pub peer_urls: Vec<String>,
     pub learner: bool,
@@ -180,7 +180,7 @@ pub struct MemberThen {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashKv {
     pub revision: i64,
-    /// Where the history begins.
+    /// The revision at which the history begins.
     pub compact_revision: i64,
     pub hash: u32,
 }
@@ -195,7 +195,7 @@ pub struct MissingNode {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeArchive {
     pub node: String,
-    /// None in older sets.
+    /// The node's roles. Older sets have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<HostRoles>,
     /// Name of the tar file beside the manifest.
@@ -209,7 +209,7 @@ pub struct NodeArchive {
     pub etcd_files: EtcdFileList,
 }
 
-/// The files and links that etcd's settings lead to on one node. They may lie outside the set's `paths`.
+/// The files and links that etcd's settings name on one node. They may be outside the set's `paths`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EtcdFileList {
@@ -239,16 +239,16 @@ impl EtcdFileList {
 /// One file, directory or link in an archive.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileEntry {
-    /// Absolute, as on the node.
+    /// The absolute path on the node.
     pub path: HostPath,
     pub kind: EntryKind,
     pub size: u64,
-    /// Empty for what isn't a file.
+    /// The hash of the content. It is empty for a directory or link.
     #[serde(default)]
     pub sha256: String,
     /// Octal, four digits: `0600`.
     pub mode: String,
-    /// Name, or number where the node knew none.
+    /// The owner's name, or the numeric id if the node has no name for it.
     pub owner: String,
     pub group: String,
     /// Where a link points.
@@ -271,7 +271,7 @@ impl SetManifest {
         self.nodes.iter().find(|n| n.node == name)
     }
 
-    /// How a file lies on the disk, where it doesn't lie as it is.
+    /// Returns how a file is stored, if it is compressed or encrypted.
     pub fn stored_file(&self, name: &str) -> Option<&StoredFile> {
         self.stored.iter().find(|s| *s.of == *name)
     }
@@ -280,7 +280,7 @@ impl SetManifest {
         self.stored.iter().find_map(|s| s.encryption)
     }
 
-    /// A file that isn't encrypted in a set that is.
+    /// Returns an unencrypted file of an encrypted set, if there is one.
     pub(super) fn open_file(&self) -> Option<&str> {
         self.encryption()?;
         let snapshot = self.snapshot.iter().map(|snapshot| &snapshot.file);
@@ -305,12 +305,12 @@ impl SetManifest {
             .any(|gap| matches!(gap, SetGap::Key { .. }))
     }
 
-    /// It has more than a snapshot: also the files and keys that a new control plane needs.
+    /// Returns whether the set has the files and keys that a new control plane needs.
     pub fn is_complete(&self) -> bool {
         !self.nodes.is_empty() && !self.lacks_keys() && !self.gaps.contains(&SetGap::ControlPlane)
     }
 
-    /// Nodes are missing.
+    /// Returns whether any node is missing from the set.
     pub fn partial(&self) -> bool {
         !self.missing.is_empty()
     }
@@ -329,7 +329,7 @@ impl NodeArchive {
             && !self.etcd_files.contains(path)
     }
 
-    /// Public keys of the certificate authorities in the archive, by the path of their certificate.
+    /// Maps the path of each CA certificate in the archive to the hash of its public key.
     pub fn authorities(&self) -> BTreeMap<&str, &str> {
         self.files
             .iter()

@@ -13,7 +13,7 @@ use kopsrun_safe_types::secret::Secret;
 use std::io;
 use std::path::Path;
 
-/// Settings and bundles of certificates are far smaller.
+/// The size limit in bytes. Settings and certificate bundles are far smaller.
 pub(crate) const LARGEST_FILE: u64 = 2 << 20;
 
 pub(crate) enum NodeFiles<'a> {
@@ -28,7 +28,7 @@ pub(crate) struct ResolvedFile {
 }
 
 impl NodeFiles<'_> {
-    /// Of an archive: only its API server.
+    /// Reads the machine model. From an archive, it has only the API server.
     pub(crate) async fn read_model(&self) -> io::Result<MachineModel> {
         match self {
             Self::Live(remote) => MachineModel::read(*remote).await,
@@ -38,7 +38,7 @@ impl NodeFiles<'_> {
         }
     }
 
-    /// None: there is no such file. An error says why it can't be read.
+    /// Returns `None` if the file doesn't exist. An error says why it can't be read.
     pub(crate) async fn read(&self, path: &HostPath) -> Result<Option<ResolvedFile>, String> {
         match self {
             Self::Live(remote) => read_live(remote, path).await,

@@ -1,18 +1,18 @@
-//! How far a transfer is: told now and then, with its rate and what is left.
+//! Reports the progress of a transfer, with its rate and the remaining time.
 
 use kopsrun_journal::{EventSink, RunEvent};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How often it is told.
-const TELL: Duration = Duration::from_millis(500);
+/// The interval between two reports.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct ProgressMeter<'a> {
     sink: &'a dyn EventSink,
-    /// Before the figures: which of several transfers it is.
+    /// The text before the figures, which names the transfer.
     what: String,
     begin: Instant,
-    /// When it was told last, and how many bytes have passed.
+    /// The time of the last report, and the number of bytes transferred.
     state: Mutex<(Instant, u64)>,
 }
 
@@ -27,7 +27,7 @@ impl<'a> ProgressMeter<'a> {
         }
     }
 
-    /// So many more bytes have passed. `total` is 0 where it is unknown.
+    /// Adds `count` transferred bytes. `total` is 0 if it is unknown.
     pub fn add(&self, count: u64, total: u64) {
         let done = {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -40,7 +40,7 @@ impl<'a> ProgressMeter<'a> {
     pub(super) fn report_progress(&self, done: u64, total: u64) {
         {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            if state.0.elapsed() < TELL && (done < total || total == 0) {
+            if state.0.elapsed() < REPORT_INTERVAL && (done < total || total == 0) {
                 return;
             }
             state.0 = Instant::now();
@@ -83,17 +83,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_is_told() {
+    fn progress_shows_rate_and_remaining_time() {
         let mib = 1 << 20;
-        let told = |done, total, seconds| figures(done, total, Duration::from_secs(seconds));
+        let describe = |done, total, seconds| figures(done, total, Duration::from_secs(seconds));
         assert_eq!(
-            told(20 * mib, 60 * mib, 2),
+            describe(20 * mib, 60 * mib, 2),
             "20.0 of 60.0 MiB, 10.0 MiB/s, 4 s left"
         );
         assert_eq!(
-            told(mib, 601 * mib, 1),
+            describe(mib, 601 * mib, 1),
             "1.0 of 601.0 MiB, 1.0 MiB/s, 10 min left"
         );
-        assert_eq!(told(mib, mib, 1), "1.0 of 1.0 MiB, 1.0 MiB/s");
+        assert_eq!(describe(mib, mib, 1), "1.0 of 1.0 MiB, 1.0 MiB/s");
     }
 }

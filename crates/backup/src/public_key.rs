@@ -1,5 +1,4 @@
-//! The public key of a private one, to see whether a certificate is its own. Keys as OpenSSL and Go write them: PKCS #1, SEC 1
-//! (RFC 5915) and PKCS #8.
+//! Derives the public key from a private key, to match it with a certificate. It reads PKCS #1, SEC 1 (RFC 5915) and PKCS #8.
 
 use ring::rand::SystemRandom;
 use ring::signature::{
@@ -7,7 +6,7 @@ use ring::signature::{
     KeyPair, RsaKeyPair,
 };
 
-/// The bits of the public key, as they stand in a certificate; None for a form or an algorithm that isn't read here.
+/// Returns the public key's bits as a certificate has them, or `None` for an unsupported format or algorithm.
 pub(super) fn public_key(label: &str, der: &[u8]) -> Option<Vec<u8>> {
     match label {
         "RSA PRIVATE KEY" => rsa(RsaKeyPair::from_der(der)),

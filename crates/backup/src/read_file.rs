@@ -1,4 +1,4 @@
-//! Files out of a set: compared with the manifest, unpacked where they are packed.
+//! Reads files from a set: compares them with the manifest, and unpacks them if needed.
 
 use super::archive;
 use super::backup_set::{BackupSet, UnpackDirectory, open_regular, private_file};
@@ -11,7 +11,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The plain content of a file of a set. What had to be unpacked goes away with this.
+/// The plain content of a set's file. An unpacked copy is removed on drop.
 #[derive(Debug)]
 pub struct PlainFile {
     path: PathBuf,
@@ -27,11 +27,11 @@ impl PlainFile {
 impl BackupSet {
     /// A file of the manifest as it was before it was packed.
     ///
-    /// Its bytes on the disk were compared with the manifest; of what isn't packed the caller compares the content, because
-    /// a snapshot says more than a hash when it is damaged.
+    /// A packed file is compared with the manifest here. For an unpacked file the caller compares, because it can describe a damaged
+    /// snapshot better than a hash can.
     ///
     /// # Errors
-    /// It is missing, cut off, changed, another file of the set, or no key opens it.
+    /// The file is missing, truncated, changed or swapped with another, or no key decrypts it.
     pub fn open(&self, name: &str, keys: &DecryptionKeys) -> Result<PlainFile, BackupError> {
         let Some(stored) = self.manifest.stored_file(name) else {
             let path = self.dir.entry(name);
@@ -124,7 +124,7 @@ impl BackupSet {
         }
     }
 
-    /// What lies on the disk is what was written there.
+    /// Checks that the file on disk has the hash in the manifest.
     pub(super) fn verify_stored(&self, stored: &StoredFile) -> Result<(), BackupError> {
         let path = self.dir.entry(&stored.file);
         let size = self.unpack_to(&path)?;
@@ -140,7 +140,10 @@ impl BackupSet {
         })
     }
 
-    /// The archive of a node, after it was compared with the manifest to the last file.
+    /// Opens a node's archive, and compares each of its files with the manifest.
+    ///
+    /// # Errors
+    /// The node is not in the set, its archive differs from the manifest, or no key decrypts it.
     pub fn read_verified_archive(
         &self,
         node: &str,
@@ -175,19 +178,25 @@ impl BackupSet {
 }
 
 impl SetManifest {
-    /// Why bytes aren't those of the manifest, in words.
-    pub(super) fn difference(&self, found: &str, wanted: &str, size: u64, told: u64) -> String {
+    /// Explains how a file differs from the manifest.
+    pub(super) fn difference(
+        &self,
+        found: &str,
+        wanted: &str,
+        size: u64,
+        expected_size: u64,
+    ) -> String {
         let packed = self.stored.iter().map(|s| (&s.file, &s.sha256));
         let plain = self.nodes.iter().map(|n| (&n.archive, &n.sha256));
         if let Some((name, _)) = packed.chain(plain).find(|(_, sum)| *sum == found) {
             return format!("it has the content of {name}: files were swapped");
         }
-        match size.cmp(&told) {
+        match size.cmp(&expected_size) {
             std::cmp::Ordering::Less => {
-                format!("it is truncated: {size} of {told} bytes")
+                format!("it is truncated: {size} of {expected_size} bytes")
             }
             std::cmp::Ordering::Greater => {
-                format!("it is too long: it has {size} bytes, the manifest says {told}")
+                format!("it is too long: it has {size} bytes, the manifest says {expected_size}")
             }
             std::cmp::Ordering::Equal => format!(
                 "SHA-256 is {found}, but the manifest says {wanted}: the archive was changed or damaged"

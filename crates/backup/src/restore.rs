@@ -1,4 +1,4 @@
-//! Put certificates of a backup back where they were, with the mode and owner that they had.
+//! Restores a node's certificates to their original paths, with their modes and owners.
 
 use super::archive;
 use super::backup_set::BackupSet;
@@ -19,20 +19,22 @@ use std::path::Path;
 pub struct RestoreOptions {
     /// Report what would change and change nothing.
     pub check: bool,
-    /// Only what is at or below these paths; empty: everything.
+    /// Restores only files at or below these paths. An empty list means all files.
     pub only: Vec<String>,
     /// The operator typed `only`: it also selects files that the set has because the node's API server names them.
     pub api_server_files: bool,
-    /// Go on although the certificate authority isn't the live one.
+    /// Restores even if the backup's CA differs from the cluster's.
     pub force_ca: bool,
-    /// What opens the set when it is encrypted.
+    /// The keys that decrypt the set.
     pub keys: DecryptionKeys,
 }
 
-/// Refuse an archive whose certificate authorities aren't those that the cluster uses now.
+/// Checks that an archive has the CAs that the cluster uses now.
 ///
-/// `live` are SHA-256 of public keys by path, as read from other nodes. An authority that isn't live anywhere says
-/// nothing; one that differs at the same path does.
+/// `live` maps paths to the SHA-256 of public keys, as read from other nodes. A CA that no live node has is not compared.
+///
+/// # Errors
+/// [`BackupError::Refused`]: the archive has another CA at one of these paths.
 pub fn same_authorities(
     archive: &NodeArchive,
     live: &BTreeMap<String, String>,
@@ -58,7 +60,7 @@ pub fn same_authorities(
     Ok(())
 }
 
-/// Who asks for certificates doesn't expect the runtime's old settings back.
+/// These settings are only for a node's replacement. An operator who restores certificates doesn't expect the runtime's old settings back.
 fn is_for_successor(path: &str) -> bool {
     let is_below = |known: &&str| Path::new(path).starts_with(known);
     MACHINE_SETTINGS.iter().any(is_below)
@@ -101,7 +103,10 @@ pub struct PartialRestore {
     pub written: Vec<String>,
 }
 
-/// Put the chosen files of `set` back on the node. Returns the paths that changed.
+/// Restores the selected files of `set` on the node. Returns the paths that changed.
+///
+/// # Errors
+/// The archive is damaged, has another CA or an unsafe path, or the host fails. The error lists the files that were already written.
 pub async fn restore(
     set: &BackupSet,
     remote: &RemoteHost,
@@ -182,7 +187,7 @@ async fn write(
     Ok(())
 }
 
-/// An entry, and a link of the same archive that would lead it anywhere. An honest host follows no link while it packs.
+/// Finds an entry below a link of the same archive, which could write anywhere. An honest host follows no link while it archives.
 fn below_a_link<'a>(chosen: &[&'a FileEntry]) -> Option<(&'a str, &'a str)> {
     let mut links = chosen.iter().filter(|entry| entry.kind == EntryKind::Link);
     links.find_map(|link| {
@@ -192,7 +197,7 @@ fn below_a_link<'a>(chosen: &[&'a FileEntry]) -> Option<(&'a str, &'a str)> {
     })
 }
 
-/// Directories above the entries that the archive itself doesn't hold: a new machine has none of them.
+/// Returns the parent directories that the archive lacks. A new machine has none of them.
 fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
     let held: BTreeSet<&Path> = chosen.iter().map(|entry| Path::new(&*entry.path)).collect();
     chosen
@@ -202,15 +207,15 @@ fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
         .collect()
 }
 
-/// Makes a directory that isn't there, open to all as those above certificates are; one that is there stays as it is.
+/// Creates a missing directory with mode 0755, which is usual above certificates. An existing directory is not changed.
 async fn ensure_parent_directory(
     remote: &RemoteHost,
     path: &Path,
     check: bool,
 ) -> Result<(), BackupError> {
-    let mut look = remote.task("file", json!({ "path": path, "state": "directory" }));
-    look.check = true;
-    if remote.run(look, IndexMap::new()).await?.changed && !check {
+    let mut check_task = remote.task("file", json!({ "path": path, "state": "directory" }));
+    check_task.check = true;
+    if remote.run(check_task, IndexMap::new()).await?.changed && !check {
         let args = json!({ "path": path, "state": "directory", "mode": "0755" });
         remote
             .run(remote.task("file", args), IndexMap::new())
@@ -262,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_restored_through_a_link_of_the_backup() {
+    fn entry_below_a_link_is_detected() {
         let entry = |(path, kind)| -> FileEntry {
             let entry = json!({"path": path, "kind": kind, "size": 0, "mode": "0644", "owner": "root", "group": "root"});
             serde_json::from_value(entry).expect("an entry")

@@ -14,43 +14,43 @@ pub struct RetentionPolicy {
     pub daily: usize,
     pub weekly: usize,
     pub monthly: usize,
-    /// The newest verified ones stay, so many, whatever else is said; with fewer of them nothing goes.
+    /// This many of the newest verified sets are always kept. If there are fewer, no set is removed.
     pub verified: usize,
 }
 
-/// A set, as far as it decides.
+/// The properties of a set that the retention policy depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PruneCandidate {
     pub taken: Timestamp,
     pub verified: bool,
-    /// It has the control plane's files and keys too.
+    /// The set also has the control plane's files and keys.
     pub complete: bool,
-    /// It is of the cluster that is meant.
+    /// The set belongs to the cluster that is being pruned.
     pub ours: bool,
 }
 
-/// What becomes of a set.
+/// Whether a set is kept or removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RetentionDecision {
     /// Kept, for these reasons.
     Keep(Vec<&'static str>),
     Remove,
-    /// Another cluster's, or nobody knows whose: kept.
+    /// The set belongs to another or an unknown cluster, so it is kept.
     Foreign,
 }
 
 const VERIFIED: &str = "verified";
 
 impl RetentionDecision {
-    /// It is one of the newest verified sets, without which nothing may go.
+    /// Returns whether this is one of the newest verified sets, which must exist before any set is removed.
     pub fn is_kept_as_verified(&self) -> bool {
         matches!(self, Self::Keep(reasons) if reasons.contains(&VERIFIED))
     }
 }
 
-/// What becomes of each set, in the order in which they are given.
+/// Returns a decision for each set, in the order of `sets`.
 pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionDecision> {
-    let mut fates: Vec<RetentionDecision> = sets
+    let mut decisions: Vec<RetentionDecision> = sets
         .iter()
         .map(|set| match set.ours {
             true => RetentionDecision::Keep(Vec::new()),
@@ -60,7 +60,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     let mut newest: Vec<usize> = (0..sets.len()).filter(|&i| sets[i].ours).collect();
     newest.sort_by_key(|&i| std::cmp::Reverse(sets[i].taken));
     let mut keep = |index: usize, why| {
-        if let RetentionDecision::Keep(reasons) = &mut fates[index] {
+        if let RetentionDecision::Keep(reasons) = &mut decisions[index] {
             reasons.push(why);
         }
     };
@@ -92,7 +92,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     for &index in verified.iter().take(policy.verified) {
         keep(index, VERIFIED);
     }
-    // A snapshot alone rebuilds no cluster, so it doesn't take the place of the last set that does.
+    // A snapshot alone can't rebuild a cluster, so it never displaces the newest complete set.
     let complete = verified.iter().position(|&index| sets[index].complete);
     if let Some(at) = complete.filter(|at| (1..=*at).contains(&policy.verified)) {
         keep(verified[at], VERIFIED);
@@ -103,17 +103,17 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
             keep(index, "too few are verified");
         }
     }
-    for fate in &mut fates {
-        if matches!(fate, RetentionDecision::Keep(reasons) if reasons.is_empty()) {
-            *fate = RetentionDecision::Remove;
+    for decision in &mut decisions {
+        if matches!(decision, RetentionDecision::Keep(reasons) if reasons.is_empty()) {
+            *decision = RetentionDecision::Remove;
         }
     }
-    fates
+    decisions
 }
 
-/// A period by its first day and hour.
+/// Identifies a period by its first day and hour.
 type RetentionPeriod = (Date, i8);
-/// How many periods, their name, and in which one a time lies.
+/// The number of periods to keep, their name, and a function that gives the period of a time.
 type PeriodRule = (usize, &'static str, fn(DateTime) -> RetentionPeriod);
 
 fn monday(date: Date) -> Date {
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn older_sets_thin_out() {
+    fn older_sets_are_kept_less_densely() {
         let sets = [
             set("2026-11-01T10:00:00Z", true),
             set("2026-11-20T01:00:00Z", false),
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_sets_leave_the_newest_complete_one() {
+    fn newest_complete_set_outlives_newer_incomplete_sets() {
         let mut sets = [1, 2, 3, 4].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
         (sets[2].complete, sets[3].complete) = (false, false);
         let policy = RetentionPolicy {
@@ -212,15 +212,15 @@ mod tests {
     }
 
     fn left(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<PruneCandidate> {
-        let fates = plan(sets, policy);
+        let decisions = plan(sets, policy);
         let kept = sets
             .iter()
-            .zip(fates)
-            .filter(|(_, fate)| *fate != RetentionDecision::Remove);
+            .zip(decisions)
+            .filter(|(_, decision)| *decision != RetentionDecision::Remove);
         kept.map(|(set, _)| set.clone()).collect()
     }
 
-    /// By the text of the day or month, not by the code under test.
+    /// Finds the periods by formatting the time, independently of the code under test.
     fn newest_of_each(sets: &[PruneCandidate], letters: usize, count: usize) -> Vec<Timestamp> {
         let mut ours: Vec<Timestamp> = sets.iter().filter(|s| s.ours).map(|s| s.taken).collect();
         ours.sort_by(|a, b| b.cmp(a));
@@ -237,7 +237,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_goes_that_has_to_stay(sets in candidates(), policy in policies()) {
+        fn sets_required_by_the_policy_are_kept(sets in candidates(), policy in policies()) {
             let kept = left(&sets, &policy);
             let count = |sets: &[PruneCandidate], what: fn(&PruneCandidate) -> bool| sets.iter().filter(|s| what(s)).count();
             prop_assert_eq!(count(&kept, |s| !s.ours), count(&sets, |s| !s.ours), "another cluster's");
@@ -254,20 +254,20 @@ mod tests {
         }
 
         #[test]
-        fn the_second_time_nothing_goes(sets in candidates(), policy in policies()) {
+        fn second_prune_removes_nothing(sets in candidates(), policy in policies()) {
             let kept = left(&sets, &policy);
             prop_assert_eq!(left(&kept, &policy), kept);
         }
 
         #[test]
-        fn whoever_keeps_more_loses_no_more(sets in candidates(), policy in policies(), more in 0usize..4) {
+        fn larger_policy_keeps_all_sets_of_a_smaller_one(sets in candidates(), policy in policies(), more in 0usize..4) {
             let larger = RetentionPolicy { last: policy.last + more, weekly: policy.weekly + more, ..policy };
             let (few, many) = (left(&sets, &policy), left(&sets, &larger));
             prop_assert!(few.iter().all(|set| many.contains(set)));
         }
 
         #[test]
-        fn what_goes_has_no_reason_to_stay(sets in candidates(), policy in policies()) {
+        fn no_more_sets_are_kept_than_the_policy_allows(sets in candidates(), policy in policies()) {
             let ours = sets.iter().filter(|s| s.ours).count();
             let kept = left(&sets, &policy).iter().filter(|s| s.ours).count();
             let verified = sets.iter().filter(|s| s.ours && s.verified).count();

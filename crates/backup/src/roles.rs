@@ -1,4 +1,4 @@
-//! What a node was when a set was taken. The inventory said so: a node can put any file on its own disk.
+//! The roles of each node when a set was taken. They come from the inventory, because a node can put any file on its own disk.
 
 use super::manifest::{NodeArchive, SetManifest};
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ pub struct HostRoles {
 }
 
 impl HostRoles {
-    /// Its word counts only for itself.
+    /// A worker's files are trusted only for that worker, never for the cluster.
     pub fn is_worker(self) -> bool {
         !self.control_plane && !self.etcd
     }
@@ -26,10 +26,11 @@ pub type RolesOfHosts<'a> = dyn Fn(&str) -> HostRoles + Sync + 'a;
 pub struct ControlPlaneArchive<'a>(&'a NodeArchive);
 
 impl<'a> ControlPlaneArchive<'a> {
-    /// Those that the manifest records as control-plane nodes.
+    /// Returns the archives that the manifest records as those of control-plane nodes.
     pub(crate) fn select(nodes: &'a [NodeArchive]) -> Vec<Self> {
-        let is_plane = |node: &&NodeArchive| node.roles.is_some_and(|roles| roles.control_plane);
-        nodes.iter().filter(is_plane).map(Self).collect()
+        let is_control_plane =
+            |node: &&NodeArchive| node.roles.is_some_and(|roles| roles.control_plane);
+        nodes.iter().filter(is_control_plane).map(Self).collect()
     }
 }
 
@@ -42,7 +43,7 @@ impl Deref for ControlPlaneArchive<'_> {
 }
 
 impl NodeArchive {
-    /// False also in a set from before roles were recorded.
+    /// Returns false in an older set, which records no roles.
     pub fn is_of_worker(&self) -> bool {
         self.roles.is_some_and(HostRoles::is_worker)
     }
@@ -51,16 +52,19 @@ impl NodeArchive {
 impl SetManifest {
     /// The archives of the control-plane nodes.
     ///
-    /// An older set records no roles. There the names decide, which no node chooses: those in `inventory_planes` and those of the etcd
-    /// members, best both.
-    pub fn control_planes(&self, inventory_planes: &[String]) -> Vec<ControlPlaneArchive<'_>> {
+    /// An older set records no roles. Then the names decide, which no node can choose. A node counts if it is in `inventory_control_plane`
+    /// or is an etcd member. Nodes that are both are preferred.
+    pub fn control_planes(
+        &self,
+        inventory_control_plane: &[String],
+    ) -> Vec<ControlPlaneArchive<'_>> {
         if self.nodes.iter().any(|node| node.roles.is_some()) {
             return ControlPlaneArchive::select(&self.nodes);
         }
         let members = Vec::from_iter(self.snapshot.iter().flat_map(|taken| &taken.members));
         let rank = |node: &NodeArchive| {
             let is_member = members.iter().any(|member| member.name == node.node);
-            (inventory_planes.contains(&node.node), is_member)
+            (inventory_control_plane.contains(&node.node), is_member)
         };
         let best = self.nodes.iter().map(rank).max();
         let best = best.filter(|best| *best != (false, false));
@@ -68,7 +72,7 @@ impl SetManifest {
         chosen.map(ControlPlaneArchive).collect()
     }
 
-    /// The archive from which an etcd member may get its settings and keys: none that a worker has filled.
+    /// Returns the archive from which an etcd member may get its settings and keys. A worker's archive is never used.
     pub fn member_archive(&self, name: &str) -> Option<&NodeArchive> {
         self.node(name).filter(|node| !node.is_of_worker())
     }

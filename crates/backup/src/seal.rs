@@ -10,7 +10,7 @@ use kopsrun_safe_types::foreign::{FileName, JoinName};
 use std::fs::{self, File};
 use std::path::Path;
 
-/// [`pack_all`] beside the runtime.
+/// Runs [`pack_all`] on a blocking thread.
 pub(super) async fn pack_set(
     IncompleteSet {
         part, directory, ..
@@ -75,8 +75,7 @@ pub(crate) fn pack_all(
     Ok(set.manifest)
 }
 
-/// Everything comes back as it was. For recipients only their keys, which aren't here, can open it: then the bytes on the
-/// disk are those that were written.
+/// Checks that each file unpacks to its original content. If only public keys are known, it checks the encrypted bytes on disk instead.
 fn read_back(
     set: &BackupSet,
     files: &[(FileName, String)],

@@ -1,4 +1,4 @@
-//! Where sets lie on the controller. The operator may name any directory, also a share that others can write to.
+//! The directory of backup sets on the controller. The operator may name any directory, even a share that others can write to.
 
 use super::sign::SetSigner;
 use std::path::{Path, PathBuf};
@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone)]
 pub struct SetDirectory {
     pub path: PathBuf,
-    /// The directory of sets in the state directory.
+    /// The default directory of sets, in the state directory.
     pub(crate) default: PathBuf,
-    /// Beside it, for when a link or a mount has taken its place.
+    /// The private directory that is used if `default` is a link or a mount point.
     spare: PathBuf,
     pub signer: SetSigner,
-    /// It holds the listing of a store, which has the other files.
+    /// The directory has only the manifests of a store. The other files are in the store.
     pub(crate) has_only_manifests: bool,
 }
 
 impl SetDirectory {
-    /// The default one, in the controller's state directory.
+    /// Returns the default directory, in the controller's state directory.
     pub fn in_state(state: &Path) -> Self {
         Self {
             path: state.join("backups"),
@@ -37,8 +37,8 @@ impl SetDirectory {
         }
     }
 
-    /// For sets that are being made, unpacked files, and what the controller remembers. It is always a real part of the state
-    /// directory: a link or a mount in the place of the default directory may lead to a share.
+    /// Returns the directory for unfinished sets, unpacked files and the controller's records. It is never a link or a mount point, which
+    /// could lead to a share.
     pub(crate) fn private(&self) -> &Path {
         use std::os::unix::fs::MetadataExt;
         let is_plain_directory = |own: std::fs::Metadata| {
@@ -57,13 +57,13 @@ impl SetDirectory {
         }
     }
 
-    /// Only the operator writes here.
+    /// Returns whether the sets are in the directory to which only the operator can write.
     pub(crate) fn is_private(&self) -> bool {
         self.path == self.private()
     }
 }
 
-/// A bind mount may have the device of its parent. Linux says so since 5.8.
+/// Asks Linux (5.8 and later), because a bind mount may have the same device as its parent.
 #[cfg(target_os = "linux")]
 fn is_mount_point(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};

@@ -1,4 +1,4 @@
-//! What the API servers need: which files go into a new set for them, and what the set lacks in the end.
+//! Finds the files that the API servers need, and reports those that a new set lacks.
 
 use super::api_server_files::ApiServerFiles;
 use super::error::BackupError;
@@ -14,20 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What the API server of one node names.
+/// The files that one node's API server names.
 pub(crate) struct NamedFiles {
     pub(crate) entries: Vec<NamedFileEntry>,
     problems: Vec<String>,
 }
 
-/// By node. A path is read only from the node that named it. `paths` are archived anyway.
+/// Returns the named files of each control-plane node. A path is read only from the node that named it. `paths` are archived anyway.
 pub(crate) async fn list_named_files(
     nodes: &[(String, Result<RemoteHost, RemoteHostError>)],
     roles: &RolesOfHosts<'_>,
     paths: &[String],
 ) -> BTreeMap<String, NamedFiles> {
-    let planes = nodes.iter().filter(|(node, _)| roles(node).control_plane);
-    let found = planes.map(|(node, remote)| async move {
+    let control_plane_nodes = nodes.iter().filter(|(node, _)| roles(node).control_plane);
+    let found = control_plane_nodes.map(|(node, remote)| async move {
         let found = ApiServerFiles::read(&NodeFiles::Live(remote.as_ref().ok()?)).await?;
         let entries = found.files.into_iter().map(|file| NamedFileEntry {
             extra: !paths
@@ -43,7 +43,7 @@ pub(crate) async fn list_named_files(
     join_all(found).await.into_iter().flatten().collect()
 }
 
-/// The files of the set lie in `part`, not yet packed.
+/// Expects the set's files in `part`, not yet packed.
 pub(crate) async fn find_gaps(
     part: &Path,
     manifest: &SetManifest,

@@ -1,5 +1,5 @@
-//! Who has made a set. A set is signed when it is made, and read only with the signature of a controller that is trusted here: who can
-//! write to a store or a share could write a set of his own, with any file for any node.
+//! Signs backup sets, and reads only those that a trusted controller has signed. Otherwise anyone with write access to a store or share
+//! could plant a set with any file for any node.
 //!
 //! Signatures are OpenSSH's, so `ssh-keygen -Y verify -n kopsrun-backup` reads them too.
 
@@ -15,16 +15,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What a signature is behind the name of the file that it is of.
+/// The suffix of a signature file.
 pub const ENDING: &str = ".sig";
 const NAMESPACE: &str = "kopsrun-backup";
 const KEY: &str = "key";
 const TRUSTED: &str = "trusted";
 const ANNOUNCED: &str = "announced";
-/// Begins the line of a backup key that names the controller which made the key.
+/// The prefix of the line in a backup key file that names the controller which made the key.
 pub(super) const SIGNED_BY: &str = "# sets are signed by: ";
 
-/// This controller's key, and whom it trusts beside itself. Both are made when they are needed first.
+/// This controller's signing key, and its list of other trusted signers. Both are created on first use.
 #[derive(Debug, Clone)]
 pub struct SetSigner {
     dir: PathBuf,
@@ -41,7 +41,7 @@ impl SetSigner {
         }
     }
 
-    /// The fingerprint, the first time that this is asked: the operator is to write it down.
+    /// Returns the fingerprint only on the first call, so that the operator is asked once to write it down.
     pub fn fingerprint_to_announce(&self) -> Option<String> {
         let key = self.fingerprint().ok()?;
         fs::File::create_new(self.dir.join(ANNOUNCED)).ok()?;
@@ -49,6 +49,9 @@ impl SetSigner {
     }
 
     /// The file of the private key, which is made if there is none.
+    ///
+    /// # Errors
+    /// The key can't be created, read or parsed.
     pub fn key_file(&self) -> Result<PathBuf, BackupError> {
         self.key().map(|_| self.dir.join(KEY))
     }
@@ -56,7 +59,7 @@ impl SetSigner {
     /// The controllers that backup keys name: each fingerprint, and the file that has it.
     pub fn list_named_by_keys(&self) -> Vec<(String, &Path)> {
         let mut named = Vec::new();
-        // A pipe can be read only once, and that is for the key in it.
+        // A pipe can be read only once, and that read is needed for the decryption key.
         for file in self.key_files.iter().filter(|file| file.is_file()) {
             let text = Secret::new(fs::read_to_string(file).unwrap_or_default());
             let keys = text
@@ -68,7 +71,10 @@ impl SetSigner {
         named
     }
 
-    /// Of the key, as `ssh-keygen -l` prints it.
+    /// Returns the signing key's fingerprint, as `ssh-keygen -l` prints it.
+    ///
+    /// # Errors
+    /// The key can't be created, read or parsed.
     pub fn fingerprint(&self) -> Result<String, BackupError> {
         Ok(self.key()?.fingerprint(HashAlg::Sha256).to_string())
     }
@@ -90,7 +96,7 @@ impl SetSigner {
             .and_then(|key| key.to_openssh(LineEnding::LF));
         let text = made.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
         super::backup_set::private_dir(&self.dir)?;
-        // Who makes it at the same time has made it for both.
+        // If two processes create a key at once, both use the key of the first.
         let part = self.dir.entry(format!(".{KEY}.{}", std::process::id()));
         host::files::put(&part, text.as_bytes(), 0o600).map_err(BackupError::io(&part))?;
         let linked = fs::hard_link(&part, &path);
@@ -111,7 +117,7 @@ impl SetSigner {
             .map_err(|error| BackupError::io(&self.dir)(io::Error::other(error)))
     }
 
-    /// Who has signed the manifest of a set isn't known here, or it isn't signed: why, and what can be done. `named` sets count without.
+    /// Returns why the manifest is not trusted, or `None` if it is. A set that the operator has trusted by name needs no signature.
     pub(super) fn check_signature(
         &self,
         set: &str,
@@ -157,6 +163,9 @@ impl SetSigner {
     }
 
     /// The other controllers and the sets that are trusted, a line each.
+    ///
+    /// # Errors
+    /// The list exists, but can't be read.
     pub fn list_trusted(&self) -> Result<Vec<String>, BackupError> {
         let path = self.dir.join(TRUSTED);
         match fs::read_to_string(&path) {
@@ -169,12 +178,18 @@ impl SetSigner {
         }
     }
 
-    /// Trust what this controller has signed: its fingerprint, `SHA256:…`.
+    /// Trusts all sets that are signed by the key with this fingerprint (`SHA256:…`).
+    ///
+    /// # Errors
+    /// The list of trusted signers can't be read or written.
     pub fn trust_key(&self, fingerprint: &str) -> Result<(), BackupError> {
         self.add(fingerprint)
     }
 
     /// Trust one set as it is now.
+    ///
+    /// # Errors
+    /// The list of trusted signers can't be read or written.
     pub fn trust_set(&self, set: &str, manifest: &[u8]) -> Result<(), BackupError> {
         self.add(&format!(
             "set {set} {}",
@@ -190,7 +205,10 @@ impl SetSigner {
         self.write_trusted(&lines)
     }
 
-    /// Withdraws the trust in a key or a set. False: it had none.
+    /// Withdraws the trust in a key or a set. Returns false if it was not trusted.
+    ///
+    /// # Errors
+    /// The list of trusted signers can't be read or written.
     pub fn withdraw(&self, whom: &str) -> Result<bool, BackupError> {
         let mut lines = self.list_trusted()?;
         let before = lines.len();
@@ -207,13 +225,13 @@ impl SetSigner {
     }
 }
 
-/// Why a set isn't taken.
+/// Why a set is not trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SignatureDoubt {
     Unsigned,
-    /// The signature is that of something else.
+    /// The signature doesn't match the content.
     Wrong,
-    /// By a key that nobody has vouched for; its fingerprint.
+    /// The set is signed by an untrusted key with this fingerprint.
     Stranger(String),
 }
 
@@ -256,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_trusted_controllers_and_named_sets_count() {
+    fn only_trusted_keys_and_named_sets_are_accepted() {
         let dir = tempfile::tempdir().expect("a directory");
         let (old, new) = (
             SetSigner::in_state(&dir.path().join("old")),

@@ -29,7 +29,7 @@ fn header(kind: EntryType, mode: u32, size: usize) -> Header {
     header
 }
 
-/// As the default directory, where sets of older versions have no signature.
+/// Treats `root` as the default directory, where the sets of older versions need no signature.
 fn directory(root: &Path) -> SetDirectory {
     let mut directory = SetDirectory::in_state(&root.join(".state")).at(root.to_owned());
     directory.default = root.to_owned();
@@ -97,7 +97,7 @@ fn set(root: &Path, ca: &str) -> BackupSet {
 }
 
 #[test]
-fn an_archive_is_described_to_the_letter() {
+fn archive_entries_are_listed_exactly() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());
     let found = newest(&directory(root.path()), "node3", None).expect("found");
@@ -163,7 +163,7 @@ fn a_changed_archive_is_refused() {
 }
 
 #[test]
-fn an_archive_of_another_authority_is_refused() {
+fn archive_with_another_ca_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
     let (ours, other) = (authority(), authority());
     let set = set(root.path(), &ours);
@@ -181,7 +181,7 @@ fn an_archive_of_another_authority_is_refused() {
 }
 
 #[test]
-fn unfinished_sets_do_not_show() {
+fn unfinished_sets_are_not_listed() {
     let root = tempfile::tempdir().expect("a directory");
     let hidden = root.path().join(".certs-2.part");
     fs::create_dir(&hidden).expect("made");
@@ -201,7 +201,7 @@ fn unfinished_sets_do_not_show() {
 }
 
 #[test]
-fn a_cluster_is_known_by_the_ids_that_it_had() {
+fn known_cluster_matches_its_earlier_ids() {
     let mut seen = KnownCluster {
         earlier: ["b2".to_owned()].into(),
         ..KnownCluster::default()
@@ -212,7 +212,7 @@ fn a_cluster_is_known_by_the_ids_that_it_had() {
 
 /// Another cluster has a node3 too: its sets are neither taken nor proposed.
 #[test]
-fn sets_that_are_not_wanted_are_passed_over() {
+fn unwanted_sets_are_skipped() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());
     assert!(newest_of(&directory(root.path()), "node3", None, &|_| true).is_ok());
@@ -224,7 +224,7 @@ fn sets_that_are_not_wanted_are_passed_over() {
 }
 
 #[test]
-fn a_damaged_set_hides_no_other_and_is_not_passed_over() {
+fn damaged_set_is_reported_and_hides_no_other() {
     let root = tempfile::tempdir().expect("a directory");
     set(root.path(), &authority());
     let damaged = |name: &str| {
@@ -250,7 +250,7 @@ fn a_damaged_set_hides_no_other_and_is_not_passed_over() {
 }
 
 #[tokio::test]
-async fn what_a_killed_backup_left_is_swept_away_and_a_running_one_is_not() {
+async fn killed_backup_is_cleaned_up_and_running_one_is_kept() {
     let root = tempfile::tempdir().expect("a directory");
     let (dead, live) = (
         root.path().join(".certs-1.part"),
@@ -278,7 +278,7 @@ async fn what_a_killed_backup_left_is_swept_away_and_a_running_one_is_not() {
     assert_eq!(left.len(), 1, "{left:?}");
 }
 
-/// Hears nothing.
+/// A sink that discards all events.
 struct NoEvents;
 
 impl kopsrun_journal::EventSink for NoEvents {
@@ -290,7 +290,7 @@ impl kopsrun_journal::EventSink for NoEvents {
 }
 
 #[test]
-fn a_path_that_climbs_out_is_refused() {
+fn path_outside_the_archive_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
     let path = root.path().join("x.tar");
     let mut tar = Builder::new(fs::File::create(&path).expect("a file"));
@@ -308,7 +308,7 @@ fn a_path_that_climbs_out_is_refused() {
 }
 
 #[test]
-fn only_control_planes_speak_for_the_cluster() {
+fn only_control_plane_archives_supply_cluster_files() {
     let root = tempfile::tempdir().expect("a directory");
     let archive = |name: &str, roles: Option<(bool, bool)>| NodeArchive {
         node: name.to_owned(),
@@ -319,16 +319,20 @@ fn only_control_planes_speak_for_the_cluster() {
         ..set(root.path(), &authority()).manifest.nodes.remove(0)
     };
     let mut manifest = set(root.path(), &authority()).manifest;
-    let planes = |manifest: &SetManifest, inventory: &str| {
-        let planes = manifest.control_planes(&[inventory.to_owned()]);
-        Vec::from_iter(planes.iter().map(|plane| plane.node.clone()))
+    let control_plane_nodes = |manifest: &SetManifest, inventory: &str| {
+        let control_plane_nodes = manifest.control_planes(&[inventory.to_owned()]);
+        Vec::from_iter(
+            control_plane_nodes
+                .iter()
+                .map(|archive| archive.node.clone()),
+        )
     };
     manifest.nodes = vec![
         archive("app", Some((false, false))),
         archive("cp", Some((true, true))),
     ];
-    // Also where the worker's name is a control plane's in a later inventory.
-    assert_eq!(planes(&manifest, "app"), ["cp"]);
+    // This holds even if a later inventory gives the worker's name to a control-plane node.
+    assert_eq!(control_plane_nodes(&manifest, "app"), ["cp"]);
     assert!(manifest.member_archive("app").is_none() && manifest.member_archive("cp").is_some());
     let authorities =
         fingerprint::authorities(&manifest.nodes).expect("the worker's CA doesn't count");
@@ -338,6 +342,6 @@ fn only_control_planes_speak_for_the_cluster() {
     );
     // A set from before roles were recorded.
     manifest.nodes = vec![archive("app", None), archive("cp", None)];
-    assert_eq!(planes(&manifest, "cp"), ["cp"]);
-    assert!(planes(&manifest, "new").is_empty());
+    assert_eq!(control_plane_nodes(&manifest, "cp"), ["cp"]);
+    assert!(control_plane_nodes(&manifest, "new").is_empty());
 }

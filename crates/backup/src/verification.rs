@@ -1,4 +1,4 @@
-//! VERIFIED: what is written beside a set when a throwaway etcd was started from it and served what it should.
+//! The verification that is written beside a set after a restore drill has succeeded.
 
 use super::backup_set::{BackupSet, MANIFEST, read_signed};
 use super::error::BackupError;
@@ -11,23 +11,23 @@ use std::io;
 
 pub(super) const FILE: &str = "verified.json";
 
-/// The proof of a drill. It holds for the manifest that it names by its hash, and with it for every file's.
+/// The record of a successful drill. It names the manifest by its hash, and so covers every file of the set.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DrillVerification {
     pub at: Timestamp,
     pub manifest_sha256: String,
-    /// Of the etcd that was started.
+    /// The version of the temporary etcd.
     pub etcd_version: String,
     pub revision: i64,
     pub keys: u64,
     /// etcd's hash of all keys was compared with the one of the member that the snapshot came from.
     pub hash_compared: bool,
-    /// From the set to the first read, in seconds.
+    /// The seconds from opening the set to the first read.
     pub seconds: f64,
-    /// None: only etcd was checked.
+    /// It is `None` if the drill checked only etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server: Option<ApiServerReads>,
-    /// None: no full drill has succeeded with this set.
+    /// It is `None` until a full drill has succeeded with this set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryTime>,
 }
@@ -44,7 +44,7 @@ pub struct ApiServerReads {
     pub unread_kinds: Vec<String>,
 }
 
-/// How long it took from empty machines to the set's cluster.
+/// How long a full drill took, from empty machines to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct RecoveryTime {
     pub at: Timestamp,
@@ -59,7 +59,7 @@ impl DrillVerification {
 }
 
 impl BackupSet {
-    /// The proof that the set can be restored, if it was made with this very manifest, and no file was lost or cut off since.
+    /// Returns the set's verification, if it was made for this manifest and no file is missing or truncated.
     pub fn mark(&self) -> Option<DrillVerification> {
         let (text, None) = read_signed(&self.directory, &self.manifest.set, FILE).ok()?? else {
             return None;
@@ -70,23 +70,31 @@ impl BackupSet {
         (is_whole && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
     }
 
-    /// It has Kubernetes, and the drill that verified it ran without an API server.
+    /// Returns true if the set has Kubernetes data, but its drill ran without an API server.
     pub fn lacks_api_check(&self, mark: &DrillVerification) -> bool {
         self.manifest.has_kubernetes() && mark.api_server.is_none()
     }
 
-    /// SHA-256 of the manifest as it lies there, in hexadecimal.
+    /// Returns the SHA-256 of the manifest file, in hexadecimal.
+    ///
+    /// # Errors
+    /// The manifest can't be read.
     pub fn manifest_sha256(&self) -> Result<String, BackupError> {
         let path = self.dir.join(MANIFEST);
         let text = fs::read(&path).map_err(BackupError::io(&path))?;
         Ok(hex::encode(Sha256::digest(text)))
     }
 
+    /// # Errors
+    /// The verification can't be signed or written.
     pub fn set_mark(&self, mark: &DrillVerification) -> Result<(), BackupError> {
         (self.directory.signer).write_signed(&self.dir, FILE, &mark.text())
     }
 
-    /// The set failed: whatever was proven once is true no more.
+    /// Removes the verification, because the set has failed a check.
+    ///
+    /// # Errors
+    /// The verification exists, but can't be removed.
     pub fn revoke(&self) -> Result<(), BackupError> {
         for file in [FILE.to_owned(), super::sign::signature_file(FILE)] {
             let path = self.dir.entry(file);

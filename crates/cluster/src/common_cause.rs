@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_share_a_cause_whatever_their_addresses_are() {
+    fn hosts_with_different_addresses_share_a_cause() {
         let failures = [
             ("a", "a: no answer from 10.0.0.1:22 within 10 s"),
             ("b", "b: 10.0.0.2:22 refused the connection"),

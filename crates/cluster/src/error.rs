@@ -1,4 +1,4 @@
-//! What can go wrong when speaking to etcd, told apart by what can follow.
+//! The errors of etcd calls, grouped by how the caller can react.
 
 use crate::RemoteHostError;
 use crate::common_cause::describe_causes;
@@ -25,10 +25,10 @@ pub enum EtcdError {
         code: Code,
         message: String,
     },
-    /// etcd runs, and doesn't let kopsrun in. The text says why.
+    /// etcd is running, but denies access to kopsrun. The text says why.
     #[error("etcd has authentication on, and {0}")]
     Denied(String),
-    /// What was asked for is impossible or would be wrong.
+    /// The request is impossible or unsafe.
     #[error("{0}")]
     Refused(String),
 }
@@ -77,7 +77,7 @@ impl EtcdError {
         text
     }
 
-    /// etcd refused the thing itself: asking another member gives the same answer.
+    /// Returns true if etcd refused the request itself, so that another member would give the same answer.
     pub fn is_final(&self) -> bool {
         match self {
             _ if self.is_denied() => true,
@@ -94,7 +94,7 @@ impl EtcdError {
         }
     }
 
-    /// A refusal by etcd's access control. Its codes differ by release and call.
+    /// Returns whether etcd's access control refused the call. It checks the text, because the codes differ by release and call.
     pub(crate) fn is_denied(&self) -> bool {
         let answers = [
             "permission denied",

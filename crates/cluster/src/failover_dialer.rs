@@ -1,4 +1,4 @@
-//! One address behind several hosts: a connection goes through whichever of them gets there.
+//! Connects to an address through any of several hosts, and fails over to the next.
 
 use crate::host_access::HostAccess;
 use kopsrun_connection::HostTunnel;
@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 const CONNECT: Duration = Duration::from_secs(4);
 
-/// The hosts, an address as they see it, and which of them served last. Clones share that.
+/// The hosts, an address as they see it, and the host that worked last. Clones share the current host.
 #[derive(Clone)]
 pub struct FailoverDialer {
     accesses: Arc<[Arc<dyn HostAccess>]>,
@@ -33,14 +33,14 @@ impl FailoverDialer {
         self.accesses.len()
     }
 
-    /// The host that serves.
+    /// Returns the name of the current host.
     pub fn host(&self) -> String {
         let now = self.now.load(Ordering::Relaxed) % self.len().max(1);
         let host_access = self.accesses.get(now);
         host_access.map_or_else(String::new, |host_access| host_access.host().to_owned())
     }
 
-    /// Changes whenever another host is turned to.
+    /// Returns a number that changes with every failover.
     pub(crate) fn turn_number(&self) -> usize {
         self.now.load(Ordering::Relaxed)
     }
@@ -50,7 +50,10 @@ impl FailoverDialer {
         self.now.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A stream through the first host, from the one that served last, that gets there.
+    /// Connects through the first host that works, starting with the current one.
+    ///
+    /// # Errors
+    /// No host can connect. The message has each host's reason.
     pub async fn dial(&self) -> io::Result<HostTunnel> {
         let first = self.now.load(Ordering::Relaxed);
         let mut closed = Vec::new();

@@ -1,5 +1,4 @@
-//! How the rest of this room gets to a host: its files and the ports that it can reach. Links in production, plain TCP
-//! and local files in tests.
+//! Access to a host's files, and to the ports that it can reach. Production uses SSH connections, and tests use local files and plain TCP.
 
 use crate::etcd::etcd_instance::EtcdClusterKind;
 use crate::machine::MachineModel;
@@ -11,12 +10,12 @@ use serde_json::Value;
 use std::io;
 use tokio::sync::OnceCell;
 
-/// A host that can be entered.
+/// A host whose files and ports can be accessed.
 pub trait HostAccess: Send + Sync {
     /// Name in the inventory.
     fn host(&self) -> &str;
 
-    /// Whose member is meant where the host's etcd is read.
+    /// Selects which of the host's etcds is read.
     fn etcd_cluster(&self) -> EtcdClusterKind {
         EtcdClusterKind::Main
     }
@@ -29,12 +28,12 @@ pub trait HostAccess: Send + Sync {
         Box::pin(async { Ok(None) })
     }
 
-    /// Where its model is kept, for a report that reads it only once.
+    /// Returns the cache for the machine model, if a report should read it only once.
     fn model_cache(&self) -> Option<&OnceCell<MachineModel>> {
         None
     }
 
-    /// Where there are only files: those that are known to configure a component.
+    /// For an archive, lists the files that are known to configure a component.
     fn list_configuration(&self) -> Vec<String> {
         Vec::new()
     }

@@ -1,5 +1,5 @@
-//! Typed clients of what runs on the hosts: etcd's members, Kubernetes' nodes and pods. No policy: what may be done is decided
-//! in `operations`; here is how it is done and counted.
+//! Typed clients for etcd and Kubernetes, the model of a machine, and certificates. This crate has no policy: `operations` decides what may
+//! be done.
 //!
 //! ```
 //! use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount};

@@ -1,4 +1,4 @@
-//! A hand on one host: its link, used as root.
+//! Runs modules and scripts on one host, as root.
 
 use crate::etcd::etcd_instance::EtcdClusterKind;
 use crate::host_access::HostAccess;
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// Why a host didn't do what it was asked.
+/// A request to a host failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct RemoteHostError {
@@ -57,19 +57,19 @@ impl AsRef<str> for RemoteHostError {
     }
 }
 
-/// A value inside single quotes of a shell.
+/// Quotes a value for a POSIX shell.
 pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// A hand on one host, as root.
+/// A connection to one host, on which tasks run as root.
 #[derive(Clone)]
 pub struct RemoteHost {
     pub name: String,
     pub link: HostLink,
     pub escalate: Option<host::BecomeUser>,
     pub etcd_cluster: EtcdClusterKind,
-    /// None: the model is read live each time, as every change needs it.
+    /// Without a cache, the model is read live each time. Every change needs that.
     pub model_cache: Option<Arc<OnceCell<MachineModel>>>,
 }
 
@@ -88,7 +88,10 @@ impl RemoteHost {
         }
     }
 
-    /// Run a task; a failure of the module is an error with its message.
+    /// Runs a task, and returns its outcome.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the module fails.
     pub async fn run(
         &self,
         task: host::ModuleTask,
@@ -119,7 +122,11 @@ impl RemoteHost {
         }
     }
 
-    /// Run a shell script and return its output. Callers build lists of it, so more than 16 MiB or 200,000 lines are an error.
+    /// Runs a shell script, and returns its output.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the script fails. Output of more than 16 MiB or 200,000 lines is an error too, because callers build
+    /// lists from it.
     pub async fn script(&self, script: &str) -> Result<String, RemoteHostError> {
         let task = self.task("shell", json!({ "_raw_params": script }));
         let outcome = self.run(task, IndexMap::new()).await?;
@@ -134,7 +141,10 @@ impl RemoteHost {
         Ok(output.to_owned())
     }
 
-    /// Give a file of the host the content of one of this machine. It never is in memory as a whole.
+    /// Streams a file from the controller to `path` on the host.
+    ///
+    /// # Errors
+    /// `from` can't be read, the host is unreachable, or `path` can't be written.
     pub async fn send(&self, path: &str, from: &Path, mode: &str) -> Result<(), RemoteHostError> {
         let failed = |error: io::Error| RemoteHostError {
             message: format!("{}: {error}", from.display()),
@@ -203,6 +213,9 @@ impl RemoteHost {
     }
 
     /// Give a file this content, mode and owner; true when that changed it.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the file can't be written.
     pub async fn write(
         &self,
         path: &str,
@@ -294,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_hold() {
+    fn single_quote_is_escaped() {
         assert_eq!(quote("a'b"), r"'a'\''b'");
     }
 }

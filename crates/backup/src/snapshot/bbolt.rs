@@ -1,20 +1,19 @@
-//! bbolt files, read page by page: is the file sound, and what is in it.
+//! Reads and validates bbolt files page by page.
 //!
-//! The format is that of go.etcd.io/bbolt (`internal/common/{page,meta,bucket,inode}.go`). A file is pages of one size;
-//! page 0 and 1 hold the same meta with different transaction ids, the newer sound one counts. From there a tree of branch
-//! and leaf pages leads to the buckets. All numbers are little-endian. Nothing is mapped into memory: a page is read when
-//! it is its turn, so that a file of any size needs a few pages of memory and one bit a page.
+//! The format is that of go.etcd.io/bbolt (`internal/common/{page,meta,bucket,inode}.go`). All pages have one size. Pages 0 and 1 are meta
+//! pages, and the newer valid one counts. From there, a tree of branch and leaf pages leads to the buckets. All numbers are little-endian.
+//! Pages are read one at a time, so any file needs only a few pages of memory and one bit for each page.
 
 use super::pages::{self, BoltPage, BranchElement, LeafElement, MetaPage};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-/// Deeper trees than this aren't made by bbolt: 32 levels of 4 KiB pages hold more than any disk.
+/// The greatest depth of a valid tree: 32 levels of 4 KiB pages hold more than any disk.
 const DEEPEST: usize = 32;
-/// The longest page that is read: etcd's values end at some megabytes.
+/// The largest page that is read, in bytes. etcd's values have at most a few megabytes.
 const LONGEST: u64 = 256 << 20;
 
-/// What is wrong with a file, in words.
+/// Why a bbolt file can't be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BoltError {
     #[error("{0}")]
@@ -29,22 +28,22 @@ impl BoltError {
     }
 }
 
-/// Is shown everything in the order of the file.
+/// Receives all buckets and key-value pairs, in order.
 pub trait BoltVisitor {
-    /// A bucket begins; what follows is in it.
+    /// Starts a bucket. The following pairs belong to it.
     fn bucket(&mut self, name: &[u8]);
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoltError>;
 }
 
-/// What is done with the elements of leaf pages.
+/// A callback for each element of a leaf page.
 type LeafCallback<'a> = dyn FnMut(&mut BoltFile, &LeafElement<'_>) -> Result<(), BoltError> + 'a;
 
-/// An open file whose meta page was sound.
+/// An open bbolt file with a valid meta page.
 #[derive(Debug)]
 pub struct BoltFile {
     file: File,
     meta: MetaPage,
-    /// Pages that the tree has led to, one bit each.
+    /// A bitmap of the pages that were visited.
     seen: Vec<u64>,
 }
 
@@ -52,7 +51,7 @@ impl BoltFile {
     /// Open a file of which the first `length` bytes are the store.
     ///
     /// # Errors
-    /// Neither meta page is sound, or the length isn't that of the store.
+    /// Neither meta page is valid, or `length` is not the size of the database.
     pub fn open(file: File, length: u64) -> Result<Self, BoltError> {
         Self::open_with(file, length, |used| used == length)
     }
@@ -60,7 +59,7 @@ impl BoltFile {
     /// Open the file of a member. bbolt grows it ahead of its pages, by up to 16 MiB (`DB.grow` in bbolt's db.go).
     ///
     /// # Errors
-    /// Neither meta page is sound, or pages are missing.
+    /// Neither meta page is valid, or pages are missing.
     pub fn open_in_use(file: File, length: u64) -> Result<Self, BoltError> {
         Self::open_with(file, length, |used| used <= length)
     }
@@ -85,7 +84,10 @@ impl BoltFile {
         })
     }
 
-    /// Walk every page of the tree and show every pair of every bucket; then hold the free pages against it.
+    /// Passes every pair of every bucket to `visit`, then checks the list of free pages against the tree.
+    ///
+    /// # Errors
+    /// A page can't be read, the structure is damaged, or `visit` fails.
     pub fn walk(&mut self, visit: &mut dyn BoltVisitor) -> Result<(), BoltError> {
         for page in 0..2 {
             self.reach(page, 1)?;
@@ -100,7 +102,7 @@ impl BoltFile {
         self.free_pages()
     }
 
-    /// One bucket: its own tree, or a page inside of its value when it is small.
+    /// Walks one bucket. It has its own tree or, if it is small, a page inside its value.
     fn bucket(
         &mut self,
         name: &[u8],
@@ -162,7 +164,7 @@ impl BoltFile {
         Ok(())
     }
 
-    /// A page with all that overflows from it, counted as reached.
+    /// Reads a page with its overflow pages, and marks them as visited.
     fn read(&mut self, id: u64) -> Result<Vec<u8>, BoltError> {
         let size = u64::from(self.meta.page_size);
         let mut header = [0; pages::HEADER];
@@ -216,7 +218,7 @@ impl BoltFile {
         Ok(())
     }
 
-    /// Where the store keeps a list of free pages, it and the tree together are all pages.
+    /// If the database has a list of free pages, every page must be either in that list or in the tree.
     fn free_pages(&mut self) -> Result<(), BoltError> {
         let Some(list) = self.meta.freelist else {
             return Ok(());

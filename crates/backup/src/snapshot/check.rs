@@ -1,4 +1,4 @@
-//! Is a snapshot file whole and sound? Answered from the file alone.
+//! Checks that a snapshot file is complete and valid, without an etcd.
 
 use super::bbolt::{BoltError, BoltFile};
 use super::keyspace::{KeyspaceReader, SnapshotSummary};
@@ -9,15 +9,15 @@ use std::path::Path;
 
 /// etcd puts the SHA-256 of the database behind it (etcd server/etcdserver/api/v3rpc, `Snapshot`).
 pub(super) const SEAL: u64 = 32;
-/// Pages are multiples of this, so a seal shows in the size of the file.
+/// Page sizes are multiples of this, so the file's size shows whether a checksum follows the pages.
 const SECTOR: u64 = 512;
 
-/// What was found in a sound file.
+/// The contents of a valid snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckedSnapshot {
-    /// Bytes of the file, the seal included.
+    /// The size of the file in bytes, with its checksum.
     pub size: u64,
-    /// Of the whole file, in hexadecimal.
+    /// The hash of the whole file, in hexadecimal.
     pub sha256: String,
     pub summary: SnapshotSummary,
     /// Ids of the members that it lists, in hexadecimal without leading zeros.
@@ -25,10 +25,10 @@ pub struct CheckedSnapshot {
     pub cluster: super::StoredCluster,
 }
 
-/// Read the whole file twice, at the same time: for the seal, and for what is in it.
+/// Verifies the checksum and reads the database, in two concurrent passes over the file.
 ///
 /// # Errors
-/// It has no seal (a copied data directory rather than a snapshot), the seal is broken, or the database is damaged.
+/// The file has no checksum (it is a copied database, not a snapshot), the checksum is wrong, or the database is damaged.
 pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let mut file = File::open(path).map_err(reading)?;
@@ -49,7 +49,7 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
         let ended = |_| Err(BoltError::new("it couldn't be read to its end"));
         (sealed.unwrap_or_else(ended), walked)
     });
-    // Changed bytes are told as that, not as what they make of the structure.
+    // A wrong checksum is reported first, because structural damage is only its consequence.
     let sha256 = sha256?;
     walked?;
     Ok(CheckedSnapshot {
@@ -61,23 +61,23 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     })
 }
 
-/// What a member's own database says.
+/// The state that is stored in a member's database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDatabase {
     pub revision: i64,
     /// The raft index up to which entries were applied: changes of members raise it, and not the revision.
     pub applied: Option<u64>,
-    /// Ids of members.
+    /// The member ids of the voters.
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
-    /// A member that finds itself here has got no write that the others lack, whatever its revision. etcd can't start from its data.
+    /// The ids of removed members. A member that lists itself here has no write that the others lack. etcd can't start from its data.
     pub removed: Vec<u64>,
 }
 
 /// Reads a copy of `member/snap/db`, which has no checksum.
 ///
 /// # Errors
-/// It is damaged.
+/// The file can't be read, or the database is damaged.
 pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let file = File::open(path).map_err(reading)?;
@@ -99,7 +99,7 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     })
 }
 
-/// The hash of the whole file, after the one at its end was compared with what comes before it.
+/// Verifies the checksum at the file's end, and returns the hash of the whole file.
 fn verify_trailing_hash(file: &mut File, size: u64) -> Result<String, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let mut sum = Sha256::new();
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
     use std::io::Write;
 
-    /// Of a real etcd (tests/vectors).
+    /// Returns a database that a real etcd has written (tests/vectors).
     fn sample() -> Vec<u8> {
         let packed = &include_bytes!("../../../../tests/vectors/snapshot.db.gz")[..];
         let mut bytes = Vec::new();
@@ -146,7 +146,7 @@ mod tests {
         reader.finish()
     }
 
-    /// Behind the checksum, which hides most damage from the reader of pages.
+    /// Bypasses the checksum, which would hide most damage from the page reader.
     #[test]
     fn hostile_databases_are_read_or_refused() {
         let whole = sample();
@@ -156,7 +156,7 @@ mod tests {
         fuzz_support::feed("databases", &[&whole], |input| {
             let mut input = input.to_vec();
             input.resize(whole.len(), 0);
-            // With damaged meta pages nothing else is looked at: in most cases they are sound.
+            // Most inputs keep valid meta pages, because nothing else is read without them.
             if input[whole.len() - 1] % 8 != 0 {
                 input[metas].copy_from_slice(&whole[metas]);
             }

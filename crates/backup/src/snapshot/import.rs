@@ -13,12 +13,12 @@ use kopsrun_safe_types::foreign::FileName;
 use std::fs::File;
 use std::path::Path;
 
-/// Copies `file` into a new set under `root`, which is as old as its data; without Kubernetes, as the file.
+/// Copies `file` into a new set under `root`. The set's time is that of its Kubernetes data, or else that of the file.
 ///
-/// A snapshot doesn't hold its cluster id. It gets that of a member on one of `disks` which it lists.
+/// A snapshot doesn't contain its cluster id. The id is taken from one of `disks` whose member is in the snapshot.
 ///
 /// # Errors
-/// The file is no sound snapshot, or the set can't be written.
+/// The file is not a valid snapshot, or the set can't be written.
 pub fn import(
     root: &SetDirectory,
     file: &Path,
@@ -103,7 +103,7 @@ pub fn import(
     made.finish(manifest)
 }
 
-/// Empty where there is none.
+/// Returns the value of a key, or no bytes if it is missing.
 fn value(snapshot: &Path, key: &str) -> Vec<u8> {
     match objects::find(snapshot, &[key.into()]) {
         Ok(ObjectLookup::Found(entry)) => entry.value,

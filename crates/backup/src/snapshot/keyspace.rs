@@ -16,7 +16,7 @@ pub(super) const KEYS: &[u8] = b"key";
 const META: &[u8] = b"meta";
 const MEMBERS: &[u8] = b"members";
 
-/// A database in figures.
+/// The key figures of an etcd database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSummary {
     /// The latest revision.
@@ -29,7 +29,7 @@ pub struct SnapshotSummary {
     pub hash: String,
     /// The raft index up to which entries were applied, where the file says it.
     pub consistent_index: Option<u64>,
-    /// Keys at the latest revision by what they are: `pods`, `deployments`…; keys that aren't Kubernetes' by `other`.
+    /// The number of keys for each Kubernetes resource, such as `pods`. All other keys are counted as `other`.
     pub resources: BTreeMap<String, u64>,
 }
 
@@ -52,7 +52,7 @@ pub struct StoredMember {
     pub learner: bool,
 }
 
-/// Counts and hashes what it is shown.
+/// A visitor that counts and hashes the contents of a database.
 pub struct KeyspaceReader {
     summary: SnapshotSummary,
     digest: crc::Digest<'static, u32, Table<16>>,
@@ -64,7 +64,7 @@ pub struct KeyspaceReader {
     /// Ids of the members that the file lists, in hexadecimal.
     members: Vec<String>,
     pub(super) cluster: StoredCluster,
-    /// By raft's own state, since etcd 3.5. The member list may call a voter a learner (etcd#19557).
+    /// The learners in raft's own state, since etcd 3.5. The member list may call a voter a learner (etcd#19557).
     pub(super) learners: Vec<u64>,
     pub(super) removed: Vec<u64>,
 }
@@ -154,7 +154,10 @@ impl KeyspaceReader {
         Ok(())
     }
 
-    /// The figures, when everything was read.
+    /// Returns the summary, after the whole database was visited.
+    ///
+    /// # Errors
+    /// The database has no buckets, so it is not etcd's.
     pub fn finish(mut self) -> Result<SnapshotSummary, BoltError> {
         if self.bucket.is_empty() {
             return Err(BoltError::new(
@@ -205,8 +208,8 @@ fn parse(revision: &[u8]) -> Result<(i64, bool), BoltError> {
     Ok((main.map_err(|_| wrong())?, deleted))
 }
 
-/// None: what `etcdutl snapshot restore --bump-revision` leaves, a revision without a key, so that the next one lies beyond
-/// it (etcdutl/snapshot/v3_snapshot.go, `unsafeBumpBucketsRevision`).
+/// Returns `None` for a revision without a key. `etcdutl snapshot restore --bump-revision` writes one to raise the revision
+/// (etcdutl/snapshot/v3_snapshot.go, `unsafeBumpBucketsRevision`).
 fn change(revision: i64, deleted: bool, value: &[u8]) -> Result<Option<KeyChange<'_>>, BoltError> {
     if value.is_empty() && !deleted {
         return Ok(None);
@@ -223,7 +226,7 @@ fn change(revision: i64, deleted: bool, value: &[u8]) -> Result<Option<KeyChange
     }))
 }
 
-/// The change that a pair of the bucket of keys is.
+/// Decodes one pair of the bucket `key`.
 pub(super) fn read<'a>(
     revision: &[u8],
     value: &'a [u8],
@@ -232,8 +235,8 @@ pub(super) fn read<'a>(
     change(main, deleted, value)
 }
 
-/// Where Kubernetes keeps a resource: /registry/pods/NAMESPACE/NAME, /registry/GROUP/PLURAL/…, and for nodes, services
-/// and endpoints names from its first days (kubernetes pkg/registry, `storage_factory.go`).
+/// Returns the resource of a key such as /registry/pods/NAMESPACE/NAME or /registry/GROUP/PLURAL/…. Nodes, services and endpoints have
+/// historical names (kubernetes pkg/registry, `storage_factory.go`).
 pub(super) fn resource(key: &[u8]) -> String {
     let text = String::from_utf8_lossy(key);
     let mut parts = text.split('/').skip(1);
@@ -256,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_say_what_they_are() {
+    fn keys_map_to_their_resources() {
         for (key, what) in [
             ("/registry/pods/kube-system/dns", "pods"),
             ("/registry/minions/node1", "nodes"),
@@ -315,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raised_revision_has_no_key() {
+    fn raised_revision_adds_no_key() {
         let mut reader = KeyspaceReader::default();
         reader.bucket(KEYS);
         let key = value("/registry/pods/a/one");
@@ -326,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_revision_is_told() {
+    fn malformed_revision_is_an_error() {
         for bytes in [&b"short"[..], b"12345678-12345678", b"12345678_12345678x"] {
             let mut reader = KeyspaceReader::default();
             reader.bucket(KEYS);

@@ -1,4 +1,4 @@
-//! Snapshots of etcd: taken over the tunnel, read and judged without etcd.
+//! Takes etcd snapshots through a tunnel, and reads and checks them without etcd.
 
 mod bbolt;
 mod check;

@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
-/// So many keys are named where one isn't found.
+/// The most similar keys that are suggested when a key is not found.
 const NEAR: usize = 8;
 
 /// A key at the latest revision of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LatestEntry {
     pub key: Vec<u8>,
-    /// When it was written last, and first.
+    /// The revision of the last write. `created` is that of the first.
     pub revision: i64,
     pub created: i64,
     /// How often it was written since it was created.
@@ -25,15 +25,15 @@ pub struct LatestEntry {
     pub value: Vec<u8>,
 }
 
-/// What was looked for.
+/// The result of looking for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ObjectLookup {
     Found(Box<LatestEntry>),
-    /// It isn't there; keys that contain the text are.
+    /// The key doesn't exist, but these keys contain its text.
     Near(Vec<String>),
 }
 
-/// The first of these keys that exists in a sound snapshot.
+/// Returns the first of the `wanted` keys that exists in the snapshot.
 ///
 /// # Errors
 /// The file can't be read as a snapshot.
@@ -109,8 +109,7 @@ pub struct ResourceDifference {
     pub changed: Vec<String>,
 }
 
-/// By resource, from the first snapshot to the second; what is equal isn't named. Memory grows with the keys, not with the
-/// values.
+/// Compares two snapshots, resource by resource, and leaves out equal keys. Memory use grows with the keys, not with the values.
 ///
 /// # Errors
 /// A file can't be read as a snapshot.

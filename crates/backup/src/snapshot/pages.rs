@@ -14,14 +14,14 @@ const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
 /// Bytes of the meta that its checksum covers.
 const META_SUMMED: usize = 56;
-/// "No list of free pages was written."
+/// The page id that means "no list of free pages was written".
 const NO_FREELIST: u64 = u64::MAX;
-/// An element that is a bucket.
+/// The flag of a leaf element that is a bucket.
 const BUCKET: u32 = 0x01;
-/// The count of a list of free pages stands in its first number when it is at least this.
+/// With this count in its header, a list of free pages has its real count in its first element.
 const COUNTED_INSIDE: u16 = 0xFFFF;
 
-/// What the meta page says.
+/// The fields of a meta page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetaPage {
     pub page_size: u32,
@@ -75,10 +75,13 @@ pub fn span(header: &[u8; HEADER]) -> (u64, u32) {
     )
 }
 
-/// The sound meta page with the highest transaction, from the beginning of the file.
+/// Returns the valid meta page with the highest transaction id. `head` is the beginning of the file.
+///
+/// # Errors
+/// Neither meta page is valid.
 pub fn newest_meta(head: &[u8]) -> Result<MetaPage, BoltError> {
     let first = meta(head);
-    // The second is one page further, whose size only the first knows; when that one is damaged, the usual sizes are tried.
+    // Only the first meta page has the page size that locates the second. If the first is damaged, the usual sizes are tried.
     let sizes = match &first {
         Some(meta) => vec![meta.page_size],
         None => (9..=16).map(|power| 1 << power).collect(),
@@ -119,7 +122,10 @@ fn fnv1a(bytes: &[u8]) -> u64 {
     })
 }
 
-/// The root page of a bucket, from its value; 0 with the page that follows when it is small.
+/// Returns a bucket's root page and the rest of its value. A small bucket has root 0, and the rest is its only page.
+///
+/// # Errors
+/// The value is truncated.
 pub fn bucket(value: &[u8]) -> Result<(u64, &[u8]), BoltError> {
     let root = u64_at(value, 0).filter(|_| value.len() >= 16);
     let root = root.ok_or_else(|| BoltError::new("a bucket's header is truncated"))?;
@@ -127,7 +133,10 @@ pub fn bucket(value: &[u8]) -> Result<(u64, &[u8]), BoltError> {
 }
 
 impl<'a> BoltPage<'a> {
-    /// `id` is for messages.
+    /// `id` is used only in error messages.
+    ///
+    /// # Errors
+    /// The page is shorter than its header.
     pub fn parse(bytes: &'a [u8], id: u64) -> Result<Self, BoltError> {
         let parts = || Some((u16_at(bytes, 8)?, u16_at(bytes, 10)?, bytes.get(HEADER..)?));
         let (flags, count, _) =
@@ -158,13 +167,15 @@ impl<'a> BoltPage<'a> {
         BoltError::new(format!("an element of page {} is out of bounds", self.id))
     }
 
-    /// `length` bytes, `position` behind the element at `element`.
+    /// Returns `length` bytes that start `position` bytes after the offset `element`.
     fn slice(&self, element: usize, position: u32, length: u32) -> Option<&'a [u8]> {
         let begin = element.checked_add(usize::try_from(position).ok()?)?;
         let end = begin.checked_add(usize::try_from(length).ok()?)?;
         self.bytes.get(begin..end)
     }
 
+    /// # Errors
+    /// The page is not a leaf, or an element is out of bounds.
     pub fn leaf_elements(self) -> Result<impl Iterator<Item = LeafElement<'a>>, BoltError> {
         self.expect(LEAF, "a leaf")?;
         let one = move |index: u16| {
@@ -182,6 +193,8 @@ impl<'a> BoltPage<'a> {
         all.map(Vec::into_iter).ok_or_else(|| self.cut())
     }
 
+    /// # Errors
+    /// The page is not a branch, is empty, or has an element out of bounds.
     pub fn branches(self) -> Result<impl Iterator<Item = BranchElement<'a>>, BoltError> {
         self.expect(BRANCH, "a branch or a leaf")?;
         let one = move |index: u16| {
@@ -203,6 +216,9 @@ impl<'a> BoltPage<'a> {
     }
 
     /// Ids of free pages.
+    ///
+    /// # Errors
+    /// The page is not a list of free pages, or is truncated.
     pub fn free(self) -> Result<impl Iterator<Item = u64>, BoltError> {
         self.expect(FREELIST, "the list of free pages")?;
         let (count, begin) = match self.count {

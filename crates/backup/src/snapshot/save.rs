@@ -1,4 +1,4 @@
-//! A snapshot into a set of its own: streamed beside its place, read back, then named.
+//! Saves a snapshot as a set of its own. The set gets its name only after the file was read back.
 
 use super::check::check;
 use crate::SetDirectory;
@@ -18,7 +18,7 @@ use std::path::Path;
 /// Name of the file in a set.
 pub const FILE: &str = "snapshot.db";
 
-/// What the snapshot is of, as it was just before.
+/// The member that a snapshot is taken from, with the cluster's state just before.
 #[derive(Debug, Clone)]
 pub struct SnapshotMember {
     pub member: EtcdMember,
@@ -34,11 +34,11 @@ pub struct SnapshotMember {
 }
 
 impl SnapshotMember {
-    /// Compares the members' data, and chooses among those that agree with a quorum. None when nobody answers.
+    /// Compares the members' data, and chooses among those that agree with a quorum. Returns `None` if no member answers.
     ///
     /// # Errors
-    /// A sentence: the members differ, and no quorum has the same data. A comparison that fails only gives a warning, because a backup
-    /// matters most when the cluster is in trouble.
+    /// The members differ, and no quorum has the same data. A failed comparison is only a warning, because a backup matters most when the
+    /// cluster is in trouble.
     pub async fn choose_member(
         etcd: &EtcdCluster,
         view: &ClusterView,
@@ -84,9 +84,8 @@ impl SnapshotMember {
         Ok(Self::choose_best(view, &outliers, comparison))
     }
 
-    /// The member to take it from: the healthy follower that has applied most, for the leader has enough to do; the
-    /// leader where there is none; without a majority whoever runs and has applied most. Never a learner. None when
-    /// nobody answers.
+    /// Prefers the healthy follower that has applied the most entries, to spare the leader. Without a quorum, it takes the running voter
+    /// that has applied the most. Returns `None` if no voter answers.
     fn choose_best(
         view: &ClusterView,
         outliers: &[EtcdMember],
@@ -116,7 +115,7 @@ impl SnapshotMember {
             member: seen.member.clone(),
             cluster_id: view.cluster_id,
             etcd_version: status.version.clone(),
-            // What this member has applied; a linearizable read of a healthy one has brought it up to the cluster.
+            // This is the member's own revision. For a healthy member, a linearizable read has brought it up to the cluster's.
             revision: status.revision,
             raft_index: statuses().map(|s| s.raft_index).max().unwrap_or_default(),
             members: view.members.iter().map(member_entry).collect(),
@@ -126,7 +125,7 @@ impl SnapshotMember {
     }
 }
 
-/// A member as a manifest has it.
+/// Converts a member to its manifest entry.
 pub fn member_entry(seen: &ObservedMember) -> MemberThen {
     let status = seen.status.as_ref();
     MemberThen {
@@ -140,6 +139,9 @@ pub fn member_entry(seen: &ObservedMember) -> MemberThen {
 }
 
 /// [`take_with_encryption`] for a playbook, whose later tasks read the file: it is not encrypted.
+///
+/// # Errors
+/// As for [`take_with_encryption`].
 pub async fn take(
     root: &SetDirectory,
     etcd: &EtcdCluster,
@@ -149,8 +151,10 @@ pub async fn take(
     take_with_encryption(root, etcd, source, &SetEncryption::Open, sink).await
 }
 
-/// Take a snapshot from the member into a new set under `root`. The set appears only when the file is on the disk and was
-/// found sound.
+/// Takes a snapshot from the member into a new set under `root`. The set appears only after the file was written and checked.
+///
+/// # Errors
+/// The snapshot fails or is invalid, or the set can't be written.
 pub async fn take_with_encryption(
     root: &SetDirectory,
     etcd: &EtcdCluster,
@@ -180,7 +184,7 @@ pub async fn take_with_encryption(
     made.finish(manifest)
 }
 
-/// Take a snapshot into a directory, read it back, and say what it is.
+/// Takes a snapshot into a directory, checks it, and returns its manifest entry.
 pub(crate) async fn snapshot_into(
     dir: &Path,
     etcd: &EtcdCluster,
@@ -233,7 +237,7 @@ pub(crate) async fn snapshot_into(
     })
 }
 
-/// None: the member has compacted the revision away since, or can't say without a majority.
+/// Returns `None` if the member has compacted the revision since, or can't answer without a quorum.
 async fn hash(etcd: &EtcdCluster, source: &SnapshotMember, revision: i64) -> Option<HashKv> {
     let (hash, compact_revision) = etcd.hash_kv(&source.member, revision).await.ok()?;
     Some(HashKv {

@@ -1,4 +1,4 @@
-//! A set into a store: every file is read back and compared, the manifest comes last.
+//! Copies a set into a store. Every file is read back and compared, and the manifest is written last.
 
 use super::pending_transfer::{self, TransferNote};
 use super::remote_sets::{self, read_small_file};
@@ -20,23 +20,23 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// Files that are on their way at the same time: archives of nodes are many and small.
+/// The number of concurrent uploads. Node archives are many and small.
 const AT_ONCE: usize = 4;
 
-/// What became of a copy.
+/// The result of copying a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyOutcome {
     New,
-    /// It was there, and whole.
+    /// The store already had an intact copy.
     There,
-    /// It was there, and damaged.
+    /// The store had a damaged copy, which was replaced.
     Mended,
 }
 
-/// Copy a set into a store. A copy that is broken off has no manifest, and is no set.
+/// Copies a set into a store. An interrupted copy has no manifest, so it is never listed as a set.
 ///
 /// # Errors
-/// The store fails, something was changed on the way, or a different set has the name there.
+/// The store fails, a file changed during the copy, or the store has a different set with this name.
 pub async fn copy(
     set: &BackupSet,
     store: &dyn BackupStore,
@@ -48,7 +48,7 @@ pub async fn copy(
     pending_transfer::clean_up_killed(root, store).await?;
     let path = set.dir.join(MANIFEST);
     let text = fs::read(&path).map_err(BackupError::io(&path))?;
-    // It is about to be signed.
+    // The manifest is about to be signed, so it must still be the one that was checked.
     if parse_manifest(&text, name, &set.directory.path)? != set.manifest {
         let reason = "it was changed after it was checked".to_owned();
         return Err(BackupError::Damaged { path, reason });
@@ -85,14 +85,14 @@ pub async fn copy(
         }
         copied = CopyOutcome::Mended;
     }
-    let half = TransferNote::begin(root, store, name)?;
+    let transfer_note = TransferNote::begin(root, store, name)?;
     if copied == CopyOutcome::Mended {
         store.remove(name, MANIFEST).await.map_err(&failed)?;
     }
-    match send(set, &text, store, &half, signer, sink).await {
-        Ok(()) => half.remove_note().map(|()| copied),
+    match send(set, &text, store, &transfer_note, signer, sink).await {
+        Ok(()) => transfer_note.remove_note().map(|()| copied),
         Err(error) => {
-            half.undo(store).await;
+            transfer_note.undo(store).await;
             Err(error)
         }
     }
@@ -102,7 +102,7 @@ async fn send(
     set: &BackupSet,
     manifest: &[u8],
     store: &dyn BackupStore,
-    half: &TransferNote,
+    transfer_note: &TransferNote,
     signer: &SetSigner,
     sink: &dyn EventSink,
 ) -> Result<(), BackupError> {
@@ -119,7 +119,7 @@ async fn send(
         total: all * 2,
     };
     stream::iter(&files)
-        .map(|file| copy_file(set, file, store, half, watch))
+        .map(|file| copy_file(set, file, store, transfer_note, watch))
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
         .await?;
@@ -149,7 +149,7 @@ pub(super) async fn upload_signature(
     .map_err(BackupError::store(store))
 }
 
-/// A small file, read back.
+/// Writes a small file, and reads it back to compare.
 pub(super) async fn put(
     store: &dyn BackupStore,
     set: &str,
@@ -176,7 +176,7 @@ async fn copy_file(
     set: &BackupSet,
     file: &OnDisk,
     store: &dyn BackupStore,
-    half: &TransferNote,
+    transfer_note: &TransferNote,
     watch: CopyProgress<'_>,
 ) -> Result<(), BackupError> {
     let failed = BackupError::store(store);
@@ -185,7 +185,7 @@ async fn copy_file(
     let size = from.metadata().map_err(BackupError::io(&path))?.len();
     let mut from = UploadReader::new(tokio::fs::File::from_std(from), Some(watch));
     let name = &set.manifest.set;
-    let begun = |transfer: &str| half.note_upload(&file.name, transfer);
+    let begun = |transfer: &str| transfer_note.note_upload(&file.name, transfer);
     let sent = store.write(name, &file.name, &mut from, size, &begun).await;
     sent.map_err(&failed)?;
     let sent = from.finish();
@@ -213,7 +213,7 @@ pub(super) async fn drain(
     Ok(from.finish())
 }
 
-/// Where progress is told, and how much there is in all.
+/// The meter of a copy, and the total number of bytes.
 #[derive(Clone, Copy)]
 pub(super) struct CopyProgress<'a> {
     pub(super) meter: &'a ProgressMeter<'a>,
@@ -264,17 +264,17 @@ impl<R: AsyncRead + Unpin> AsyncRead for UploadReader<'_, R> {
     }
 }
 
-/// A file beside the manifest, and what that says of its bytes.
+/// A file of a set, with the digest that the manifest has for it.
 pub(super) struct OnDisk {
     pub(super) name: String,
-    /// None: it isn't told; the files that it opens are.
-    told: Option<StreamDigest>,
+    /// It is `None` for the key file, which the manifest doesn't list.
+    expected: Option<StreamDigest>,
 }
 
 impl OnDisk {
-    /// In bytes, where the manifest says it.
+    /// Returns the size in bytes, if the manifest has it.
     pub(super) fn size(&self) -> Option<u64> {
-        self.told.as_ref().map(|told| told.size)
+        self.expected.as_ref().map(|expected| expected.size)
     }
 
     /// Why these bytes aren't those of the manifest.
@@ -283,8 +283,11 @@ impl OnDisk {
         found: &StreamDigest,
         manifest: &SetManifest,
     ) -> Option<String> {
-        let told = self.told.as_ref().filter(|told| *told != found)?;
-        Some(manifest.difference(&found.sha256, &told.sha256, found.size, told.size))
+        let expected = self
+            .expected
+            .as_ref()
+            .filter(|expected| *expected != found)?;
+        Some(manifest.difference(&found.sha256, &expected.sha256, found.size, expected.size))
     }
 }
 
@@ -293,11 +296,11 @@ impl SetManifest {
     pub(crate) fn has_all_files(&self, size_of: &dyn Fn(&str) -> Option<u64>) -> bool {
         self.files().iter().all(|file| {
             size_of(&file.name)
-                .is_some_and(|size| file.size().map_or(size > 0, |told| told == size))
+                .is_some_and(|size| file.size().map_or(size > 0, |expected| expected == size))
         })
     }
 
-    /// All files of the set but the manifest itself and its proof. Names that lead elsewhere aren't among them.
+    /// Lists the set's files without the manifest and the verification. Names that would leave the set's directory are left out.
     pub(super) fn files(&self) -> Vec<OnDisk> {
         let snapshot = self.snapshot.iter().map(|s| (&s.file, s.size, &s.sha256));
         let nodes = self.nodes.iter().map(|n| (&n.archive, n.size, &n.sha256));
@@ -310,7 +313,7 @@ impl SetManifest {
                 };
                 OnDisk {
                     name: name.to_string(),
-                    told: Some(StreamDigest {
+                    expected: Some(StreamDigest {
                         sha256: sha256.clone(),
                         size,
                     }),
@@ -320,7 +323,7 @@ impl SetManifest {
         if self.encryption() == Some(crate::manifest::SetRecipients::Passphrase) {
             files.push(OnDisk {
                 name: encryption::KEY_FILE.to_owned(),
-                told: None,
+                expected: None,
             });
         }
         files.retain(|file| {

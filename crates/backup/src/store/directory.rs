@@ -1,6 +1,6 @@
-//! A directory as a store: another disk, a share that is mounted.
+//! A store in a directory, such as another disk or a mounted share.
 //!
-//! Whoever can write there can put links there. None is followed below the store's own directory.
+//! Anyone with write access can create links there, so no link below the store's directory is followed.
 
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
@@ -50,7 +50,7 @@ fn relative_path(file: &str) -> PathBuf {
     Path::new("").entry(file)
 }
 
-/// Without waiting: a named pipe would never open.
+/// Opens without blocking, because opening a named pipe could hang forever.
 fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let opened: fs::File =
@@ -115,7 +115,7 @@ impl BackupStore for DirectoryStore {
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>> {
         Box::pin(async move {
             let file = open_in(&self.folder(set)?, file, OFlags::RDONLY)?;
-            // What is read is to come from the disk, not from the memory of the write just before.
+            // The read must come from the disk, not from the cache of the write just before.
             host::platform::bypass_cache(&file);
             Ok(Box::new(tokio::fs::File::from_std(file)) as StoreReader)
         })
@@ -169,11 +169,11 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     #[tokio::test]
-    async fn links_in_a_store_lead_nowhere() {
-        let [root, home] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-        let key = home.path().join("key");
+    async fn links_in_a_store_are_not_followed() {
+        let [root, outside] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let key = outside.path().join("key");
         fs::write(&key, "ours").expect("written");
-        symlink(home.path(), root.path().join("linked")).expect("a link");
+        symlink(outside.path(), root.path().join("linked")).expect("a link");
         fs::create_dir(root.path().join("set")).expect("made");
         symlink(&key, root.path().join("set/key")).expect("a link");
         let store = DirectoryStore::new(root.path().to_owned());

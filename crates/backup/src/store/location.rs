@@ -1,20 +1,20 @@
-//! What names a store: a directory, `sftp://HOST/PATH`, `s3://BUCKET/PREFIX`.
+//! Parses the location of a store: a directory, `sftp://HOST/PATH` or `s3://BUCKET/PREFIX`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use url::Url;
 
-/// Settings that may stand behind the `?` of a bucket.
+/// The settings that an S3 URL may have after its `?`.
 const SETTINGS: [&str; 3] = ["endpoint", "region", "profile"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StoreLocation {
     Directory(PathBuf),
     Sftp {
-        /// As the inventory names it.
+        /// The host's name in the inventory.
         host: String,
-        /// Absolute, or as seen from where the login lands.
+        /// An absolute path, or one relative to the login directory.
         path: String,
     },
     S3 {
@@ -26,10 +26,10 @@ pub enum StoreLocation {
 }
 
 impl StoreLocation {
-    /// `here`: where relative directories are meant from.
+    /// A relative directory is resolved against `here`.
     ///
     /// # Errors
-    /// What is wrong with it. Secrets have no place in it, and aren't repeated.
+    /// The text is not a valid location, or contains a user name or password. The message never repeats a password.
     pub fn parse(text: &str, here: &Path) -> Result<Self, String> {
         if !text.contains("://") {
             return match text.trim() {
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_are_named_in_three_ways() {
+    fn directory_sftp_and_s3_locations_are_parsed() {
         for (text, shown) in [
             ("/mnt/nas", "/mnt/nas"),
             ("nas", "/srv/nas"),

@@ -1,5 +1,4 @@
-//! Stores: where copies of backup sets lie beside the ones here. Each looks like the directory of backups, a folder a set,
-//! so that it can be used as one.
+//! Stores keep copies of backup sets. Each has one folder for each set, like the local directory of sets, so it can be used as one.
 
 mod copy;
 mod directory;
@@ -22,7 +21,7 @@ use std::io;
 use std::path::Path;
 use tokio::io::AsyncRead;
 
-/// The content of a file, as it comes.
+/// A stream of a file's content.
 pub type StoreReader = Box<dyn AsyncRead + Send + Unpin>;
 
 /// A file of a store: the folder of its set and its name there.
@@ -33,30 +32,30 @@ pub struct StoredObject {
     pub size: u64,
 }
 
-/// Told before a transfer begins that leaves something invisible behind when it is killed: its name in the store.
+/// Receives the id of an upload before it starts, if a kill would leave invisible parts of it in the store.
 pub type TransferBegun<'a> = dyn Fn(&str) -> io::Result<()> + Send + Sync + 'a;
 
-/// A place for copies. A file is whole there or not there.
+/// A store for copies of backup sets. Each file is written atomically.
 pub trait BackupStore: Send + Sync {
-    /// As it was configured; it holds no secret.
+    /// Returns the store's name as it was configured. It contains no secret.
     fn name(&self) -> &str;
 
-    /// On this machine.
+    /// Returns the store's directory, if it is on the controller.
     fn directory(&self) -> Option<&Path> {
         None
     }
 
-    /// A host of the inventory.
+    /// Returns the store's host, if it is a host of the inventory.
     fn host(&self) -> Option<&str> {
         None
     }
 
-    /// Files of one set, or of all.
+    /// Lists the files of one set, or of all sets.
     fn list<'a>(&'a self, set: Option<&'a str>) -> BoxFuture<'a, io::Result<Vec<StoredObject>>>;
 
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>>;
 
-    /// Takes the place of a file that is there.
+    /// Writes a file, and replaces an existing one.
     fn write<'a>(
         &'a self,
         set: &'a str,
@@ -66,15 +65,15 @@ pub trait BackupStore: Send + Sync {
         begun: &'a TransferBegun<'a>,
     ) -> BoxFuture<'a, io::Result<()>>;
 
-    /// What isn't there any more is no error.
+    /// Removes a file. A missing file is no error.
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>>;
 
-    /// The folder of a set of which all files were removed.
+    /// Removes a set's folder, after all its files were removed.
     fn remove_folder<'a>(&'a self, _set: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Ends a transfer that was `begun` by a process that is gone.
+    /// Aborts an upload that a killed process has begun.
     fn give_up<'a>(
         &'a self,
         _set: &'a str,
@@ -85,7 +84,7 @@ pub trait BackupStore: Send + Sync {
     }
 }
 
-/// Names of folders and files that a manifest or a store gives: one that leads elsewhere isn't followed.
+/// Checks a folder or file name from a manifest or a store. A name that would lead to another directory is refused.
 fn is_plain(name: &str) -> bool {
     FileName::new(name).is_some()
 }

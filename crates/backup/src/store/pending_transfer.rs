@@ -1,4 +1,4 @@
-//! Work on a set in a store that a kill leaves half-done: noted here before it begins, cleaned up by who comes next.
+//! Notes each change to a store before it starts. If the process is killed, the next one cleans up from the note.
 
 use super::BackupStore;
 use crate::backup_set::MANIFEST;
@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-/// What the names of notes begin with, in the directory of backups.
+/// The prefix of a note's file name, in the directory of sets.
 const NOTE: &str = ".half-";
 
 /// Lines of a note.
@@ -21,14 +21,14 @@ enum TransferNoteLine {
         store: String,
         set: String,
     },
-    /// A transfer of a file that leaves something invisible.
+    /// An upload has started that would leave invisible parts in the store.
     Begun {
         file: String,
         transfer: String,
     },
 }
 
-/// A note. It is locked for as long as its process lives.
+/// The note of one unfinished change. Its process holds a lock on it.
 pub(super) struct TransferNote {
     path: PathBuf,
     set: String,
@@ -55,7 +55,7 @@ impl TransferNote {
                     Err(error) => return Err(error),
                     Ok(file) => {
                         file.lock()?;
-                        // Taken for a dead one's and removed before it was locked: once more.
+                        // Another process may have removed the note as abandoned before it was locked. Then the loop tries again.
                         if path.exists() {
                             return Ok((path, file));
                         }
@@ -65,17 +65,17 @@ impl TransferNote {
             Err(io::ErrorKind::AlreadyExists.into())
         };
         let (path, file) = made().map_err(BackupError::io(root))?;
-        let half = Self {
+        let note = Self {
             path,
             set: set.to_owned(),
             file: Mutex::new(file),
         };
-        half.write(&TransferNoteLine::Set {
+        note.write(&TransferNoteLine::Set {
             store: store.name().to_owned(),
             set: set.to_owned(),
         })
-        .map_err(BackupError::io(&half.path))?;
-        Ok(half)
+        .map_err(BackupError::io(&note.path))?;
+        Ok(note)
     }
 
     pub(super) fn note_upload(&self, file: &str, transfer: &str) -> io::Result<()> {
@@ -92,12 +92,12 @@ impl TransferNote {
         file.sync_all()
     }
 
-    /// The work came to its end.
+    /// Removes the note after the change has succeeded.
     pub(super) fn remove_note(self) -> Result<(), BackupError> {
         fs::remove_file(&self.path).map_err(BackupError::io(&self.path))
     }
 
-    /// The work failed: what it left goes. Where that fails too, the note stays for the next.
+    /// Removes the files of a failed change. If that fails too, the note stays for the next process.
     pub(super) async fn undo(self, store: &dyn BackupStore) {
         if clean(store, &self.set).await.is_ok() {
             let _swept_later = self.remove_note();
@@ -105,7 +105,7 @@ impl TransferNote {
     }
 }
 
-/// Cleans up behind processes that were killed while they worked on sets of this store.
+/// Cleans up after processes that were killed while they changed this store.
 pub(super) async fn clean_up_killed(
     root: &Path,
     store: &dyn BackupStore,
@@ -116,7 +116,7 @@ pub(super) async fn clean_up_killed(
         if !name.starts_with(NOTE) {
             continue;
         }
-        // Gone meanwhile, or somebody's who lives.
+        // Skip a note that is gone, or whose process is alive.
         let Some(_lock) = File::open(&path)
             .ok()
             .filter(|note| note.try_lock().is_ok())
@@ -128,7 +128,7 @@ pub(super) async fn clean_up_killed(
             .lines()
             .map_while(|line| serde_json::from_str(line).ok());
         let Some(TransferNoteLine::Set { store: of, set }) = lines.next() else {
-            // Killed before anything began.
+            // The process was killed before it changed anything.
             fs::remove_file(&path).map_err(BackupError::io(&path))?;
             continue;
         };
@@ -143,7 +143,7 @@ pub(super) async fn clean_up_killed(
             }
             clean(store, &set).await
         };
-        // A store that doesn't let go keeps nobody from using it: the note stays, and it is tried again.
+        // A failed cleanup must not block the store. The note stays, and the next process tries again.
         if ended.await.is_ok() {
             fs::remove_file(&path).map_err(BackupError::io(&path))?;
         }
@@ -151,7 +151,7 @@ pub(super) async fn clean_up_killed(
     Ok(())
 }
 
-/// Removes the files of a set that has no manifest; one that has is whole.
+/// Removes a set's files unless it has a manifest. A set with a manifest is complete.
 async fn clean(store: &dyn BackupStore, set: &str) -> io::Result<()> {
     let files = store.list(Some(set)).await?;
     if files.iter().any(|object| object.file == MANIFEST) {

@@ -1,4 +1,4 @@
-//! Sets in a store: what there is, is it still whole, back from there, away with it.
+//! Lists, checks, downloads and removes the sets in a store.
 
 use super::copy::{CopyProgress, UploadReader, drain, put, upload_signature};
 use super::pending_transfer::{self, TransferNote};
@@ -21,10 +21,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::io::AsyncReadExt;
 
-/// Manifests and proofs that are fetched at the same time.
+/// The number of manifests and verifications that are downloaded concurrently.
 const AT_ONCE: usize = 16;
 
-/// A small file, whole.
+/// Reads a small file into memory.
 pub(super) async fn read_small_file(
     store: &dyn BackupStore,
     set: &str,
@@ -36,8 +36,11 @@ pub(super) async fn read_small_file(
     Ok(text)
 }
 
-/// The sets of a store, listed as those here are: their manifests and proofs are brought into `scratch`, nothing else. What nobody has
-/// signed who is trusted here isn't a set, and neither is a folder that lacks a file.
+/// Lists the sets in a store. Only their manifests and verifications are downloaded, into `scratch`. A set without a trusted signature or
+/// with a missing file is listed as damaged.
+///
+/// # Errors
+/// The store fails, or `scratch` can't be written.
 pub async fn list_sets(
     store: &dyn BackupStore,
     here: &SetDirectory,
@@ -60,7 +63,7 @@ pub async fn list_sets(
     wanted.retain(|object| is_plain(&object.set) && small_ones.contains(&object.file));
     stream::iter(wanted)
         .map(|object| async move {
-            // Nobody has checked them yet: they don't wait in memory.
+            // The files are not checked yet and may be huge, so they go to disk instead of memory.
             let mut from = store.read(&object.set, &object.file).await?.take(LONGEST);
             let mut into =
                 tokio::fs::File::create(scratch.entry(&object.set).entry(&object.file)).await?;
@@ -79,7 +82,7 @@ pub async fn list_sets(
         let mut files = set.manifest.files().into_iter();
         match files.find(|file| !sizes.contains_key(&(name, &file.name))) {
             None => {
-                // Only the copy of the proof in `scratch`.
+                // This revokes only the copy of the verification in `scratch`.
                 if !set
                     .manifest
                     .has_all_files(&|file| sizes.get(&(name, file)).copied())
@@ -98,7 +101,10 @@ pub async fn list_sets(
     Ok(found)
 }
 
-/// The manifest of a set as the store has it, whoever has made it: for somebody who decides whether to trust it.
+/// Returns a set's manifest without checking its signature, so that the operator can decide whether to trust it.
+///
+/// # Errors
+/// The name is invalid, or the store can't deliver the manifest.
 pub async fn manifest(store: &dyn BackupStore, set: &str) -> Result<Vec<u8>, BackupError> {
     let failed = BackupError::store(store);
     match is_plain(set) {
@@ -110,6 +116,9 @@ pub async fn manifest(store: &dyn BackupStore, set: &str) -> Result<Vec<u8>, Bac
 }
 
 /// Whether the store has a set of this name.
+///
+/// # Errors
+/// The store can't be listed.
 pub async fn contains(store: &dyn BackupStore, set: &str) -> Result<bool, BackupError> {
     let files = store
         .list(Some(set))
@@ -118,7 +127,10 @@ pub async fn contains(store: &dyn BackupStore, set: &str) -> Result<bool, Backup
     Ok(files.iter().any(|object| object.file == MANIFEST))
 }
 
-/// What is wrong with the files of a set there, one sentence each. All are read; nothing is kept.
+/// Reads all files of the set in the store, and returns a message for each missing or damaged one.
+///
+/// # Errors
+/// The store fails for another reason than a missing file.
 pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<String>> {
     let name = &set.manifest.set;
     let files = set.manifest.files();
@@ -145,7 +157,10 @@ pub async fn check(store: &dyn BackupStore, set: &BackupSet) -> io::Result<Vec<S
     Ok(wrong.into_iter().flatten().collect())
 }
 
-/// The proof of a set, or that there is none any more, also where the store has the same set.
+/// Copies the set's verification to the store, or removes a revoked one. It does nothing if the store lacks the set.
+///
+/// # Errors
+/// The store fails, or the verification can't be signed.
 pub async fn sync_verification(
     set: &BackupSet,
     store: &dyn BackupStore,
@@ -160,14 +175,17 @@ pub async fn sync_verification(
             upload_signature(store, name, verification::FILE, &mark.text(), signer).await?;
             put(store, name, verification::FILE, &mark.text()).await
         }
-        // Whoever may write needn't be allowed to remove.
+        // Removal is tried only if needed, because write access may not include it.
         None if there(verification::FILE) => store.remove(name, verification::FILE).await,
         None => Ok(()),
     };
     result.map_err(failed)
 }
 
-/// Bring a set from a store into the directory of backups. It appears there when every file is what the manifest says.
+/// Downloads a set into the directory of sets. It appears there only after every file has matched the manifest.
+///
+/// # Errors
+/// The name is invalid, the store fails, the set is untrusted or damaged, or it can't be written.
 pub async fn download(
     store: &dyn BackupStore,
     name: &str,
@@ -216,12 +234,12 @@ pub async fn download(
             return Err(BackupError::Damaged { path, reason });
         }
     }
-    let proof =
+    let verification_text =
         if_there(read_small_file(store, name, verification::FILE).await).map_err(&failed)?;
     let signature =
         if_there(read_small_file(store, name, &sign::signature_file(verification::FILE)).await)
             .map_err(&failed)?;
-    if let Some(text) = proof
+    if let Some(text) = verification_text
         && signer
             .check_signature(name, &text, signature.as_deref())?
             .is_none()
@@ -238,7 +256,10 @@ fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Remove a set from a store. Its manifest goes first: what is half-removed is no set.
+/// Removes a set from a store. The manifest goes first, so a half-removed set is never listed.
+///
+/// # Errors
+/// The store fails or refuses, or the note of the removal can't be written.
 pub async fn remove(
     store: &dyn BackupStore,
     name: &str,
@@ -248,15 +269,15 @@ pub async fn remove(
     let failed = BackupError::store(store);
     pending_transfer::clean_up_killed(root, store).await?;
     let files = store.list(Some(name)).await.map_err(&failed)?;
-    let half = TransferNote::begin(root, store, name)?;
-    // A store that keeps its files for some time refuses the first one, and the set stays whole.
+    let transfer_note = TransferNote::begin(root, store, name)?;
+    // A store with object lock refuses the first removal, and the set stays complete.
     if let Err(error) = store.remove(name, MANIFEST).await {
-        half.remove_note()?;
+        transfer_note.remove_note()?;
         return Err(failed(error));
     }
     for file in files.iter().filter(|file| file.file != MANIFEST) {
         store.remove(name, &file.file).await.map_err(&failed)?;
     }
     store.remove_folder(name).await.map_err(&failed)?;
-    half.remove_note()
+    transfer_note.remove_note()
 }

@@ -1,4 +1,4 @@
-//! A bucket of S3, or of what speaks like it.
+//! A store in an S3 or S3-compatible bucket.
 
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
 
-/// The smallest part that S3 takes: on a slow line little has to be sent again.
+/// The smallest part size that S3 accepts. On a slow connection, a retry then repeats little.
 const PART: u64 = 5 << 20;
-/// S3 takes no more of them.
+/// The most parts that S3 accepts for one upload.
 const PARTS: u64 = 10_000;
-/// Parts on their way at the same time.
+/// The number of parts that are uploaded concurrently.
 const AT_ONCE: usize = 4;
-/// For one part, and between two pieces of an answer.
+/// The timeout for one part, and between two pieces of a response.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Some ten seconds of pauses: a server that restarts is waited for, a wrong address is told soon.
+/// The retries pause for about ten seconds in all. That outlasts a server restart, and still reports a wrong address soon.
 const RETRIES: usize = 10;
 
 /// Which bucket, and how it is reached.
@@ -34,13 +34,13 @@ pub struct BucketSettings {
     pub prefix: String,
     /// `aws_…` names with their values, as AWS' own programs take them from the environment and from files.
     pub settings: BTreeMap<String, String>,
-    /// PEM of authorities that are trusted beside those of this machine.
+    /// A PEM bundle of CAs that are trusted beside the controller's.
     pub authorities: Option<Vec<u8>>,
 }
 
 pub struct S3Store {
     name: String,
-    /// Or why nothing can be done with it: told when it is used, not before.
+    /// The settings, or why they are invalid. That error is reported only when the store is used.
     bucket: Result<BucketSettings, String>,
     client: OnceLock<AmazonS3>,
 }
@@ -92,14 +92,14 @@ impl S3Store {
         };
         let sent = sent.await;
         if sent.is_err() {
-            // Parts of an upload that isn't ended are invisible, and paid for.
-            let _told_already = client.abort_multipart(at, &id).await;
+            // The parts of an unfinished upload are invisible, but cost money.
+            let _best_effort = client.abort_multipart(at, &id).await;
         }
         sent
     }
 }
 
-/// Sends the parts, some at the same time; never more than those are in memory.
+/// Uploads the parts, a few at a time. Only those are in memory.
 async fn parts(
     client: &AmazonS3,
     at: &Path,
@@ -128,11 +128,11 @@ async fn parts(
 }
 
 fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
-    // The one provider of the whole tree; who came first has set the same.
+    // This fails only if a provider is installed already, and ring is the only one in the program.
     let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let mut client = ClientOptions::new()
         .with_timeout_disabled()
-        // Buckets with object lock take nothing without it, and not all of them look at the checksum itself.
+        // Buckets with object lock refuse uploads without this header, even if they ignore the checksum.
         .with_default_headers(HeaderMap::from_iter([(
             HeaderName::from_static("x-amz-sdk-checksum-algorithm"),
             HeaderValue::from_static("SHA256"),
@@ -143,7 +143,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
             client = client.with_root_certificate(certificate);
         }
     }
-    // Without encryption only where somebody wrote so.
+    // Plain HTTP is allowed only if the operator has configured such an endpoint.
     let plain =
         |(name, url): (&String, &String)| name.contains("endpoint") && url.starts_with("http://");
     client = client.with_allow_http(bucket.settings.iter().any(plain));
@@ -156,10 +156,10 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
         .with_client_options(client)
         .with_retry(retry)
         .with_checksum_algorithm(Checksum::SHA256)
-        // Not every server takes many in one request, and a refusal is told for what it is about.
+        // Not every server supports bulk deletion, and single requests show which file was refused.
         .with_disable_bulk_delete(true);
     for (name, value) in &bucket.settings {
-        // What is for other programs than this one isn't understood, and is of no account.
+        // Unknown settings are meant for other AWS programs.
         if let Ok(key) = name.parse::<AmazonS3ConfigKey>() {
             builder = builder.with_config(key, value);
         }
@@ -167,10 +167,10 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     builder.with_bucket_name(&bucket.bucket).build()
 }
 
-/// What the server said, without the document around it, in which it repeats names of keys.
+/// Extracts the server's message from its XML response, which also repeats the names of access keys.
 fn server_error(error: object_store::Error) -> io::Error {
     use object_store::Error;
-    // Where a machine of AWS is told who it is, which is asked last.
+    // This is the AWS metadata service, which is the last source of credentials.
     if error.to_string().contains("169.254.169.254") {
         let none = "no S3 credentials were found";
         return io::Error::new(io::ErrorKind::PermissionDenied, none);
@@ -226,7 +226,7 @@ impl BackupStore for S3Store {
                         .location
                         .prefix_match(&root)
                         .map(|parts| parts.map(|part| part.as_ref().to_owned()).collect());
-                    // What lies deeper or higher is somebody else's.
+                    // Objects at another depth don't belong to kopsrun.
                     let found = match parts.as_deref() {
                         Some([set, file]) => Some(StoredObject {
                             set: set.clone(),
@@ -245,7 +245,7 @@ impl BackupStore for S3Store {
     fn read<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<StoreReader>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;
-            // A connection that breaks is taken up again where it broke.
+            // The client resumes the download if the connection breaks.
             let got = client
                 .get(&bucket.object_path(set, file))
                 .await

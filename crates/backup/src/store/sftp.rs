@@ -1,6 +1,6 @@
 //! A host of the inventory as a store, by SFTP over kopsrun's own connection.
 //!
-//! SFTP and not the agent: accounts for backups may often do nothing else, have no shell, and lie on appliances.
+//! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
 use super::{BackupStore, StoreReader, StoredObject, TransferBegun};
 use futures::future::BoxFuture;
@@ -14,7 +14,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::sync::OnceCell;
 
-/// For one answer, in seconds: a disk that writes a gigabyte to its plates takes its time.
+/// The timeout for one response, in seconds. Syncing a gigabyte to a slow disk takes minutes.
 const PATIENCE: u64 = 600;
 /// Folders that are read at the same time.
 const FOLDERS: usize = 16;
@@ -27,7 +27,7 @@ pub struct SftpStore {
 }
 
 impl SftpStore {
-    /// `root`: absolute, or as seen from where the login lands. Connects with its first use.
+    /// `root` is absolute, or relative to the login directory. The connection is made on first use.
     pub fn new(name: String, link: HostLink, root: String) -> Self {
         Self {
             name,
@@ -96,7 +96,7 @@ impl SftpStore {
         let session = self.session().await?;
         let (dir, path) = (self.path(&[set]), self.path(&[set, file]));
         if none_if_missing(session.metadata(&dir).await, &dir)?.is_none() {
-            // Two files of one set may find it missing.
+            // Two concurrent uploads of one set may both try to create the folder.
             let made = session.create_dir(&dir).await;
             if let Err(error) = made
                 && session.metadata(&dir).await.is_err()
@@ -123,7 +123,7 @@ impl SftpStore {
         // Waits for every answer, and for the disk where the server can do that.
         into.flush().await?;
         into.shutdown().await?;
-        // SFTP renames onto nothing that is there.
+        // SFTP can't rename onto an existing file.
         none_if_missing(session.remove_file(&path).await, &path)?;
         let renamed = session.rename(&part, &path).await;
         renamed.map_err(|error| to_io_error(&path, error))
@@ -146,7 +146,7 @@ fn to_io_error(path: &str, error: Error) -> io::Error {
     io::Error::new(io::Error::from(error).kind(), format!("{path}: {why}"))
 }
 
-/// None: there is no such thing.
+/// Turns the error "no such file" into `None`.
 fn none_if_missing<T>(result: Result<T, Error>, path: &str) -> io::Result<Option<T>> {
     match result {
         Ok(found) => Ok(Some(found)),

@@ -1,4 +1,4 @@
-//! The lock that a cluster keeps itself: a key that goes away with its holder.
+//! The cluster lock: an etcd key that disappears when its holder dies.
 //!
 //! It keeps runs from two controllers apart. The key lives as long as its lease is renewed, so a dead controller blocks
 //! nobody for longer than [`TTL`].
@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 pub const KEY: &str = "/kopsrun/lock";
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// The key in our hands. Renewed in the background until it is released or the process ends.
+/// The cluster lock while this process holds it. It is renewed in the background until it is released or the process ends.
 pub struct ClusterLock {
     etcd: Arc<EtcdCluster>,
     lease: i64,
@@ -23,7 +23,7 @@ pub struct ClusterLock {
 
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
-    /// Somebody else has it; this is what they wrote into it.
+    /// Another run holds the lock. This is the value that it wrote.
     #[error("the cluster is locked: {0}")]
     Held(String),
     #[error(transparent)]
@@ -31,8 +31,11 @@ pub enum LeaseError {
 }
 
 impl ClusterLock {
-    /// Take the key and write `value` into it. A key whose value `ours` recognises (a run of this controller that is
-    /// dead) is taken over without waiting for its lease to end.
+    /// Takes the lock and writes `value` into it. If `ours` recognises the current value as a dead run of this controller, the lock is
+    /// taken over at once.
+    ///
+    /// # Errors
+    /// Another run holds the lock, or etcd has no quorum or is unreachable.
     pub async fn take(
         etcd: Arc<EtcdCluster>,
         value: String,
@@ -55,8 +58,10 @@ impl ClusterLock {
         })
     }
 
-    /// Make sure that the key is still ours, after a time in which the cluster may not have answered. A key that ran
-    /// out is taken again; one that somebody else took is theirs.
+    /// Checks that this process still holds the lock, after the cluster may have been unavailable. An expired lock is taken again.
+    ///
+    /// # Errors
+    /// Another run has taken the lock meanwhile, or etcd has no quorum or is unreachable.
     pub async fn reacquire_if_lost(&mut self) -> Result<(), LeaseError> {
         match self.etcd.get(KEY).await? {
             Some(value) if value == self.value.as_bytes() => Ok(()),
@@ -70,7 +75,7 @@ impl ClusterLock {
         }
     }
 
-    /// Let go at once.
+    /// Releases the lock at once.
     pub async fn release(self) {
         self.renewal.abort();
         revoke(&self.etcd, self.lease).await;
@@ -83,7 +88,10 @@ impl Drop for ClusterLock {
     }
 }
 
-/// What holds the lock now, as it was written.
+/// Returns the lock's current value, or `None` if it is free.
+///
+/// # Errors
+/// etcd is unreachable, has no quorum, or refuses the request.
 pub async fn holder(etcd: &EtcdCluster) -> Result<Option<String>, EtcdError> {
     let value = etcd.get(KEY).await?;
     Ok(value.map(|v| String::from_utf8_lossy(&v).into_owned()))
@@ -98,7 +106,7 @@ pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, Etcd
     .map(|lease| lease.id())
 }
 
-/// A lease that can't be given back ends by itself.
+/// A failure is ignored, because the lease expires by itself.
 pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
     etcd.call_any_member("revoke the lease", CALL, |mut client| async move {
         client.lease_revoke(lease).await
@@ -139,7 +147,7 @@ async fn write(
             _ => None,
         });
         match found {
-            // Our own answer was lost on the way, or our lease ran out and this is what it left.
+            // The key is ours: the response to an earlier try was lost, or a dead run left it.
             Some((revision, held)) if held == value || ours(&held) => expected = revision,
             Some((_, held)) => return Err(LeaseError::Held(held)),
             None => expected = 0,
@@ -147,7 +155,7 @@ async fn write(
     }
 }
 
-/// Renew three times as often as needed. Failures are left to [`ClusterLock::confirm`].
+/// Renews the lease six times in each TTL. Failures are left to [`ClusterLock::reacquire_if_lost`].
 async fn renew(etcd: Arc<EtcdCluster>, lease: i64) {
     loop {
         tokio::time::sleep(TTL / 6).await;

@@ -1,11 +1,14 @@
-//! Small texts that several processes keep in etcd together: changed only by who knows what they were.
+//! Small values that several processes share in etcd. A write succeeds only if the writer knows the previous value.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnOpResponse};
 
 impl EtcdCluster {
-    /// All texts whose keys begin so, by key.
+    /// Returns all keys with this prefix and their values, sorted by key.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, String)>, EtcdError> {
         let read = self.call_any_member(
             "read the shared state from etcd",
@@ -24,7 +27,10 @@ impl EtcdCluster {
         Ok(pairs.collect())
     }
 
-    /// Change a text, where it still is `before`; none: there is no such key. False: somebody else was faster.
+    /// Changes the value from `before` to `after`, where `None` means no key. Returns false if another process changed it first.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn compare_and_swap(
         &self,
         key: &str,
@@ -51,7 +57,7 @@ impl EtcdCluster {
         if changed.succeeded() {
             return Ok(true);
         }
-        // The answer to a first try may have been lost: then it is there already.
+        // If the response to an earlier try was lost, the new value is already there.
         let there = changed.op_responses().into_iter().find_map(|r| match r {
             TxnOpResponse::Get(get) => get.kvs().first().map(|kv| kv.value().to_vec()),
             _ => None,

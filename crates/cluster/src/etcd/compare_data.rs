@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 /// A compaction in the middle of one round can make equal members look different. So a difference counts when it is seen twice in a row.
 const ROUNDS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(250);
-/// Keys in one answer, and the bytes that it may have: a value has at most 1.5 MiB by default.
+/// The most keys and bytes in one response. A value has at most 1.5 MiB by default.
 const PAGE: (i64, usize) = (300, 512 << 20);
 /// Bytes in use up to which a learner's values are read too, not only its keys and their revisions. They all pass through SSH, twice.
 const SMALL_DATABASE: i64 = 64 << 20;
@@ -24,7 +24,7 @@ const MOST_KEY_BYTES: usize = 640 << 20;
 const KEY_OVERHEAD: usize = 128;
 const MOST_SHOWN: usize = 10;
 
-/// Members, sorted by the data that they have.
+/// The members, grouped by equal data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataComparison {
     pub revision: i64,
@@ -62,7 +62,7 @@ impl EtcdCluster {
     /// Compares the healthy voters of `view`. Without a quorum there are none.
     ///
     /// # Errors
-    /// One of them no longer answers.
+    /// A voter no longer answers, or the result changes with each comparison.
     pub async fn compare_voters(&self, view: &ClusterView) -> Result<DataComparison, EtcdError> {
         let healthy = view.members.iter().filter(|seen| seen.healthy());
         let mut voters = Vec::from_iter(healthy.map(|seen| seen.member.clone()));
@@ -104,7 +104,7 @@ impl EtcdCluster {
                 groups: vec![voters.to_vec()],
             });
         }
-        // These reads are linearizable, so nobody may now be behind what anybody has shown before.
+        // These reads are linearizable, so no member may now be behind a revision that any member has shown before.
         let second = read_revisions().await?;
         let is_behind = second.iter().map(|own| Some(own) < first.last());
         let fingerprints = Vec::from_iter(is_behind)
@@ -139,7 +139,7 @@ impl EtcdCluster {
         .await
     }
 
-    /// One sentence: who differs from whom, and in which keys. It reads all data of one member of each group.
+    /// Describes in one sentence which members differ, and in which keys. It reads all data of one member of each group.
     pub async fn describe_difference(&self, found: &DataComparison) -> String {
         let samples = Vec::from_iter(found.groups.iter().filter_map(|group| group.first()));
         let mut keys = None;
@@ -260,7 +260,7 @@ impl EtcdCluster {
         }
     }
 
-    /// From this very member.
+    /// Reads from exactly this member.
     pub(crate) async fn read_range(
         &self,
         member: &EtcdMember,
@@ -285,7 +285,7 @@ fn allow_missing_revision<T>(answer: Result<T, EtcdError>) -> Result<Option<T>, 
     }
 }
 
-/// The largest group first.
+/// Groups the members by fingerprint, the largest group first.
 fn group_by_equality<M: Clone, F: PartialEq>(
     members: &[M],
     fingerprints: impl IntoIterator<Item = F>,
@@ -301,7 +301,7 @@ fn group_by_equality<M: Clone, F: PartialEq>(
     groups.into_iter().map(|(_, group)| group).collect()
 }
 
-/// Such as `these keys: /a, /b`. Never a value, which may be a Secret. None: all are equal.
+/// Returns a text such as `the keys /a, /b`, or `None` if all are equal. It never has a value, which may be a Secret.
 fn describe_differing_keys(members: &[KeyHashes]) -> Option<String> {
     let first = members.first()?;
     let all = members.iter().flat_map(KeyHashes::keys);

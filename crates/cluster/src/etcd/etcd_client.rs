@@ -1,4 +1,4 @@
-//! Speaking to etcd through the hosts: every call goes over a door, with certificates that were read from the host.
+//! The etcd client. Every call goes through a tunnel to a host, with certificates that were read from that host.
 
 use crate::RemoteHostError;
 use crate::error::EtcdError;
@@ -21,12 +21,12 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity, Uri};
 
 /// How long a connection to a member may take.
 const CONNECT: Duration = Duration::from_secs(4);
-/// How long another host waits for a member's own host to get through first.
+/// A member's own host gets this head start before other hosts try to connect to the member.
 const HEAD_START: Duration = Duration::from_millis(400);
-/// How long a host may take to hand out its settings and certificates.
+/// The timeout for reading a host's settings and certificates.
 const READ: Duration = Duration::from_secs(20);
-/// How long one read may take before the member counts as sick. An election of kubespray's etcd takes 5 to 10 s, a
-/// member that is well answers in milliseconds.
+/// A member is unhealthy if a read takes longer. A healthy member answers in milliseconds. With kubespray's timings, an election takes 5 to
+/// 10 s.
 pub const HEALTH: Duration = Duration::from_secs(3);
 /// How long one call that changes something may take; etcd itself gives up after 7 s or with kubespray's timings 15 s.
 pub(crate) const CALL: Duration = Duration::from_secs(20);
@@ -40,10 +40,10 @@ pub struct EtcdHost {
     tls: ClientTls,
 }
 
-/// How a host's etcd is spoken to at an `https` URL.
+/// The TLS settings for a host's etcd at an `https` URL.
 enum ClientTls {
     Mutual(EtcdCredentials),
-    /// It wants no client certificate, and names no CA. This is the certificate in its own file.
+    /// etcd needs no client certificate and names no CA. The server certificate from its own file is pinned.
     Pinned(Vec<u8>),
     Absent,
 }
@@ -77,14 +77,17 @@ pub struct EtcdCluster {
     pub closed: Vec<(String, RemoteHostError)>,
     /// Open connections by client URL.
     pub(crate) clients: Mutex<HashMap<String, Client>>,
-    /// The gate that answered last; the next call begins there.
+    /// The index of the host that answered last. The next call starts there.
     last_good: AtomicUsize,
-    /// Gates that aren't asked.
+    /// The indexes of hosts whose etcd belongs to another cluster. They are never asked.
     pub(crate) foreign_hosts: OnceCell<Vec<usize>>,
 }
 
 impl EtcdCluster {
     /// Read settings and certificates on all hosts at once; works as long as one of them has them.
+    ///
+    /// # Errors
+    /// [`EtcdError::NoWayIn`]: no host has usable settings and certificates.
     pub async fn open(accesses: Vec<Arc<dyn HostAccess>>) -> Result<Self, EtcdError> {
         let read = join_all(accesses.into_iter().map(|host_access| async move {
             let name = host_access.host().to_owned();
@@ -122,7 +125,7 @@ impl EtcdCluster {
         self.gates.iter().map(AsRef::as_ref)
     }
 
-    /// A client of the member with these URLs, through its own host or, when that is closed, through another.
+    /// Returns a client for the member with these URLs, through its own host or, if that is unreachable, through another.
     pub(crate) async fn client(&self, urls: &[String]) -> Result<Client, EtcdError> {
         let url = first(urls).ok_or_else(|| {
             EtcdError::Unreachable(
@@ -202,9 +205,12 @@ impl EtcdCluster {
         }))
     }
 
-    /// The member list that a majority agrees on: a linearizable read first, then the list of the same member.
+    /// Returns the member list that a quorum agrees on: a linearizable read first, then the list of the same member.
     ///
     /// etcd 3.4 serves the list from what the member has applied; after the read that is everything committed.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn members(&self) -> Result<Vec<EtcdMember>, EtcdError> {
         Ok(self.members_and_cluster().await?.1)
     }
@@ -217,7 +223,7 @@ impl EtcdCluster {
         .await
     }
 
-    /// The member list of whoever answers; for a cluster that has lost its majority.
+    /// Returns the member list of any member that answers, for a cluster that has lost its quorum.
     pub(crate) async fn members_unconfirmed(&self) -> Result<(u64, Vec<EtcdMember>), EtcdError> {
         self.call_any_member("read the member list", HEALTH, |mut client| async move {
             list(&mut client).await
@@ -225,26 +231,29 @@ impl EtcdCluster {
         .await
     }
 
-    /// Everything about the cluster, asked now, all members at once.
+    /// Reads the member list, and the health and status of all members concurrently.
+    ///
+    /// # Errors
+    /// No member answers, etcd denies access, or the alarms can't be read. A lost quorum is no error: see [`ClusterView::stale`].
     pub async fn cluster_view(&self) -> Result<ClusterView, EtcdError> {
-        // Without a majority the confirmed list takes its whole time to fail; everything else is asked meanwhile.
-        let look = async {
+        // Without a quorum, the confirmed list fails only after its timeout. Everything else is read meanwhile.
+        let unconfirmed = async {
             let (cluster_id, list) = self.members_unconfirmed().await?;
             let seen = join_all(list.into_iter().map(|m| self.member_health(m))).await;
             Ok::<_, EtcdError>((cluster_id, seen))
         };
-        let (confirmed, seen) = tokio::join!(self.members_and_cluster(), look);
+        let (confirmed, seen) = tokio::join!(self.members_and_cluster(), unconfirmed);
         let stale = confirmed.is_err();
         let (cluster_id, members) = match (confirmed, seen) {
             (Ok((id, list)), Ok((_, seen))) if list.iter().eq(seen.iter().map(|s| &s.member)) => {
                 (id, seen)
             }
-            // Whoever gave the other list hadn't heard of the latest change.
+            // The member that gave the unconfirmed list had not yet applied the latest change.
             (Ok((id, list)), _) => (
                 id,
                 join_all(list.into_iter().map(|m| self.member_health(m))).await,
             ),
-            // That says nothing of the quorum.
+            // Denied access says nothing about the quorum.
             (Err(error @ EtcdError::Denied(_)), _) => return Err(error),
             (Err(_), seen) => seen?,
         };
@@ -312,7 +321,7 @@ impl EtcdCluster {
                 return None;
             }
             match timeout(HEALTH, reader.get("health", None)).await {
-                // A refusal by etcd's own access control was agreed on by a majority too.
+                // A refusal by etcd's access control also proves a quorum.
                 Ok(Err(e)) => EtcdError::call("read", e)
                     .is_denied()
                     .then(|| begin.elapsed()),
@@ -364,7 +373,10 @@ impl EtcdCluster {
             .collect())
     }
 
-    /// The value of a key, read through the majority.
+    /// Reads a key linearizably.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, EtcdError> {
         let response = self
             .call_any_member("read a key", HEALTH, |mut client| async move {
@@ -375,6 +387,9 @@ impl EtcdCluster {
     }
 
     /// Write a key; repeated with another member when the first one loses it, which is harmless for the same value.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn put(&self, key: &str, value: &[u8]) -> Result<(), EtcdError> {
         self.call_any_member("write a key", CALL, |mut client| async move {
             client.put(key, value, None).await
@@ -383,7 +398,10 @@ impl EtcdCluster {
         .map(drop)
     }
 
-    /// A key as one member has it, read through the majority: proof that this member serves the data.
+    /// Reads a key linearizably from one member, which proves that this member serves the data.
+    ///
+    /// # Errors
+    /// The member is unreachable, refuses the request, or doesn't answer in time.
     pub async fn get_from(
         &self,
         member: &EtcdMember,
@@ -395,7 +413,10 @@ impl EtcdCluster {
         Ok(response.kvs().first().map(|kv| kv.value().to_vec()))
     }
 
-    /// The revision that a majority has reached.
+    /// Returns the revision that a quorum has reached.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn revision(&self) -> Result<i64, EtcdError> {
         let response = self
             .call_any_member("read the revision", HEALTH, |mut client| async move {
@@ -408,6 +429,10 @@ impl EtcdCluster {
     }
 
     /// Hash of all keys and their history up to `revision` on one member, and the revision that history begins at.
+    ///
+    /// # Errors
+    /// The member is unreachable, refuses the request, or doesn't answer in time. It also fails if the member has compacted the revision,
+    /// or has not reached it.
     pub async fn hash_kv(
         &self,
         member: &EtcdMember,
@@ -461,7 +486,7 @@ async fn read_client_tls(
     Err(RemoteHostError::new("no etcd client certificate found"))
 }
 
-/// The one by which others call it.
+/// Returns the URL that other hosts use: the first one that is not a loopback address, if any.
 pub(crate) fn first(urls: &[String]) -> Option<&String> {
     let local = |url: &&String| url.contains("127.0.0.1") || url.contains("localhost");
     urls.iter().find(|url| !local(url)).or(urls.first())
@@ -522,7 +547,7 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
         .await
         .map_err(|_| fail(format!("no connection within {} s", CONNECT.as_secs())))?
         .map_err(|e| match e.source().map(EtcdError::chain) {
-            // The door's own words name the address.
+            // The tunnel's error already names the address.
             Some(reason) if reason.contains(&address) => EtcdError::Unreachable(reason),
             Some(reason) => fail(reason),
             None => fail(e.to_string()),

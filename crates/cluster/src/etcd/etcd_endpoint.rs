@@ -1,4 +1,4 @@
-//! The way to an etcd that needs no host of the inventory: its addresses and certificates.
+//! A direct connection to an etcd by its addresses and certificates, without a host of the inventory.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::CALL;
@@ -12,7 +12,7 @@ use tonic::transport::{Certificate, Identity};
 pub struct EtcdEndpoint {
     /// `https://10.0.0.1:2379`
     pub endpoints: Vec<String>,
-    /// Authorities of its certificates (PEM).
+    /// The CAs of etcd's server certificates (PEM).
     pub authority: Option<Vec<u8>>,
     /// A client's certificate and its key (PEM).
     pub identity: Option<(Vec<u8>, Secret<Vec<u8>>)>,
@@ -40,7 +40,7 @@ impl EtcdEndpoint {
     }
 }
 
-/// Asks again for a while: elections pass. Only for calls that may be repeated.
+/// Retries for a while, to outlast an election. Use it only for calls that may be repeated.
 pub(crate) async fn call<T, F>(what: &str, ask: impl Fn() -> F) -> Result<T, EtcdError>
 where
     F: Future<Output = Result<T, etcd_client::Error>>,

@@ -3,7 +3,7 @@
 /// How a setting is treated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EtcdFlagClass {
-    /// It says who the member is or where its files are. Operations read it, and give a new member its own value.
+    /// The setting identifies the member or its files. Operations read it, and give a new member its own value.
     Understood,
     /// The same on every member, so it is copied.
     Harmless,
@@ -34,7 +34,7 @@ const HARMLESS: &str = "auth-token-ttl auto-compaction-mode auto-compaction-rete
     txn-mode-write-with-shared-buffer unsafe-no-fsync v2-deprecation warning-apply-duration warning-unary-request-duration \
     watch-progress-notify-interval";
 
-/// By the flag's name without dashes in front. None: it is unknown, and so a reason to refuse.
+/// Classifies a flag by its name without leading dashes. An unknown flag gives `None`, which is a reason to refuse.
 pub fn classify_flag(flag: &str) -> Option<EtcdFlagClass> {
     let flag = flag.strip_prefix("experimental-").unwrap_or(flag);
     let is_in = |list: &str| list.split(' ').any(|known| known == flag);

@@ -1,5 +1,4 @@
-//! The etcd of a machine: which one is the cluster's member, its settings in etcd's own precedence, and what stands in the way of
-//! starting it again.
+//! Finds the cluster's member among a machine's etcds, its settings in etcd's own precedence, and the obstacles to restarting it.
 
 use super::etcd_flags::{EtcdFlagClass, classify_flag, flag_of_setting, setting_of_flag};
 use super::etcd_settings::EtcdSettings;
@@ -24,7 +23,7 @@ const IDENTITY: [&str; 5] = [
     "ADVERTISE_CLIENT_URLS",
 ];
 
-/// Those of systemd.unit(5) that names and paths are made of, and that differ from host to host.
+/// The specifiers of systemd.unit(5) that appear in names and paths, and differ from host to host.
 const SPECIFIERS: [&str; 9] = ["%H", "%l", "%m", "%i", "%I", "%n", "%N", "%d", "%h"];
 
 /// Which of a Kubernetes cluster's etcds is meant.
@@ -40,9 +39,9 @@ pub enum EtcdClusterKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdInstance {
     pub state: ComponentState,
-    /// Those of its process; without one, those that it would get.
+    /// The settings of the running process, or of the next start if etcd is stopped.
     pub settings: EtcdSettings,
-    /// Those of its next start.
+    /// The settings of the next start.
     pub configured: EtcdSettings,
     pub machine: Arc<MachineModel>,
     /// Another etcd of the host that may just as well be the cluster's member.
@@ -53,7 +52,7 @@ pub struct EtcdInstance {
 #[derive(Debug, Clone)]
 pub struct EtcdInstances {
     pub member: Option<EtcdInstance>,
-    /// Those of other clusters that are in use, such as kubespray's etcd for events.
+    /// The etcds of other clusters that are in use, such as kubespray's etcd for events.
     pub others: Vec<EtcdInstance>,
     pub machine: Arc<MachineModel>,
 }
@@ -114,7 +113,7 @@ impl EtcdInstances {
             || self.unsupervised_pid().is_some()
     }
 
-    /// Of the member's process, or of an etcd that no supervisor has.
+    /// Returns the pid of the member's process, or of an etcd that has no supervisor.
     pub fn pid(&self) -> Option<u32> {
         let own = self
             .member
@@ -129,7 +128,7 @@ impl EtcdInstances {
             .map(|process| process.pid)
     }
 
-    /// None: no etcd was set up there.
+    /// Returns the member, or `None` if no etcd was set up on the host.
     ///
     /// # Errors
     /// An etcd runs there that nothing known has started. It is not gone, only not understood.
@@ -165,7 +164,7 @@ impl EtcdInstance {
         }
     }
 
-    /// An etcd beside this one that nothing known has started, and so nothing would stop.
+    /// Finds another etcd process that no known supervisor has started, and so none would stop.
     fn find_unsupervised(&self) -> Option<LayoutObstacle> {
         let mut all = self.machine.unsupervised.iter();
         let process = all.find(|one| one.program == "etcd" && !self.state.may_own(one))?;
@@ -199,7 +198,7 @@ impl EtcdInstance {
         })
     }
 
-    /// What hides the settings of its next start: a line of its unit, or a script that computes them.
+    /// Returns what hides the settings of the next start: a line of the unit, or a script that computes them.
     fn find_unresolved(&self) -> Option<&String> {
         let script = self
             .state
@@ -330,10 +329,10 @@ impl EtcdInstance {
         found
     }
 
-    /// This member's `files`, which the caller may have changed, with other values of some settings. `None` removes one.
+    /// Changes settings in this member's `files`, which the caller may have edited already. A value of `None` removes the setting.
     ///
     /// # Errors
-    /// The flag of a setting that doesn't have its value afterwards.
+    /// A setting doesn't have the wanted value after the edit. The error is the name of its flag.
     pub fn edit_files(
         &self,
         mut files: Vec<(String, String)>,
@@ -475,7 +474,7 @@ fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettin
     }
 }
 
-/// By the names of the flags, as in etcd's `etcd.conf.yml.sample`.
+/// Parses etcd's configuration file. Its keys are the names of the flags, as in etcd's `etcd.conf.yml.sample`.
 fn parse_config_file(text: &str) -> Vec<(String, String)> {
     let Some(document) = parse_yaml(text) else {
         return Vec::new();

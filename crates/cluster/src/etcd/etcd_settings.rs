@@ -1,4 +1,4 @@
-//! Who an etcd member is according to its own host: name, URLs, and where its certificates lie.
+//! An etcd member's settings on its own host: its name, URLs and certificate paths.
 
 use super::etcd_instance::EtcdInstances;
 use crate::host_access::HostAccess;
@@ -17,7 +17,8 @@ pub fn host_of(url: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// etcd's settings on one host, as `ETCD_…` without the prefix, however it is told them. Paths are as the host sees them.
+/// etcd's settings on one host, from flags, variables or a file. The keys are the `ETCD_…` names without the prefix. Paths are as the host
+/// sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EtcdSettings {
     /// The file that holds most of them.
@@ -46,7 +47,7 @@ impl EtcdSettings {
         self.get("WAL_DIR")
     }
 
-    /// As Go reads a boolean.
+    /// Reads a boolean setting as Go does.
     pub fn is_on(&self, name: &str) -> bool {
         matches!(
             self.get(name),
@@ -68,7 +69,7 @@ impl EtcdSettings {
             .unwrap_or_default()
     }
 
-    /// `name=url` pairs of the initial cluster: what this host was told of the others when it was set up.
+    /// Returns the `name=url` pairs of the initial cluster, as configured when this host was set up.
     pub fn initial_cluster(&self) -> Vec<(String, String)> {
         self.list("INITIAL_CLUSTER")
             .iter()
@@ -99,6 +100,9 @@ pub struct EtcdCredentials {
 ///
 /// The administrator's certificate comes first (kubespray), then kubeadm's health check client, then the member's own,
 /// which etcd accepts from clients too as long as it may be used for client authentication.
+///
+/// # Errors
+/// A file exists but can't be read, or the host is unreachable.
 pub async fn credentials(
     host_access: &dyn HostAccess,
     settings: &EtcdSettings,

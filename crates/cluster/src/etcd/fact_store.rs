@@ -1,4 +1,4 @@
-//! Facts of hosts in an etcd, for everybody who works on them: a text for each host, below `/kopsrun/facts/`.
+//! A cache of host facts in etcd, shared by all controllers. Each host has one key below `/kopsrun/facts/`.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_endpoint::{EtcdEndpoint, call};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const PREFIX: &str = "/kopsrun/facts/";
 
-/// What was found out about a host, and when: milliseconds since 1970.
+/// A host's facts, and when they were gathered, in milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GatheredFacts {
     pub at: u64,
@@ -19,11 +19,16 @@ pub struct GatheredFacts {
 pub struct SharedFacts(Client);
 
 impl SharedFacts {
-    pub async fn open(way: &EtcdEndpoint) -> Result<Self, EtcdError> {
-        way.connect().await.map(Self)
+    /// # Errors
+    /// The endpoint's settings are invalid, or etcd is unreachable.
+    pub async fn open(endpoint: &EtcdEndpoint) -> Result<Self, EtcdError> {
+        endpoint.connect().await.map(Self)
     }
 
-    /// The revision of each host's text: who knows it already needn't read it.
+    /// Returns the revision of each host's facts, so that a caller can skip those that it has.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn revisions(&self) -> Result<BTreeMap<String, i64>, EtcdError> {
         let keys = GetOptions::new().with_prefix().with_keys_only();
         let ask = || async { self.0.kv_client().get(PREFIX, Some(keys.clone())).await };
@@ -33,7 +38,10 @@ impl SharedFacts {
         Ok(all.map(|kv| (host(kv.key()), kv.mod_revision())).collect())
     }
 
-    /// With its revision. A text that can't be read was written by another version, and counts as none.
+    /// Returns a host's facts with their revision. A value that can't be parsed is from another version, and counts as missing.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn read(&self, host: &str) -> Result<Option<(i64, GatheredFacts)>, EtcdError> {
         let key = format!("{PREFIX}{host}");
         let ask = || async { self.0.kv_client().get(key.as_str(), None).await };
@@ -44,7 +52,10 @@ impl SharedFacts {
         }))
     }
 
-    /// The revision that it has got.
+    /// Stores a host's facts, and returns their new revision.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn write(&self, host: &str, gathered: &GatheredFacts) -> Result<i64, EtcdError> {
         let (key, text) = (format!("{PREFIX}{host}"), serde_json::to_vec(gathered));
         let text = text.unwrap_or_default();
@@ -58,6 +69,8 @@ impl SharedFacts {
         Ok(written.header().map_or(0, |header| header.revision()))
     }
 
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn forget(&self, host: &str) -> Result<(), EtcdError> {
         let key = format!("{PREFIX}{host}");
         let ask = || async { self.0.kv_client().delete(key.as_str(), None).await };

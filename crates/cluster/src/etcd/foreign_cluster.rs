@@ -1,5 +1,5 @@
-//! A member that has lost its disk may come back as a cluster of its own: the manifest of kubeadm's first one tells it to. What
-//! it says then is true of nobody else, so it isn't asked.
+//! A member that has lost its disk may start as a new cluster, because kubeadm's first manifest is configured that way. Its answers say
+//! nothing about the real cluster, so it is not asked.
 
 use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, connect, first, list};
 use crate::etcd::member::EtcdMember;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::time::timeout;
 
 impl EtcdHost {
-    /// Its own member is in this list.
+    /// Returns whether this host's member is in the list.
     pub(crate) fn is_in(&self, members: &[EtcdMember]) -> bool {
         let (clients, peers) = (self.settings.client_urls(), self.settings.peer_urls());
         members.iter().any(|member| {
@@ -19,7 +19,7 @@ impl EtcdHost {
 }
 
 impl EtcdCluster {
-    /// Gates whose own etcd is of another cluster than the one that knows most of them. Asked once; the connections are kept.
+    /// Returns the hosts whose etcd is not in the cluster that knows the most hosts. The result and the connections are cached.
     pub(crate) async fn hosts_of_other_clusters(&self) -> &[usize] {
         self.foreign_hosts
             .get_or_init(|| async {
@@ -42,7 +42,7 @@ impl EtcdCluster {
             .await
     }
 
-    /// The cluster that this gate's own etcd is of, and its members.
+    /// Returns the cluster id and the members that this host's own etcd reports.
     async fn of_gate(&self, gate: &Arc<EtcdHost>) -> Option<(u64, Vec<EtcdMember>)> {
         let url = first(&gate.settings.client_urls())?.clone();
         let mut client = connect(gate, &url).await.ok()?;

@@ -20,10 +20,14 @@ impl StoredId {
     }
 }
 
+/// # Errors
+/// The serializer fails.
 pub fn serialize<S: Serializer>(id: &u64, to: S) -> Result<S::Ok, S::Error> {
     to.collect_str(&format_args!("{id:x}"))
 }
 
+/// # Errors
+/// The value is neither a number nor hexadecimal text.
 pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     StoredId::deserialize(from)?.parse()
 }

@@ -1,5 +1,5 @@
-//! The ids that etcd gives to a new cluster and its members: they follow from addresses and a token, so it is known before
-//! the start whose data a directory must hold (etcd server/etcdserver/api/membership: `computeMemberId`, `genID`).
+//! Computes the ids that etcd gives to a new cluster and its members. They follow from addresses and a token, so they are known before etcd
+//! starts (etcd server/etcdserver/api/membership: `computeMemberId`, `genID`).
 
 use sha1::{Digest, Sha1};
 
@@ -30,7 +30,7 @@ mod tests {
 
     /// The cluster that `etcd` makes without any arguments, as every etcdctl shows it.
     #[test]
-    fn ids_are_those_of_etcd() {
+    fn computed_ids_equal_those_of_etcd() {
         let member = member_id(&["http://localhost:2380".to_owned()], "etcd-cluster");
         assert_eq!(format!("{member:x}"), "8e9e05c52164694d");
         assert_eq!(format!("{:x}", cluster_id(&[member])), "cdf818194e3a8c32");

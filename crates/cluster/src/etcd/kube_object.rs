@@ -12,7 +12,7 @@ pub const KUBE_SYSTEM: &str = "/registry/namespaces/kube-system";
 
 const MAGIC: &[u8] = b"k8s\0";
 
-/// What is common to all objects of Kubernetes, and the content of the few that hold files of people.
+/// The metadata of any Kubernetes object, and the data of a ConfigMap or Secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct KubeObject {
     #[serde(rename = "apiVersion")]
@@ -27,7 +27,7 @@ pub struct KubeObject {
     pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// Of a ConfigMap or Secret.
+    /// The data of a ConfigMap or Secret.
     #[serde(skip)]
     pub data: BTreeMap<String, Vec<u8>>,
 }
@@ -42,7 +42,7 @@ pub fn object(value: &[u8]) -> Option<KubeObject> {
             .map(|(name, value)| (name, text(value)))
             .collect()
     };
-    // Kinds are known without what is in them: an object of another form still says what it is.
+    // If the metadata can't be decoded, the object's kind is still reported.
     let meta = StoredKubeObject::decode(raw).unwrap_or_default().metadata;
     let meta = meta.unwrap_or_default();
     let data = match (kind.api_version.as_slice(), kind.kind.as_slice()) {
@@ -76,7 +76,7 @@ pub fn uid(value: &[u8]) -> Option<String> {
     Some(object(value)?.uid).filter(|uid| !uid.is_empty())
 }
 
-/// Renewed every few seconds for as long as a cluster lives.
+/// The key of a Lease that a running cluster renews every few seconds.
 pub const LEADER_LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
 
 /// `spec.renewTime` of a stored Lease.
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn config_maps_say_what_is_in_them() {
+    fn config_map_is_decoded_with_its_data() {
         let entry = |name: &str, value: &str| {
             [field(1, name.as_bytes()), field(2, value.as_bytes())].concat()
         };
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_names_the_cluster() {
+    fn namespace_uid_is_decoded() {
         let id = "3f0f2a56-25ba-4d2a-a3c2-0f6b0a1d2c3e";
         let metadata = [field(1, b"kube-system"), field(5, id.as_bytes())].concat();
         let kind = field(1, b"v1");

@@ -1,5 +1,5 @@
-//! A key that one of several processes has: made by whoever comes first, gone with its lease. Unlike the lock of the cluster
-//! ([`crate::Leased`]) it is asked for again and again, and whoever has it wants to know early that he may have lost it.
+//! Leader election with an etcd key, which the first process creates and which expires with its lease. Unlike the [`crate::ClusterLock`],
+//! it is requested repeatedly, and its holder must learn early that it may have lost it.
 
 use crate::error::EtcdError;
 use crate::etcd::cluster_lock::{grant, revoke};
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A member that takes longer isn't waited for: another one is asked.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// The key in our hands, as long as it is renewed.
+/// The leader's key, which this process holds for as long as it renews it.
 pub struct LeaderKey {
     etcd: Arc<EtcdCluster>,
     key: String,
@@ -22,19 +22,22 @@ pub struct LeaderKey {
 
 pub enum CampaignResult {
     Ours(LeaderKey),
-    /// Somebody else has it; this is what he wrote into it.
+    /// Another process is the leader. This is the value that it wrote.
     Theirs(String),
 }
 
 impl LeaderKey {
     /// Make the key, if nobody has it.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn campaign(
         etcd: &Arc<EtcdCluster>,
         key: &str,
         value: &str,
         ttl: Duration,
     ) -> Result<CampaignResult, EtcdError> {
-        // Mostly somebody has it, and then no lease is needed.
+        // Usually the key is taken, and then no lease is needed.
         if let Some(held) = etcd.get(key).await? {
             return Ok(CampaignResult::Theirs(
                 String::from_utf8_lossy(&held).into_owned(),
@@ -62,7 +65,7 @@ impl LeaderKey {
                 _ => None,
             });
         match found {
-            // Also when the answer to a first try was lost.
+            // This also covers an earlier try whose response was lost.
             Some(kv) if kv.lease() == lease => Ok(CampaignResult::Ours(Self {
                 etcd: Arc::clone(etcd),
                 key: key.to_owned(),
@@ -77,7 +80,10 @@ impl LeaderKey {
         }
     }
 
-    /// Whether the key is still ours, for another life of its lease.
+    /// Renews the lease, and returns whether this process is still the leader.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn renew(&self) -> Result<bool, EtcdError> {
         let (lease, key) = (self.lease, self.key.as_str());
         let renewed =
@@ -85,7 +91,7 @@ impl LeaderKey {
                 .call_any_member("renew the lease", PATIENCE, |mut client| async move {
                     // Opening the stream renews once; it isn't kept, because its member may be the one that goes away.
                     drop(client.lease_keep_alive(lease).await?);
-                    // Read through the same member's majority: one that was cut off renews what the others have long ended.
+                    // The read is linearizable, because a partitioned member may renew a lease that has expired on the others.
                     client.get(key, None).await
                 });
         match renewed.await {
@@ -103,7 +109,7 @@ impl LeaderKey {
         self.made.cast_unsigned()
     }
 
-    /// Let go at once.
+    /// Releases the leadership at once.
     pub async fn release(self) {
         revoke(&self.etcd, self.lease).await;
     }

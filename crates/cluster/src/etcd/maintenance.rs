@@ -1,4 +1,4 @@
-//! What keeps a healthy cluster healthy, and what a restored one needs: history, space, alarms.
+//! etcd maintenance: compaction, defragmentation, alarms, and raising the revision after a restore.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -16,7 +16,10 @@ const WRITERS: usize = 64;
 const FILLER: &str = "/kopsrun/revision";
 
 impl EtcdCluster {
-    /// How many keys there are at the latest revision, and which that is.
+    /// Returns the latest revision, and the number of keys at it.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn count(&self) -> Result<(i64, u64), EtcdError> {
         let found = self
             .call_any_member("count the keys", CALL, |mut client| async move {
@@ -30,7 +33,10 @@ impl EtcdCluster {
         Ok((revision, found.count().unsigned_abs()))
     }
 
-    /// Forget the history before `revision`; watchers that ask for it are told so.
+    /// Compacts the history before `revision`. Watchers that ask for it get an error.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request. A revision that is already compacted is no error.
     pub async fn compact(&self, revision: i64) -> Result<(), EtcdError> {
         let done = self
             .call_any_member("compact the history", CALL, |mut client| async move {
@@ -44,7 +50,10 @@ impl EtcdCluster {
         }
     }
 
-    /// Whether the history at `revision` is forgotten.
+    /// Returns whether `revision` is compacted.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn is_compacted(&self, revision: i64) -> Result<bool, EtcdError> {
         let read = self
             .call_any_member("read an old revision", CALL, |mut client| async move {
@@ -59,8 +68,11 @@ impl EtcdCluster {
         }
     }
 
-    /// Raise the revision to `wanted` by writing a key again and again, then remove it. What etcd's own tools do while
-    /// restoring from 3.5.13 on is done here where they can't.
+    /// Raises the revision to `wanted` by writing a key repeatedly, then removes the key. etcd's own tools can do this during a restore
+    /// only since 3.5.13.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn raise_revision(
         &self,
         wanted: i64,
@@ -82,12 +94,18 @@ impl EtcdCluster {
     }
 
     /// Proves that the cluster takes writes. No key stays.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request. An alarm also makes it fail.
     pub async fn check_writes(&self) -> Result<(), EtcdError> {
         self.put(FILLER, &[]).await?;
         self.remove_filler().await
     }
 
     /// A snapshot holds the alarms of its time. After a restore they name members that are gone, and still block every write.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn disarm_former_members(&self) -> Result<(), EtcdError> {
         for corrupt in [true, false] {
             for id in self.alarmed_members(corrupt).await? {
@@ -110,6 +128,9 @@ impl EtcdCluster {
     }
 
     /// Give space that was freed back to the disk, on exactly this member.
+    ///
+    /// # Errors
+    /// The member is unreachable, refuses the request, or doesn't answer in time.
     pub async fn defragment(&self, member: &EtcdMember) -> Result<(), EtcdError> {
         let mut client = self.client(&member.client_urls).await?;
         timeout(DEFRAGMENT, client.defragment())
@@ -119,7 +140,11 @@ impl EtcdCluster {
             .map(drop)
     }
 
-    /// Ids that CORRUPT alarms name, or NOSPACE alarms: also of members that have gone, and 0 where etcd can't tell who is wrong.
+    /// Returns the member ids in CORRUPT alarms, or else in NOSPACE alarms. They include removed members, and 0 if etcd can't tell which
+    /// member is wrong.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn alarmed_members(&self, corrupt: bool) -> Result<Vec<u64>, EtcdError> {
         let raised = self
             .call_any_member("read the alarms", CALL, |mut client| async move {
@@ -135,7 +160,10 @@ impl EtcdCluster {
             .collect())
     }
 
-    /// Take back the alarms of a kind on one member.
+    /// Disarms one member's CORRUPT alarm, or else its NOSPACE alarm.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn disarm(&self, member: u64, corrupt: bool) -> Result<(), EtcdError> {
         self.call_any_member("disarm an alarm", CALL, |mut client| async move {
             let mut of = etcd_client::AlarmOptions::new();

@@ -1,4 +1,4 @@
-//! Members of an etcd cluster and what they say of themselves.
+//! The members of an etcd cluster, with their health and status.
 
 use crate::etcd::hex_id;
 use crate::etcd::quorum::VoterCount;
@@ -18,7 +18,7 @@ pub struct EtcdMember {
 }
 
 impl EtcdMember {
-    /// It has started at least once and told the others its name. Says nothing of its health.
+    /// Returns whether the member has ever started and published its name. It may be unhealthy now.
     pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }
@@ -50,11 +50,11 @@ pub struct MemberStatus {
     pub errors: Vec<String>,
 }
 
-/// How well a member is.
+/// The health of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "health")]
 pub enum MemberHealth {
-    /// It answered a linearizable read, so a majority agrees with it.
+    /// The member answered a linearizable read, so a quorum agrees with it.
     Healthy {
         #[serde(rename = "took_seconds", with = "seconds")]
         took: Duration,
@@ -109,12 +109,12 @@ pub struct ClusterView {
     pub leader: Option<u64>,
     /// `NOSPACE on node1`, `CORRUPT on node2`.
     pub alarms: Vec<String>,
-    /// No majority confirmed the member list: it may be old.
+    /// No quorum confirmed the member list, so it may be outdated.
     pub stale: bool,
 }
 
 impl ClusterView {
-    /// As many voters as a majority needs say their status, whether or not they have a leader.
+    /// Returns whether a quorum of voters reports a status, with or without a leader.
     pub fn quorum_is_running(&self) -> bool {
         let voters = self.members.iter().filter(|s| !s.member.learner);
         voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_that_were_numbers_are_read_and_become_text() {
+    fn numeric_ids_are_read_and_rewritten_as_text() {
         let old = r#"{"cluster_id":14841639068965178418,"members":[],"leader":10276657743932975437,"alarms":[],"stale":false}"#;
         let view: ClusterView = serde_json::from_str(old).expect("readable");
         let new = serde_json::to_value(&view).expect("json");

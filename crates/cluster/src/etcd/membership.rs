@@ -1,5 +1,4 @@
-//! Changes of the membership. Each can be repeated: what is already so counts as done, and every answer that may have
-//! been lost is checked against the live list.
+//! Membership changes. Each is idempotent, and after a lost response the live member list decides.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -17,7 +16,10 @@ const PAUSE: Duration = Duration::from_millis(250);
 impl EtcdCluster {
     /// Add a learner with these peer URLs and return its id.
     ///
-    /// One that is already listed with exactly these URLs is taken for ours when it is a learner that never started.
+    /// A listed learner with these URLs that has never started counts as the result of an earlier try.
+    ///
+    /// # Errors
+    /// Another member has one of the URLs, etcd has no quorum, or it still refuses after a minute.
     pub async fn add_learner(&self, peer_urls: &[String]) -> Result<u64, EtcdError> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -57,7 +59,7 @@ impl EtcdCluster {
     /// Make a learner a voter; etcd itself refuses one that is far behind, which is retried for a while.
     ///
     /// # Errors
-    /// Also if its keys are not those of a voter: its vote would count for wrong data.
+    /// The learner's data differs from a voter's, it is no longer listed, etcd has no quorum, or it still refuses after a minute.
     pub async fn promote(&self, id: u64) -> Result<(), EtcdError> {
         let revision = AtomicI64::new(0);
         wait_for_answer(|| self.check_learner_data(id, &revision)).await?;
@@ -88,7 +90,10 @@ impl EtcdCluster {
         }
     }
 
-    /// Remove a member by id. Returns when it is gone from the list, a leader exists, and nobody else is missing.
+    /// Removes a member by id. Returns when a quorum confirms that it is gone.
+    ///
+    /// # Errors
+    /// etcd has no quorum, refuses or takes more than a minute, or another member has disappeared too.
     pub async fn remove(&self, id: u64) -> Result<(), EtcdError> {
         let before = self.members().await?;
         let until = Instant::now() + PATIENCE;
@@ -122,6 +127,9 @@ impl EtcdCluster {
     }
 
     /// Gives a member the peer URLs that it has. Nothing changes, but all members write its whole entry into their databases.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn store_again(&self, member: &EtcdMember) -> Result<(), EtcdError> {
         self.call_any_member("update the member", CALL, |mut client| async move {
             client
@@ -133,6 +141,9 @@ impl EtcdCluster {
     }
 
     /// Hand leadership to `target`. Sent to the leader, as etcd demands; done when all agree on the new one.
+    ///
+    /// # Errors
+    /// The members don't agree on `target` as their leader within a minute.
     pub async fn move_leader(&self, target: u64) -> Result<(), EtcdError> {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -158,6 +169,9 @@ impl EtcdCluster {
     }
 
     /// The revision at which all of `members` were compared, and whether they are equal. It waits for those that have just started.
+    ///
+    /// # Errors
+    /// A member doesn't answer within a minute, etcd denies access, or the result changes with each comparison.
     pub async fn compare_hashes(&self, members: &[EtcdMember]) -> Result<(i64, bool), EtcdError> {
         let found = wait_for_answer(|| self.compare_data(members)).await?;
         Ok((found.revision, found.is_equal()))
@@ -183,7 +197,7 @@ async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
     }
 }
 
-/// An answer that time alone may change: etcd's strict reconfiguration check, or no answer at all.
+/// Returns whether a retry may succeed: after etcd's strict reconfiguration check, or after no answer.
 fn not_yet(error: &EtcdError) -> bool {
     error.message_contains("unhealthy cluster")
         || error.message_contains("not enough started members")

@@ -1,4 +1,4 @@
-//! The arithmetic of etcd's membership: what a cluster can bear, before, during and after a change. Pure.
+//! Quorum arithmetic: the failure tolerance of an etcd cluster before, during and after a membership change. Pure.
 //!
 //! A majority of all voters, dead ones included, has to agree on everything (Raft, section 5.2). Learners don't count.
 
@@ -40,17 +40,17 @@ impl fmt::Display for MembershipChange {
 /// Why a change is not made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsafeChange {
-    /// There is no majority now: nothing can be committed, membership changes included.
+    /// There is no quorum now: nothing can be committed, membership changes included.
     QuorumLost { healthy: usize, quorum: usize },
-    /// There would be none afterwards.
+    /// The quorum would be lost after the change.
     WouldLoseQuorum { healthy: usize, quorum: usize },
     /// Another voter is dead. A healthy one isn't touched then, and etcd refuses to add members.
     OtherDead { dead: usize },
-    /// etcd allows one learner; one that nobody explains stops everything.
+    /// etcd allows only one learner, and it already has one that this operation did not add.
     LearnerPresent,
     /// One voter would be left, and with it the only copy of the data.
     LastCopy,
-    /// There is nothing of the kind that the change is about.
+    /// The cluster has no member of the kind that the change needs.
     NoneToChange,
 }
 
@@ -68,7 +68,7 @@ impl VoterCount {
         self.total.saturating_sub(self.healthy)
     }
 
-    /// How many more healthy voters can be lost while a majority stays. Negative: it is lost already.
+    /// Returns how many more voters may fail. It is negative if the quorum is already lost.
     pub const fn tolerance(self) -> i64 {
         self.healthy.cast_signed() as i64 - self.quorum().cast_signed() as i64
     }
@@ -84,7 +84,10 @@ impl VoterCount {
         }
     }
 
-    /// The counts after one change, whether it is wise or not.
+    /// Returns the counts after one change, even an unsafe one.
+    ///
+    /// # Errors
+    /// [`UnsafeChange::NoneToChange`]: there is no such member.
     pub fn apply(self, change: MembershipChange) -> Result<Self, UnsafeChange> {
         let mut after = self;
         let missing = match change {
@@ -113,7 +116,10 @@ impl VoterCount {
         Ok(after)
     }
 
-    /// The counts after one change that keeps a majority before and after it.
+    /// Returns the counts after one safe change.
+    ///
+    /// # Errors
+    /// There is no quorum before or after the change, or no such member.
     pub fn step(self, change: MembershipChange) -> Result<Self, UnsafeChange> {
         if !self.has_quorum() {
             return Err(self.quorum_lost());
@@ -129,7 +135,10 @@ impl VoterCount {
     }
 }
 
-/// The counts after each change of a sequence; refused at the first that would not be safe.
+/// Returns the counts after each change of a sequence.
+///
+/// # Errors
+/// One of the changes is unsafe: see [`VoterCount::step`].
 pub fn curve(
     start: VoterCount,
     changes: &[MembershipChange],
@@ -144,7 +153,10 @@ pub fn curve(
         .collect()
 }
 
-/// Whether one voter may be removed for good.
+/// Returns the counts after one voter is removed permanently.
+///
+/// # Errors
+/// The voter is healthy while another is dead, or the change is unsafe: see [`VoterCount::step`].
 pub fn may_remove(now: VoterCount, dead: bool) -> Result<VoterCount, UnsafeChange> {
     if !dead && now.dead() > 0 {
         return Err(UnsafeChange::OtherDead { dead: now.dead() });
@@ -158,8 +170,8 @@ pub fn may_remove(now: VoterCount, dead: bool) -> Result<VoterCount, UnsafeChang
 
 /// The changes that replace one voter, in the safest order that is possible.
 ///
-/// Dead: it goes first, because etcd adds nothing while a voter is down. Healthy: the new one is promoted before the
-/// old one goes, unless both have the same address, where the old one has to go first.
+/// A dead voter is removed first, because etcd adds no member while a voter is down. A healthy one is removed last, unless the new member
+/// needs its address.
 pub fn replacement(dead: bool, same_address: bool) -> &'static [MembershipChange] {
     match (dead, same_address) {
         (true, _) => &[
@@ -181,6 +193,9 @@ pub fn replacement(dead: bool, same_address: bool) -> &'static [MembershipChange
 }
 
 /// Whether one voter may be replaced, and the counts after each change of [`replacement`].
+///
+/// # Errors
+/// The quorum is or would be lost, a learner exists, another voter is dead, or only one copy of the data would remain.
 pub fn may_replace(
     now: VoterCount,
     dead: bool,
@@ -249,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn quorums_are_those_of_etcds_table() {
+    fn quorum_sizes_match_the_etcd_documentation() {
         let table: Vec<usize> = (1..=9).map(quorum).collect();
         assert_eq!(table, [1, 2, 2, 3, 3, 4, 4, 5, 5]);
         let tolerance: Vec<i64> = (1..=9).map(|n| voters(n, n).tolerance()).collect();
@@ -258,13 +273,13 @@ mod tests {
 
     /// Kubespray counts two of four as a majority; nobody else should.
     #[test]
-    fn two_of_four_is_no_majority() {
+    fn two_of_four_voters_are_no_quorum() {
         assert!(!voters(4, 2).has_quorum());
         assert!(voters(4, 3).has_quorum());
     }
 
     #[test]
-    fn curves_of_three_voters_are_those_of_the_book() {
+    fn three_voter_replacement_has_the_documented_tolerances() {
         let tolerances = |dead, same_address, healthy| -> Vec<i64> {
             may_replace(voters(3, healthy), dead, same_address)
                 .expect("allowed")
@@ -278,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn two_voters_never_lose_a_live_one_first() {
+    fn two_voter_cluster_never_removes_a_healthy_voter_first() {
         assert_eq!(
             may_replace(voters(2, 2), false, true),
             Err(UnsafeChange::LastCopy)
@@ -301,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn with_one_dead_a_second_is_not_replaced() {
+    fn replacement_is_refused_while_another_voter_is_dead() {
         assert_eq!(
             may_replace(voters(3, 2), false, true),
             Err(UnsafeChange::OtherDead { dead: 1 })
@@ -313,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_learner_stops_it() {
+    fn replacement_is_refused_while_a_learner_exists() {
         let now = VoterCount {
             learners: 1,
             ..voters(3, 2)
@@ -324,10 +339,9 @@ mod tests {
         );
     }
 
-    /// For every cluster up to nine: what is allowed never passes through a state without a majority, ends with as
-    /// many voters as before, and leaves nobody worse off than before.
+    /// For every cluster of up to nine voters, an allowed replacement always keeps the quorum, and ends with the same number of voters.
     #[test]
-    fn every_allowed_replacement_keeps_the_majority() {
+    fn every_allowed_replacement_keeps_the_quorum() {
         let mut allowed = 0;
         for now in all() {
             for (dead, same) in [(true, true), (true, false), (false, true), (false, false)] {
@@ -359,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_allowed_without_a_majority() {
+    fn no_change_is_allowed_without_a_quorum() {
         for now in all().filter(|n| !n.has_quorum()) {
             for dead in [true, false] {
                 assert!(may_remove(now, dead).is_err(), "{now:?}");
@@ -387,9 +401,9 @@ mod tests {
     }
 
     proptest! {
-        /// Any walk of allowed steps stays in sensible counts with a majority.
+        /// Any sequence of allowed changes keeps valid counts and a quorum.
         #[test]
-        fn walks_stay_safe(total in 1usize..12, dead in 0usize..12, changes in prop::collection::vec(change(), 0..40)) {
+        fn allowed_changes_in_any_order_keep_the_quorum(total in 1usize..12, dead in 0usize..12, changes in prop::collection::vec(change(), 0..40)) {
             let mut now = voters(total, total.saturating_sub(dead));
             for change in changes {
                 if let Ok(after) = now.step(change) {

@@ -1,7 +1,7 @@
-//! A place in etcd where the processes of one run meet: who is there, how far each of them is, what they tell each other.
+//! A barrier in etcd for the shards of one run. It records which shards are running, how far each is, and what they share.
 //!
-//! Each process has one key, its seat, which holds all that it has said, and goes away with the process. So what is read is
-//! whole at any moment, nothing is left behind by a run that died, and whoever takes an empty seat says everything anew.
+//! Each shard has one key with all that it has published. The key expires with its process. So every read is consistent, a dead run leaves
+//! nothing behind, and a restarted shard publishes everything again.
 
 use crate::error::EtcdError;
 use crate::etcd::cluster_lock::KEY as LOCK;
@@ -17,38 +17,38 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// How long a process may be silent before its seat is free.
+/// A shard's key expires after this long without renewal.
 const TTL: Duration = Duration::from_secs(15);
-/// Nobody is told about a wait that is shorter.
+/// A shorter wait is not reported.
 const SHORT: Duration = Duration::from_secs(10);
 
-/// A moment that all processes of a run come to: a play, and a batch in it. They are passed in order.
+/// A point that all shards of a run pass, in order: the numbers of a play and of a batch in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SyncPoint(pub u32, pub u32);
 
-/// What a process takes part in.
+/// Identifies one shard of a run.
 #[derive(Debug, Clone)]
 pub struct ShardIdentity {
-    /// Processes meet that name the same place.
+    /// Shards with the same `place` wait for each other.
     pub place: String,
-    /// Its own number, from 0.
+    /// The shard's number, from 0.
     pub index: u32,
     pub count: u32,
-    /// For the others: `node1, process 12`.
+    /// The shard's name in the messages of other shards: `node1, process 12`.
     pub who: String,
     /// How long a missing process is waited for.
     pub patience: Duration,
-    /// What the lock of the cluster holds while any of them is there.
+    /// The value of the cluster lock while any shard is running.
     pub lock: String,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct ShardState {
     who: String,
-    /// Tells two processes apart that had the same seat.
+    /// Distinguishes two processes that had the same shard number.
     session: u64,
     said: Vec<(SyncPoint, Value)>,
-    /// Set when it went, also when it went as planned; its key stays for a moment, for those that haven't read it yet.
+    /// Why the shard has ended, also after success. Its key stays briefly, for shards that haven't read it yet.
     left: Option<String>,
 }
 
@@ -56,7 +56,7 @@ struct ShardState {
 pub enum MeetingError {
     #[error("shard {index} of {count} is already running: {who}")]
     Taken { index: u32, count: u32, who: String },
-    /// What the lock holds.
+    /// Another run holds the cluster lock, with this value.
     #[error("the cluster is locked: {0}")]
     Locked(String),
     #[error("{} missing for {} s", describe_missing(.0), .1.as_secs())]
@@ -84,70 +84,73 @@ fn describe_missing(them: &[(u32, Option<String>)]) -> String {
     format!("{noun} {} {verb}", names.join(", "))
 }
 
-/// A process that takes part.
+/// One shard's handle on the barrier.
 pub struct ShardBarrier {
     client: Client,
-    invited: ShardIdentity,
+    identity: ShardIdentity,
     lease: i64,
     shard_state: Mutex<ShardState>,
-    /// Seats of an earlier run, by number and session.
+    /// The shards of an earlier run, by number and session.
     old: BTreeMap<u32, u64>,
-    /// Who had each seat last.
+    /// The last known process of each shard.
     seen: Mutex<BTreeMap<u32, String>>,
     keepalive: JoinHandle<()>,
 }
 
 impl ShardBarrier {
-    /// Take the seat, and the lock of the cluster with the others. `ours`: the lock is already that of this run.
+    /// Registers this shard, and takes the cluster lock together with the others. `ours` recognises this run's lock value.
+    ///
+    /// # Errors
+    /// This shard is already running, another run holds the cluster lock, or etcd fails.
     pub async fn join(
-        way: &EtcdEndpoint,
-        invited: ShardIdentity,
+        endpoint: &EtcdEndpoint,
+        identity: ShardIdentity,
         ours: impl Fn(&str) -> bool + Send + Sync + 'static,
     ) -> Result<Self, MeetingError> {
-        let client = way.connect().await?;
+        let client = endpoint.connect().await?;
         let ttl = TTL.as_secs().cast_signed();
         let grant = || async { client.lease_client().grant(ttl, None).await };
         let lease = call("get a lease", grant).await?.id();
         let shard_state = ShardState {
-            who: invited.who.clone(),
+            who: identity.who.clone(),
             session: rand::random(),
             said: Vec::new(),
             left: None,
         };
         let ours = Arc::new(ours);
-        lock(&client, lease, &invited.lock, ours.as_ref()).await?;
+        lock(&client, lease, &identity.lock, ours.as_ref()).await?;
         let keepalive = tokio::spawn(keep_lease_alive(
             client.clone(),
             lease,
-            invited.lock.clone(),
+            identity.lock.clone(),
             ours,
         ));
-        let mut meeting = Self {
+        let mut barrier = Self {
             client,
-            invited,
+            identity,
             lease,
             shard_state: Mutex::new(shard_state),
             old: BTreeMap::new(),
             seen: Mutex::default(),
             keepalive,
         };
-        meeting.register().await?;
-        let (_, shard_states) = meeting.shard_states().await?;
+        barrier.register().await?;
+        let (_, shard_states) = barrier.shard_states().await?;
         let gone = shard_states
             .into_iter()
             .filter(|(_, shard_state)| shard_state.left.is_some());
-        meeting.old = gone
+        barrier.old = gone
             .map(|(index, shard_state)| (index, shard_state.session))
             .collect();
-        Ok(meeting)
+        Ok(barrier)
     }
 
     fn folder(&self) -> String {
-        format!("/kopsrun/shards/{}/", self.invited.place)
+        format!("/kopsrun/shards/{}/", self.identity.place)
     }
 
     fn key(&self) -> String {
-        format!("{}{}", self.folder(), self.invited.index)
+        format!("{}{}", self.folder(), self.identity.index)
     }
 
     fn session(&self) -> u64 {
@@ -164,7 +167,7 @@ impl ShardBarrier {
         serde_json::to_string(&*self.lock_state()).unwrap_or_default()
     }
 
-    /// Take the seat. One that was left is free at once, that of a process which died when its lease has ended.
+    /// Creates this shard's key. The key of an ended shard is replaced at once, that of a dead one after its lease expires.
     async fn register(&self) -> Result<(), MeetingError> {
         let begin = Instant::now();
         let (mut expected, key) = (0, self.key());
@@ -186,13 +189,13 @@ impl ShardBarrier {
                 return Ok(());
             };
             expected = match serde_json::from_str::<ShardState>(&held) {
-                // The answer was lost on the way.
+                // The response to an earlier try was lost.
                 Ok(shard_state) if shard_state.session == self.session() => return Ok(()),
                 Ok(shard_state) if shard_state.left.is_none() => {
                     if begin.elapsed() > TTL * 2 {
                         return Err(MeetingError::Taken {
-                            index: self.invited.index,
-                            count: self.invited.count,
+                            index: self.identity.index,
+                            count: self.identity.count,
                             who: shard_state.who,
                         });
                     }
@@ -204,39 +207,43 @@ impl ShardBarrier {
         }
     }
 
-    /// None: it was done. Otherwise revision and value of the key that stood in the way, 0 if there is none.
+    /// Runs a transaction: see [`attempt`].
     async fn attempt(&self, what: &str, txn: Txn) -> Result<Option<(i64, String)>, EtcdError> {
         attempt(&self.client, what, txn).await
     }
 
-    /// Say something at a point, and hear what the others said there: None of those for whom the point doesn't exist,
-    /// because they are further. `tell` is called when the wait gets long, or somebody is missing.
+    /// Publishes `said` at a point, waits for all shards, and returns their values. A shard that skipped the point has `None`. `report` is
+    /// called when the wait gets long or a shard is missing.
+    ///
+    /// # Errors
+    /// A shard has stopped or stays missing, this shard's lease has expired, or etcd fails.
     pub async fn wait_at(
         &self,
         point: SyncPoint,
         said: Value,
-        tell: &(dyn Fn(String) + Send + Sync),
+        report: &(dyn Fn(String) + Send + Sync),
     ) -> Result<BTreeMap<u32, Option<Value>>, MeetingError> {
         self.lock_state().said.push((point, said));
         self.write().await?;
         let begin = Instant::now();
-        let mut told = String::new();
+        let mut last_report = String::new();
         let mut absent: Option<Instant> = None;
         loop {
             let (revision, shard_states) = self.shard_states().await?;
-            if let Some(words) = read_point(&shard_states, self.invited.count, point)? {
+            if let Some(words) = read_point(&shard_states, self.identity.count, point)? {
                 return Ok(words);
             }
             let missing = self.missing_shards(&shard_states);
             absent = (!missing.is_empty()).then(|| absent.unwrap_or_else(Instant::now));
-            if absent.is_some_and(|since| since.elapsed() > self.invited.patience) {
-                return Err(MeetingError::Missing(missing, self.invited.patience));
+            if absent.is_some_and(|since| since.elapsed() > self.identity.patience) {
+                return Err(MeetingError::Missing(missing, self.identity.patience));
             }
             let text = self.describe_wait(&missing);
-            if text != told && (begin.elapsed() > SHORT || missing.iter().any(|(_, w)| w.is_some()))
+            if text != last_report
+                && (begin.elapsed() > SHORT || missing.iter().any(|(_, w)| w.is_some()))
             {
-                tell(text.clone());
-                told = text;
+                report(text.clone());
+                last_report = text;
             }
             self.change(revision).await;
         }
@@ -248,12 +255,12 @@ impl ShardBarrier {
             them => format!(
                 "{} missing; waiting up to {} s for a start or restart",
                 self::describe_missing(them),
-                self.invited.patience.as_secs()
+                self.identity.patience.as_secs()
             ),
         }
     }
 
-    /// Seats without anybody, and who had them.
+    /// Returns the shards that have no key, each with its last known process.
     fn missing_shards(
         &self,
         shard_states: &BTreeMap<u32, ShardState>,
@@ -262,13 +269,13 @@ impl ShardBarrier {
         for (index, shard_state) in shard_states {
             seen.insert(*index, shard_state.who.clone());
         }
-        (0..self.invited.count)
+        (0..self.identity.count)
             .filter(|index| !shard_states.contains_key(index))
             .map(|index| (index, seen.get(&index).cloned()))
             .collect()
     }
 
-    /// Write the own seat, which must still be ours.
+    /// Writes this shard's key, if its lease still owns it.
     async fn write(&self) -> Result<(), MeetingError> {
         let key = self.key();
         let options = PutOptions::new().with_lease(self.lease);
@@ -285,7 +292,7 @@ impl ShardBarrier {
         }
     }
 
-    /// All seats of this run, as of a revision.
+    /// Returns the current revision, and the states of this run's shards.
     async fn shard_states(&self) -> Result<(i64, BTreeMap<u32, ShardState>), EtcdError> {
         let folder = self.folder();
         let get = || async {
@@ -305,7 +312,7 @@ impl ShardBarrier {
         Ok((revision, shard_states.collect()))
     }
 
-    /// Returns when a seat has changed after the revision, or after a second or two.
+    /// Returns when a shard's key has changed after `revision`, or after two seconds at most.
     async fn change(&self, revision: i64) {
         let options = WatchOptions::new()
             .with_prefix()
@@ -321,16 +328,16 @@ impl ShardBarrier {
             }
         };
         if let Ok(None) = timeout(Duration::from_secs(2), watch).await {
-            // No watch can be had now; asking again is as good.
+            // The watch failed, so the caller polls instead.
             sleep(Duration::from_millis(500)).await;
         }
     }
 
-    /// Go, and say why.
+    /// Leaves the barrier, and publishes the reason.
     pub async fn leave(self, why: &str) {
         self.keepalive.abort();
         self.lock_state().left = Some(why.to_owned());
-        // Whoever can't be told finds the seat empty.
+        // If this write fails, the other shards see the key expire.
         self.write().await.ok();
         let unlock = Txn::new()
             .when([Compare::lease(LOCK, CompareOp::Equal, self.lease)])
@@ -345,7 +352,7 @@ impl Drop for ShardBarrier {
     }
 }
 
-/// What everybody said at the point, once all have come that far.
+/// Returns each shard's value at the point, once all have reached it.
 fn read_point(
     shard_states: &BTreeMap<u32, ShardState>,
     count: u32,
@@ -363,7 +370,7 @@ fn read_point(
     Ok((words.len() == count as usize).then_some(words))
 }
 
-/// None: the transaction's first branch was taken; else what its second one read.
+/// Returns `None` if the transaction succeeded. Otherwise it returns the revision and value of the conflicting key, or 0 if there is none.
 async fn attempt(
     client: &Client,
     what: &str,
@@ -412,7 +419,7 @@ async fn keep_lease_alive(
     loop {
         sleep(TTL / 5).await;
         let renew = || async { client.lease_client().keep_alive(lease).await };
-        // Failures show when the seat is written next.
+        // A failure shows when the shard's key is written next.
         call("renew the lease", renew).await.ok();
         lock(&client, lease, &value, ours.as_ref()).await.ok();
     }
@@ -432,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn all_have_to_come_as_far_as_a_point() {
+    fn point_is_passed_only_when_all_shards_reach_it() {
         let at = SyncPoint(1, 0);
         let mut shard_states = BTreeMap::from([
             (0, shard_state(&[at], None)),
@@ -443,7 +450,7 @@ mod tests {
                 .expect("nobody left")
                 .is_none()
         );
-        // Whoever is further had no such batch.
+        // A shard that is further had no such batch.
         shard_states.insert(
             1,
             shard_state(&[SyncPoint(0, 0), SyncPoint(1, 9)], Some("done")),
@@ -463,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn the_missing_are_named() {
+    fn missing_shards_are_named() {
         let one = MeetingError::Missing(vec![(1, Some("n, process 2".into()))], SHORT);
         assert_eq!(
             one.to_string(),

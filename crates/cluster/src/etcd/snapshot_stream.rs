@@ -15,14 +15,17 @@ const PIECE: Duration = Duration::from_secs(60);
 pub enum SnapshotError {
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    /// The stream was fine, the place where it should go wasn't.
+    /// The stream was fine, but its destination can't be written.
     #[error("{0}")]
     Write(#[from] io::Error),
 }
 
 impl EtcdCluster {
     /// Write the database of exactly this member to `into`, in pieces of 32 KiB; the SHA-256 of it comes last, 32 bytes.
-    /// Returns the number of bytes. `progress` is told how many are done, and how many there will be.
+    /// Returns the number of bytes. `progress` receives the bytes so far and the total.
+    ///
+    /// # Errors
+    /// The member is unreachable or stalls for a minute, or `into` can't be written.
     pub async fn snapshot(
         &self,
         member: &EtcdMember,

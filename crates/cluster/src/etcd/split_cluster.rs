@@ -6,7 +6,7 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::timeout;
 
-/// What the etcd of one host says.
+/// The member list that one host's etcd reports.
 struct HostMemberList<'a> {
     gate: &'a EtcdHost,
     cluster_id: u64,
@@ -15,7 +15,7 @@ struct HostMemberList<'a> {
 }
 
 impl EtcdCluster {
-    /// Asks the etcd of every host. One sentence where two serve, and one doesn't count the other as a member.
+    /// Asks the etcd of every host. Returns a description if two are serving, and one doesn't count the other as a member.
     ///
     /// Another cluster's id is left to [`Self::describe_other_clusters`]: replacing such a member is the repair.
     pub async fn describe_split(&self) -> Option<String> {
@@ -39,7 +39,7 @@ impl EtcdCluster {
         Some(describe_lists(&lists))
     }
 
-    /// One sentence where a host's etcd is of another cluster, and `view` doesn't show that host at all.
+    /// Returns a description if a host's etcd belongs to another cluster, and `view` doesn't show that host.
     pub async fn describe_other_clusters(&self, view: &ClusterView) -> Option<String> {
         let members = Vec::from_iter(view.members.iter().map(|seen| seen.member.clone()));
         if self.gates().all(|gate| gate.is_in(&members)) {

@@ -1,4 +1,4 @@
-//! Whose data lies in a data directory, and how far it goes: read from etcd's write-ahead log.
+//! Reads etcd's write-ahead log, to learn which member wrote a data directory and how far its log goes.
 //!
 //! A log begins with a checksum record and a metadata record that names the member and the cluster
 //! (etcd server/storage/wal: `Create`, `encoder.encode`; walpb.Record, etcdserverpb.Metadata).
@@ -25,17 +25,17 @@ const SHORT: usize = 1 << 16;
 /// etcd's own limit for a record (wal `frameSizeBytes` and requests of up to some MiB).
 const LONG: usize = 1 << 30;
 
-/// How far a log goes. Greater is further: raft elects whoever has the entry of the highest term, then index.
+/// The end of a log. Positions are ordered as in a raft election: by term, then by index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WalPosition {
-    /// Of the last entry.
+    /// The term of the last entry.
     pub term: u64,
     pub index: u64,
-    /// Up to here the member knew that a majority has it.
+    /// The highest index that the member knew to be committed.
     pub commit: u64,
 }
 
-/// The last position in the bytes of log files, oldest first; a torn end, as a crash leaves it, is where it ends.
+/// Returns the last position in the log files, which are given oldest first. A record torn by a crash ends the log.
 pub fn position(files: &[&[u8]]) -> WalPosition {
     let mut last = WalPosition::default();
     for file in files {
@@ -75,7 +75,8 @@ pub struct WalEnding {
     pub record: Vec<u8>,
 }
 
-/// What marks all entries of a log as committed. None: they are, or the log is damaged before its end, which etcd will report.
+/// Returns an ending that marks all entries as committed. Returns `None` if they already are, or if the log is damaged before its end,
+/// which etcd will report.
 ///
 /// etcd acknowledges a write before the commit index is on its disk, and `--force-new-cluster` discards the entries above that
 /// index. So a member that was killed would lose its last acknowledged writes.
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_entry_counts() {
+    fn position_is_that_of_the_last_entry() {
         let first = [
             numbers(2, &[(2, 3), (3, 100)]),
             numbers(3, &[(1, 3), (3, 99)]),
@@ -252,12 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn the_sound_entries_of_a_log_become_committed() {
+    fn intact_entries_become_committed() {
         assert_eq!(extend_crc(extend_crc(0, b"1234"), b"56789"), 0xe306_9283);
         let [first, second] = [7, 8].map(|index| RaftEntry { term: 2, index }.encode_to_vec());
         let second = encode_record(ENTRY, extend_crc(0, &first), second);
         let whole = [encode_record(ENTRY, 0, first), second.clone()].concat();
-        // Once more, its checksum is wrong.
+        // A repeated record has a wrong checksum.
         for torn in [&[0; 64][..], &second, &second[..10]] {
             let ending = commit_all(&[&[&whole, torn].concat()]).expect("an ending");
             assert_eq!(ending.offset, whole.len() as u64);
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn no_log_has_no_identity() {
+    fn other_data_has_no_identity() {
         assert_eq!(identity(&[0; ENOUGH]), None);
         assert_eq!(identity(b"not a log at all, but text"), None);
     }
@@ -286,14 +287,14 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_harmless(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+        fn random_bytes_cause_no_panic(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
             let _: Option<WalIdentity> = identity(&bytes);
             let _: WalPosition = position(&[&bytes]);
             drop(commit_all(&[&bytes]));
         }
 
         #[test]
-        fn a_cut_log_is_harmless(cut in 0usize..60) {
+        fn truncated_log_causes_no_panic(cut in 0usize..60) {
             let whole = log(0x8e9e_05c5_2164_694d, 1);
             let _: Option<WalIdentity> = identity(&whole[..cut]);
         }

@@ -1,9 +1,9 @@
-//! An API server can't fill the memory here.
+//! Limits the size of responses, so that an API server can't exhaust the controller's memory.
 
 use http::Response;
 use http_body_util::Limited;
 
-/// Bytes of one answer. The list of all pods is the longest: this holds about 50,000.
+/// The limit in bytes. The list of all pods is the longest response, and this holds about 50,000 pods.
 const LONGEST: usize = 512 << 20;
 
 pub(super) fn limit_body<B>(answer: Response<B>) -> Response<Limited<B>> {
@@ -17,7 +17,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[tokio::test]
-    async fn an_answer_without_an_end_is_refused() {
+    async fn endless_response_is_refused() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("its address"));
         std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! How a machine gets in: a certificate for its kubelet, or a short-lived token with which kubeadm asks for one.
+//! Credentials for a joining node: a kubelet certificate, or a short-lived token with which kubeadm requests one.
 
 use super::{KubeClient, KubeError, PAUSE, ignore_missing, made_once};
 use crate::pki::reissue::encode_pem;
@@ -19,7 +19,7 @@ use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer;
 
-/// Signs certificates by which API servers know kubelets.
+/// The signer of kubelet client certificates.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>
 const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 /// How long the controller manager may take to sign.
@@ -27,12 +27,15 @@ const SIGNED: Duration = Duration::from_secs(60);
 /// Tokens are Secrets with this name and their id: <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 const TOKEN: &str = "bootstrap-token-";
 const SYSTEM: &str = "kube-system";
-/// Whom kubeadm has allowed to join.
+/// The group that kubeadm allows to join.
 const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 
 impl KubeClient {
-    /// Have the cluster sign a request for the certificate of a kubelet, PEM in and out. It comes from a machine that isn't known yet, so
-    /// it has to ask for nothing but its own name.
+    /// Has the cluster sign a kubelet's certificate request, PEM in and out. The machine is not trusted yet, so it may ask only for its own
+    /// name.
+    ///
+    /// # Errors
+    /// The request asks for more or is invalid, an API request fails, or it is not signed within a minute.
     pub async fn sign_kubelet(&self, node: &str, request: &str) -> Result<String, KubeError> {
         let request = asks_only_for(node, request).map_err(KubeError::Refused)?;
         let api: Api<CertificateSigningRequest> = Api::all(self.client.clone());
@@ -82,6 +85,9 @@ impl KubeClient {
     }
 
     /// A token with which kubeadm joins this node, good for `time`. It replaces the one of an earlier try.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn create_bootstrap_token(
         &self,
         node: &str,
@@ -111,6 +117,8 @@ impl KubeClient {
         Ok(Secret::new(format!("{id}.{secret}")))
     }
 
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing token is no error.
     pub async fn revoke_bootstrap_token(&self, node: &str) -> Result<(), KubeError> {
         let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
         let (name, params) = (
@@ -122,8 +130,8 @@ impl KubeClient {
     }
 }
 
-/// Whether a request (PEM) is for the kubelet of this node, and its machine has the key; else why not. Returns what was checked,
-/// encoded anew: of a text with several blocks, the cluster may read another one than we do.
+/// Checks that a request (PEM) is for this node's kubelet, and is signed with its key. Returns the checked block, encoded again: in a text
+/// with several blocks, the cluster might read another one.
 fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
     let wrong = |why: &str| format!("refusing to sign the certificate request of {node}: {why}");
     let (_, pem) = parse_x509_pem(request.as_bytes()).map_err(|_| wrong("it isn't PEM"))?;
@@ -201,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_gets_its_own_certificate_only() {
+    fn request_for_another_subject_is_refused() {
         let own = request("system:nodes", "system:node:node4", &[]);
         assert_eq!(asks_only_for("node4", &own).expect("its own"), own);
         // Go passes over a block whose end has another label.

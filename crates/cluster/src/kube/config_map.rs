@@ -1,4 +1,4 @@
-//! ConfigMaps: what a program of the cluster remembers.
+//! Reads and writes ConfigMaps.
 
 use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
@@ -7,6 +7,9 @@ use kube::api::{Api, PostParams};
 
 impl KubeClient {
     /// None: there is no such ConfigMap.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn config_map(
         &self,
         namespace: &str,
@@ -17,6 +20,8 @@ impl KubeClient {
         self.call(&what, || api.get_opt(name)).await
     }
 
+    /// # Errors
+    /// No API server answers, or it refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn create_config_map(
         &self,
         map: &ConfigMap,
@@ -28,6 +33,9 @@ impl KubeClient {
     }
 
     /// Give the ConfigMap this content, if it still has the `resourceVersion` that it was read with.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn replace_config_map(
         &self,
         map: &ConfigMap,

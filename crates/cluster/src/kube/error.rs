@@ -1,4 +1,4 @@
-//! What can go wrong when speaking to an API server, told apart by what can follow.
+//! The errors of Kubernetes API calls, grouped by how the caller can react.
 
 use crate::RemoteHostError;
 use crate::error::{EtcdError, reasons};
@@ -19,7 +19,7 @@ pub enum KubeError {
     Unreachable { what: String, reason: String },
     #[error("failed to {what} within {} s", .limit.as_secs())]
     Timeout { what: String, limit: Duration },
-    /// What was asked for would do harm.
+    /// kopsrun refuses the request or its response as unsafe.
     #[error("{0}")]
     Refused(String),
     /// The API server answered, with an error.
@@ -58,7 +58,7 @@ impl KubeError {
         }
     }
 
-    /// The API server has asked a member of etcd that isn't a voter yet. The next time it asks another one.
+    /// The API server has sent the request to an etcd learner. A retry goes to another member.
     pub(super) fn asked_a_learner(&self) -> bool {
         matches!(self, Self::Api { status, .. } if status.message.contains("not supported for learner"))
     }

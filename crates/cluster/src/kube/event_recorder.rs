@@ -1,4 +1,4 @@
-//! Events: what `kubectl describe node` tells of what has happened to it.
+//! Writes Kubernetes events about nodes, which `kubectl describe node` shows.
 
 use super::{KubeClient, KubeError};
 use jiff::{SignedDuration, Timestamp};
@@ -9,16 +9,16 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// Events of what belongs to no namespace lie there.
+/// The namespace for events about objects that have no namespace.
 const NAMESPACE: &str = "default";
-/// What is said again within this time is counted, not listed once more.
+/// An event that repeats within this time raises the count of the first one.
 const SAME: SignedDuration = SignedDuration::from_mins(10);
 
 /// Something that has happened to a node.
 #[derive(Debug, Clone)]
 pub struct NodeEvent<'a> {
     pub node: &'a Node,
-    /// Something is wrong; else it is only told.
+    /// The event has the type `Warning` instead of `Normal`.
     pub warning: bool,
     /// One word for programs: `NodeRestarted`.
     pub reason: &'a str,
@@ -32,8 +32,8 @@ pub struct EventRecorder {
     component: String,
     /// The machine that it runs on.
     instance: String,
-    /// By the uid of the node and the reason.
-    told: Mutex<BTreeMap<(String, String), EventSeries>>,
+    /// The recent events, by node UID and reason.
+    recorded: Mutex<BTreeMap<(String, String), EventSeries>>,
 }
 
 #[derive(Debug, Clone)]
@@ -49,55 +49,58 @@ impl EventRecorder {
             kube,
             component: component.to_owned(),
             instance: instance.to_owned(),
-            told: Mutex::default(),
+            recorded: Mutex::default(),
         }
     }
 
-    /// Needs the right to create and to patch events, not to read them.
+    /// Records an event. It needs the permission to create and patch events, but not to read them.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn record(&self, what: &NodeEvent<'_>) -> Result<(), KubeError> {
         let metadata = &what.node.metadata;
         let uid = metadata.uid.clone().unwrap_or_default();
         let (key, now) = ((uid, what.reason.to_owned()), Timestamp::now());
         let before = self.recent(&key, now);
         let again = match before {
-            Some(told) => self.repeat_event(told, what, now).await?,
+            Some(series) => self.repeat_event(series, what, now).await?,
             None => None,
         };
-        let told = match again {
-            Some(told) => told,
+        let series = match again {
+            Some(series) => series,
             None => self.start_series(what, now).await?,
         };
-        self.lock_recorded().insert(key, told);
+        self.lock_recorded().insert(key, series);
         Ok(())
     }
 
-    /// What was told so a moment ago. Everything older is forgotten.
+    /// Returns the recent event with this key, and forgets all older events.
     fn recent(&self, key: &(String, String), now: Timestamp) -> Option<EventSeries> {
-        let mut told = self.lock_recorded();
-        told.retain(|_, told| now.duration_since(told.last) < SAME);
-        told.get(key).cloned()
+        let mut recorded = self.lock_recorded();
+        recorded.retain(|_, series| now.duration_since(series.last) < SAME);
+        recorded.get(key).cloned()
     }
 
     fn lock_recorded(&self) -> std::sync::MutexGuard<'_, BTreeMap<(String, String), EventSeries>> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recorded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// None: the cluster has forgotten the event.
+    /// Raises the event's count. Returns `None` if the cluster has deleted the event.
     async fn repeat_event(
         &self,
-        told: EventSeries,
+        series: EventSeries,
         what: &NodeEvent<'_>,
         now: Timestamp,
     ) -> Result<Option<EventSeries>, KubeError> {
         let (api, params) = (self.events(), PatchParams::default());
-        let count = told.count.saturating_add(1);
+        let count = series.count.saturating_add(1);
         let patch = Patch::Merge(json!({
             "count": count,
             "message": what.message,
             "lastTimestamp": Time(now),
         }));
         let patched = self.kube.call("update an event", || {
-            api.patch(&told.event, &params, &patch)
+            api.patch(&series.event, &params, &patch)
         });
         match patched.await {
             Err(error) if error.code() == 404 => Ok(None),
@@ -105,7 +108,7 @@ impl EventRecorder {
             Ok(_) => Ok(Some(EventSeries {
                 count,
                 last: now,
-                ..told
+                ..series
             })),
         }
     }
@@ -117,7 +120,7 @@ impl EventRecorder {
     ) -> Result<EventSeries, KubeError> {
         let (api, params) = (self.events(), PostParams::default());
         let event = self.event(what, now);
-        let told = EventSeries {
+        let series = EventSeries {
             event: event.metadata.name.clone().unwrap_or_default(),
             count: 1,
             last: now,
@@ -126,7 +129,7 @@ impl EventRecorder {
             .kube
             .call("write an event", || api.create(&params, &event));
         super::made_once(made.await)?;
-        Ok(told)
+        Ok(series)
     }
 
     fn event(&self, what: &NodeEvent<'_>, now: Timestamp) -> Event {
@@ -134,7 +137,7 @@ impl EventRecorder {
         let node = metadata.name.clone().unwrap_or_default();
         Event {
             metadata: ObjectMeta {
-                // As Kubernetes' own programs name theirs.
+                // Kubernetes' own components name their events this way.
                 name: Some(format!("{node}.{:x}", now.as_nanosecond())),
                 namespace: Some(NAMESPACE.to_owned()),
                 ..ObjectMeta::default()

@@ -1,5 +1,5 @@
-//! The administrator's kubeconfig of a control-plane host. Whoever owns that host has written it, and clients do what such a file says: run
-//! programs, read files of this machine, connect elsewhere. So only keys, certificates and the port are taken, and kubeconfigs are made anew.
+//! Reads the admin kubeconfig of a control-plane host. That file is untrusted: a kubeconfig can make a client run programs, read the
+//! controller's files or connect elsewhere. So only keys, certificates and the port are taken, and a new kubeconfig is written.
 
 use super::{NAME, PORT};
 use crate::RemoteHostError;
@@ -11,14 +11,14 @@ use kopsrun_safe_types::secret::Secret;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Where kubeadm, kubespray, k3s and RKE2 put an administrator's.
+/// The paths of the admin kubeconfig with kubeadm, kubespray, k3s and RKE2.
 const PLACES: [&str; 3] = [
     ADMIN_KUBECONFIG,
     "/etc/rancher/k3s/k3s.yaml",
     "/etc/rancher/rke2/rke2.yaml",
 ];
 
-/// All that a cluster's entry may have; the name that the server shows is ours to choose.
+/// The keys that a cluster entry may have. kopsrun sets the TLS server name itself.
 const OF_CLUSTER: [&str; 4] = [
     AUTHORITIES,
     "server",
@@ -31,7 +31,7 @@ const AUTHORITIES: &str = "certificate-authority-data";
 const CERTIFICATE: &str = "client-certificate-data";
 const KEY: &str = "client-key-data";
 
-/// What opens the API servers of a cluster. The texts are PEM in base64, as kubeconfigs have it.
+/// The admin credentials for a cluster's API servers. The texts are PEM in base64, as in a kubeconfig.
 pub struct AdminCredentials {
     /// Where the API servers listen.
     pub(super) port: u16,
@@ -41,7 +41,7 @@ pub struct AdminCredentials {
 }
 
 impl AdminCredentials {
-    /// The administrator of a host.
+    /// Reads the credentials from the host's admin kubeconfig.
     pub(super) async fn read_from_host(
         host_access: &dyn HostAccess,
     ) -> Result<Self, RemoteHostError> {
@@ -74,9 +74,9 @@ impl AdminCredentials {
         })
     }
 
-    /// A kubeconfig for this way to an API server. What it shows is checked by a name that all of them have.
+    /// Returns a kubeconfig for the URL `server`. The server's certificate is checked against a name that all API servers have.
     pub fn kubeconfig(&self, server: &str) -> Secret<String> {
-        // YAML takes JSON's text.
+        // A JSON string is valid YAML.
         let server = serde_json::Value::from(server);
         let (authorities, certificate) = (self.authorities.expose(), self.certificate.expose());
         let key = self.key.expose();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn another_way_leads_to_the_same_servers() {
+    fn generated_kubeconfig_keeps_the_credentials() {
         let theirs = AdminCredentials::read(&written("", "")).expect("a kubeconfig");
         assert_eq!(theirs.port, 7443);
         let ours = theirs.kubeconfig("https://127.0.0.1:7000");
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_asks_for_nothing_else() {
+    fn kubeconfig_with_other_keys_is_refused() {
         for line in [
             "exec: {command: sh}",
             "auth-provider: {name: gcp}",
@@ -183,10 +183,10 @@ mod tests {
             "client-key: /root/.ssh/id_ed25519",
             "token: abc",
         ] {
-            let told = refused(&written("", &format!("    {line}\n")));
+            let message = refused(&written("", &format!("    {line}\n")));
             assert!(
-                told.contains(line.split(':').next().expect("a key")),
-                "{told}"
+                message.contains(line.split(':').next().expect("a key")),
+                "{message}"
             );
         }
         for line in [
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_or_strange_is_told() {
+    fn missing_or_malformed_field_is_named() {
         for text in ["", "a: [", "users: 1", "current-context: none"] {
             refused(text);
         }

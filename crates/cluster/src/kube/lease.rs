@@ -1,4 +1,4 @@
-//! Leases: who of several processes leads.
+//! Leases, for leader election among several processes.
 
 use super::optimistic_write::detect_conflict;
 use super::{KubeClient, KubeError, WriteResult};
@@ -12,12 +12,17 @@ const QUICK: Duration = Duration::from_secs(3);
 
 impl KubeClient {
     /// None: there is no such lease.
+    ///
+    /// # Errors
+    /// The API server doesn't answer within three seconds, or refuses the request.
     pub async fn lease(&self, namespace: &str, name: &str) -> Result<Option<Lease>, KubeError> {
         let api = self.leases(namespace);
         let what = format!("read the lease {namespace}/{name}");
         self.try_once(&what, api.get_opt(name)).await
     }
 
+    /// # Errors
+    /// The API server doesn't answer within three seconds, or refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn create_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
         let (api, params) = (self.leases(namespace), PostParams::default());
@@ -26,6 +31,9 @@ impl KubeClient {
     }
 
     /// Give the lease this content, if it still has the `resourceVersion` that it was read with.
+    ///
+    /// # Errors
+    /// The API server doesn't answer within three seconds, or refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn replace_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
         let (api, params) = (self.leases(namespace), PostParams::default());

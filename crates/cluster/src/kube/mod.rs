@@ -1,5 +1,5 @@
-//! Speaking to Kubernetes: through the control plane's hosts with the `admin.conf` that lies there, or with a kubeconfig of
-//! this machine. Any API server that lives will do; none is special.
+//! The Kubernetes client. It connects through the control-plane hosts with their `admin.conf`, or with a kubeconfig on the controller. Any
+//! running API server will do.
 
 mod answer_limit;
 mod bootstrap_token;
@@ -45,29 +45,31 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tower::util::MapResponseLayer;
 
-/// A name that the certificate of every API server has, whoever made the cluster: pods call it so. So one kubeconfig opens
-/// them all, whatever their addresses are.
+/// Every API server's certificate has this name, because pods use it. So one kubeconfig works for all, whatever their addresses are.
 const NAME: &str = "kubernetes";
 /// Where API servers listen unless their kubeconfig says otherwise.
 pub const PORT: u16 = 6443;
 /// How long one request may take; the API server itself gives up after a minute.
 const CALL: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long a host may take to hand out its kubeconfig.
+/// The timeout for reading a host's kubeconfig.
 const READ: Duration = Duration::from_secs(20);
 
 /// A cluster as its API servers show it.
 #[derive(Clone)]
 pub struct KubeClient {
     client: Client,
-    /// None with a kubeconfig of this machine.
+    /// It is `None` with a kubeconfig on the controller.
     dialer: Option<FailoverDialer>,
-    /// Certificates (DER) of the authorities that the API servers' are checked by.
+    /// The CA certificates (DER) that verify the API servers.
     authorities: Arc<[Vec<u8>]>,
 }
 
 impl KubeClient {
-    /// Through any of these hosts, with the kubeconfig of the first that has one.
+    /// Connects through any of these hosts, with the kubeconfig of the first that has one.
+    ///
+    /// # Errors
+    /// No host has a usable admin kubeconfig, or no API server answers.
     pub async fn open(accesses: Vec<Arc<dyn HostAccess>>) -> Result<Self, KubeError> {
         let administrator = first_admin(&accesses).await?;
         let port = administrator.port;
@@ -85,17 +87,26 @@ impl KubeClient {
         Ok(kube)
     }
 
-    /// With a kubeconfig of this machine, straight to the server that it names.
+    /// Connects directly to the server that a kubeconfig on the controller names.
+    ///
+    /// # Errors
+    /// The kubeconfig can't be read or used, or the API server doesn't answer.
     pub async fn direct(kubeconfig: &Path) -> Result<Self, KubeError> {
         Self::from_kubeconfig(Kubeconfig::read_from(kubeconfig).map_err(KubeError::config)?).await
     }
 
-    /// The same with one that has been read: its current context counts.
+    /// Like [`Self::direct`], with the current context of a parsed kubeconfig.
+    ///
+    /// # Errors
+    /// The kubeconfig can't be used, or the API server doesn't answer.
     pub async fn from_kubeconfig(kubeconfig: Kubeconfig) -> Result<Self, KubeError> {
         Self::connect_directly(config(kubeconfig).await?).await
     }
 
-    /// From a pod of the cluster, as its service account.
+    /// Connects from inside a pod, with its service account.
+    ///
+    /// # Errors
+    /// The service account's files are missing, or the API server doesn't answer.
     pub async fn in_cluster() -> Result<Self, KubeError> {
         let mut config = Config::incluster_dns().map_err(KubeError::config)?;
         config.default_retry = false;
@@ -120,12 +131,15 @@ impl KubeClient {
         &self.authorities
     }
 
-    /// The host whose API server answers; none with a kubeconfig of this machine.
+    /// Returns the host whose API server is in use, or `None` with a kubeconfig on the controller.
     pub fn host(&self) -> Option<String> {
         self.dialer.as_ref().map(FailoverDialer::host)
     }
 
     /// The version of the API server that answers, like `v1.34.2`.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn version(&self) -> Result<String, KubeError> {
         let info = self.call("get the API server version", || {
             self.client.apiserver_version()
@@ -133,12 +147,18 @@ impl KubeClient {
         Ok(info.await?.git_version)
     }
 
-    /// Whether the API server says that it is ready: it reaches etcd, and all that it starts with has run.
+    /// Asks whether the API server is ready: it reaches etcd, and its startup has finished.
+    ///
+    /// # Errors
+    /// No API server answers, or it is not ready.
     pub async fn readyz(&self) -> Result<(), KubeError> {
         self.text("/readyz").await.map(drop)
     }
 
-    /// What the API server counts, in Prometheus' format.
+    /// Returns the API server's metrics, in Prometheus' format.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn metrics(&self) -> Result<String, KubeError> {
         self.text("/metrics").await
     }
@@ -153,8 +173,10 @@ impl KubeClient {
         ask.await
     }
 
-    /// All objects of a kind, as they are: `/apis/apps/v1/daemonsets`. None where the cluster doesn't know the kind, as before
-    /// somebody has installed it.
+    /// Lists all objects at a path such as `/apis/apps/v1/daemonsets`, as JSON. Returns `None` if the cluster doesn't know the kind.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn objects(&self, path: &str) -> Result<Option<Vec<Value>>, KubeError> {
         #[derive(Deserialize)]
         struct ObjectList {
@@ -164,7 +186,10 @@ impl KubeClient {
         Ok(list.map(|list| list.items))
     }
 
-    /// One object, as it is.
+    /// Returns one object as JSON, or `None` if it doesn't exist.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn object(&self, path: &str) -> Result<Option<Value>, KubeError> {
         self.read(path).await
     }
@@ -183,8 +208,7 @@ impl KubeClient {
         }
     }
 
-    /// One request, repeated through the other hosts while no API server answers. So requests are only such as may be
-    /// repeated.
+    /// Sends a request, and repeats it through the other hosts while no API server answers. The request must be safe to repeat.
     async fn call<T, F>(&self, what: &str, request: impl Fn() -> F) -> Result<T, KubeError>
     where
         F: Future<Output = Result<T, kube::Error>>,
@@ -216,7 +240,7 @@ impl KubeClient {
     }
 }
 
-/// What is made under a name of ours is there already only when the answer to the first request was lost.
+/// Treats "already exists" as success. With a name that kopsrun chose, it means that an earlier response was lost.
 fn made_once<T>(made: Result<T, KubeError>) -> Result<(), KubeError> {
     match made {
         Err(error) if error.code() != 409 => Err(error),
@@ -224,7 +248,7 @@ fn made_once<T>(made: Result<T, KubeError>) -> Result<(), KubeError> {
     }
 }
 
-/// What is gone already is as good as deleted.
+/// Treats "not found" as success.
 fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
     match deleted {
         Err(error) if error.code() != 404 => Err(error),
@@ -232,7 +256,10 @@ fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
     }
 }
 
-/// The administrator of the first host that hands one out.
+/// Returns the admin credentials of the first host that has them.
+///
+/// # Errors
+/// [`KubeError::NoWayIn`]: no host has a usable admin kubeconfig.
 pub async fn first_admin(accesses: &[Arc<dyn HostAccess>]) -> Result<AdminCredentials, KubeError> {
     let mut closed = Vec::new();
     for host_access in accesses {
@@ -251,7 +278,7 @@ async fn config(kubeconfig: Kubeconfig) -> Result<Config, KubeError> {
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default())
         .await
         .map_err(KubeError::config)?;
-    // An eviction that a budget forbids looks like an overloaded server: who evicts decides when to ask again.
+    // An eviction that a PDB forbids looks like an overloaded server. The caller decides when to retry it.
     config.default_retry = false;
     Ok(config)
 }

@@ -1,4 +1,4 @@
-//! Nodes: what they are, whether they take pods, their labels and taints.
+//! Reads nodes, cordons them, and changes their labels and taints.
 
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::coordination::v1::Lease;
@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Who changes objects, as the API server notes it beside each field.
+/// The field manager that the API server records for kopsrun's changes.
 pub(super) const MANAGER: &str = "kopsrun";
-/// Says who cordoned the node, and why.
+/// The annotation that says who cordoned the node, and why.
 pub(super) const CORDON: &str = "kopsrun.io/cordoned";
 
 /// A taint as people write it: `key=value:NoSchedule`.
@@ -32,12 +32,12 @@ impl fmt::Display for NodeTaint {
     }
 }
 
-/// Who keeps new pods off a node, and since when as far as that is known.
+/// Who cordoned a node, and since when, if that is known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCordon {
     pub by: String,
     pub since: Option<String>,
-    /// kopsrun did it.
+    /// kopsrun cordoned the node.
     pub ours: bool,
 }
 
@@ -51,6 +51,8 @@ impl fmt::Display for NodeCordon {
 }
 
 impl KubeClient {
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn nodes(&self) -> Result<Vec<Node>, KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
         let all = ListParams::default();
@@ -58,6 +60,9 @@ impl KubeClient {
     }
 
     /// The names of the nodes that have these labels, in `kubectl --selector`'s words.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn nodes_by_selector(&self, selector: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
         let these = ListParams::default().labels(selector);
@@ -68,25 +73,36 @@ impl KubeClient {
     }
 
     /// None: there is no such node.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn node(&self, name: &str) -> Result<Option<Node>, KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
         let what = format!("read the node {name}");
         self.call(&what, || api.get_opt(name)).await
     }
 
-    /// New pods stay off the node. `by` is noted on it.
+    /// Cordons the node, and records `by` in an annotation.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn cordon(&self, node: &str, by: &str) -> Result<(), KubeError> {
         let note = json!({ "metadata": { "annotations": { CORDON: by } }, "spec": { "unschedulable": true } });
         self.patch_node(&format!("cordon {node}"), node, note).await
     }
 
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn uncordon(&self, node: &str) -> Result<(), KubeError> {
         let note = json!({ "metadata": { "annotations": { CORDON: null } }, "spec": { "unschedulable": null } });
         self.patch_node(&format!("uncordon {node}"), node, note)
             .await
     }
 
-    /// Set labels; those without a value are taken away.
+    /// Sets labels, and removes those whose value is `None`.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn label(
         &self,
         node: &str,
@@ -97,6 +113,9 @@ impl KubeClient {
     }
 
     /// Set an annotation that nobody else changes; `annotate` is for the others.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn set_annotation(
         &self,
         node: &str,
@@ -109,6 +128,9 @@ impl KubeClient {
     }
 
     /// Give the node exactly these taints, if it still is as it was when it was read.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. It also fails if the node has changed since it was read.
     pub async fn taint(&self, node: &Node, taints: &[NodeTaint]) -> Result<(), KubeError> {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let patch = json!({
@@ -129,14 +151,20 @@ impl KubeClient {
         patched.await.map(drop)
     }
 
-    /// Delete the node's object; one that is gone already is as good.
+    /// Deletes the Node object.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing node is no error.
     pub async fn delete_node(&self, node: &str) -> Result<(), KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
         let (what, params) = (format!("delete the node {node}"), DeleteParams::default());
         ignore_missing(self.call(&what, || api.delete(node, &params)).await)
     }
 
-    /// Volumes that are attached to the node, or on their way: only the object's absence says that one is free.
+    /// Lists the volumes that have a VolumeAttachment for the node. A volume is free only when that object is gone.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<VolumeAttachment> = Api::all(self.client.clone());
         let all = ListParams::default();
@@ -154,7 +182,10 @@ impl KubeClient {
             .collect())
     }
 
-    /// When the node's kubelet has last said that it lives. What Kubernetes says of a node is as old as that.
+    /// Returns when the kubelet last renewed its lease. The node's status is no newer than that.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn heartbeat(&self, node: &str) -> Result<Option<String>, KubeError> {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), "kube-node-lease");
         let what = format!("read the lease of {node}");
@@ -164,6 +195,9 @@ impl KubeClient {
     }
 
     /// Storage drivers that are registered on the node.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn drivers(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<CSINode> = Api::all(self.client.clone());
         let what = format!("read the CSI drivers of {node}");
@@ -202,7 +236,7 @@ pub fn taints(node: &Node) -> Vec<NodeTaint> {
     taints.iter().map(own).collect()
 }
 
-/// Whether the node is ready, in the words of its condition: `True`, `False`, `Unknown` (its kubelet is silent).
+/// Returns the status of the node's Ready condition: `True`, `False`, or `Unknown` if its kubelet doesn't report.
 pub fn ready(node: &Node) -> &str {
     let status = node.status.as_ref();
     status
@@ -220,7 +254,7 @@ pub fn is_unreachable(node: &Node) -> bool {
     ready(node) == "Unknown"
 }
 
-/// Who cordoned the node; None when pods may be put there.
+/// Returns who cordoned the node, or `None` if it is schedulable.
 pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     if node.spec.as_ref()?.unschedulable != Some(true) {
         return None;
@@ -242,7 +276,7 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     Some(NodeCordon { by, since, ours })
 }
 
-/// By the API server's clock, in whole seconds.
+/// Returns when the node was cordoned, by the API server's clock, in whole seconds.
 pub fn cordoned_at(node: &Node) -> Option<jiff::Timestamp> {
     Some(
         cordon_entry(node)

@@ -1,4 +1,4 @@
-//! Notes on a node that several programs may want to write.
+//! Node annotations that several programs may write concurrently.
 
 use super::node::{CORDON, MANAGER, cordoned_by};
 use super::optimistic_write::detect_conflict;
@@ -9,6 +9,9 @@ use serde_json::json;
 
 impl KubeClient {
     /// Write an annotation, or take it away, if the node still is as it was when it was read.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn annotate(
         &self,
         node: &Node,

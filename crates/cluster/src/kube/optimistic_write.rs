@@ -1,14 +1,14 @@
-//! Writes that are only carried out if the object still is as it was read: two who change it at once never undo each other.
+//! Writes that succeed only if the object is unchanged since it was read. So two writers never undo each other's changes.
 
 use super::KubeError;
 
-/// What became of such a write.
+/// The result of such a write.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WriteResult<T> {
     /// The object as it is now.
     Done(T),
-    /// Somebody else was faster, or the object is gone or there already. Also when the answer to a first try was lost, so what
-    /// was meant may be there: read it again.
+    /// Another writer was faster, or the object is missing or already exists. After a lost response, the write may still have succeeded, so
+    /// read the object again.
     Conflict,
 }
 

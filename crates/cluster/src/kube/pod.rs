@@ -1,4 +1,4 @@
-//! Pods of a node, their eviction, and the budgets that guard them.
+//! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::core::v1::Pod;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub enum EvictionResult {
     /// The pod is ending, or gone.
     Yes,
-    /// A budget forbids it now.
+    /// A PDB forbids the eviction now.
     NotNow(String),
 }
 
@@ -46,7 +46,7 @@ impl DisruptionBudget {
         self.metadata.name.as_deref().unwrap_or_default()
     }
 
-    /// Whether it guards this pod.
+    /// Returns whether this PDB selects the pod.
     pub fn guards(&self, pod: &Pod) -> bool {
         let selector = self.spec.selector.clone().unwrap_or_default();
         let labels: BTreeMap<String, String> = pod.metadata.labels.clone().unwrap_or_default();
@@ -57,11 +57,17 @@ impl DisruptionBudget {
 
 impl KubeClient {
     /// All pods of the cluster.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn pods(&self) -> Result<Vec<Pod>, KubeError> {
         self.list_pods(&ListParams::default()).await
     }
 
     /// The pods of a node, in all namespaces, that `selector` chooses.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn pods_on(&self, node: &str, selector: &str) -> Result<Vec<Pod>, KubeError> {
         let here = ListParams::default().fields(&format!("spec.nodeName={node}"));
         self.list_pods(&here.labels(selector)).await
@@ -73,7 +79,10 @@ impl KubeClient {
         Ok(list.await?.items)
     }
 
-    /// One of that name that is there already is taken for it.
+    /// Creates a pod. An existing pod with that name counts as success.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn create_pod(&self, pod: &Pod) -> Result<(), KubeError> {
         let (namespace, name) = place(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
@@ -85,14 +94,20 @@ impl KubeClient {
     }
 
     /// The pods of all nodes that `selector` chooses.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn pods_with(&self, selector: &str) -> Result<Vec<Pod>, KubeError> {
         self.list_pods(&ListParams::default().labels(selector))
             .await
     }
 
-    /// Ask for the end of a pod, as its budgets allow. `grace`: seconds, instead of those that the pod asks for.
+    /// Evicts a pod, if its PDBs allow it. `grace` overrides the pod's grace period, in seconds.
     ///
     /// The request names no version of the policy API, so that each API server (from 1.20 on) takes it for its own.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. An eviction that a PDB forbids is no error: see [`EvictionResult`].
     pub async fn evict(&self, pod: &Pod, grace: Option<u32>) -> Result<EvictionResult, KubeError> {
         let (namespace, name) = place(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
@@ -120,7 +135,7 @@ impl KubeClient {
                     why => why.join("; "),
                 }))
             }
-            // Gone, or it ends with its namespace.
+            // The pod is gone, or is being deleted with its namespace.
             Err(KubeError::Api { status, .. })
                 if status.code == 404
                     || status.code == 403 && status.message.contains("being terminated") =>
@@ -131,8 +146,11 @@ impl KubeClient {
         }
     }
 
-    /// Take away a pod that died with its machine. No kubelet confirms it and no budget guards what is lost already, so this is
-    /// only for machines that are off, and for pods of our own.
+    /// Force-deletes a pod, without its kubelet and without asking a PDB. Use it only for machines that are powered off, and for kopsrun's
+    /// own pods.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. A missing pod is no error.
     pub async fn forget(&self, pod: &Pod) -> Result<(), KubeError> {
         let (namespace, name) = place(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
@@ -146,13 +164,16 @@ impl KubeClient {
         };
         let what = format!("delete the pod {namespace}/{name}");
         match self.call(&what, || api.delete(name, &params)).await {
-            // Another one has its name by now: a StatefulSet's, elsewhere.
+            // A new pod has the name by now, such as a StatefulSet's pod on another node.
             Err(KubeError::Api { status, .. }) if status.code == 409 => Ok(()),
             result => ignore_missing(result),
         }
     }
 
     /// All budgets of the cluster: `policy/v1` since 1.21, `policy/v1beta1` before.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request. It also fails if a PDB can't be parsed.
     pub async fn budgets(&self) -> Result<Vec<DisruptionBudget>, KubeError> {
         for version in ["v1", "v1beta1"] {
             let path = format!("/apis/policy/{version}/poddisruptionbudgets");
@@ -175,7 +196,7 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
     ready.any(|c| c.status == "True")
 }
 
-/// 429: a budget forbids it; 409: it has just changed. Of a pod with two budgets a 500 says that it can't be evicted.
+/// 429 means that a PDB forbids it, and 409 that the pod has just changed. A pod with two PDBs gives 500.
 fn is_eviction_blocked(code: u16, message: &str) -> bool {
     matches!(code, 409 | 429) || code == 500 && message.contains("PodDisruptionBudget")
 }
@@ -193,7 +214,7 @@ pub fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }
 
-/// What would make the pod anew elsewhere: kind and name. A Deployment stands behind its ReplicaSets.
+/// Returns the kind and name of the controller that would recreate the pod. For a Deployment's ReplicaSet, that is the Deployment.
 pub fn controller(pod: &Pod) -> Option<(String, String)> {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     let owner = owners.find(|owner| owner.controller == Some(true))?;

@@ -12,10 +12,10 @@ use x509_parser::prelude::{
 };
 
 impl KubeClient {
-    /// Approves what this node's kubelet has asked for, if it names nothing but `known` names and addresses.
+    /// Approves the pending requests of this node's kubelet that name only `known` names and addresses.
     ///
     /// # Errors
-    /// [`KubeError::Refused`]: a request asks for more. The others are approved all the same.
+    /// An API request fails, or a certificate request asks for more ([`KubeError::Refused`]). In that case the others are still approved.
     pub async fn approve_serving_certificate(
         &self,
         node: &str,
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_serving_request_hides_no_name() {
+    fn serving_request_with_unknown_or_hidden_names_is_refused() {
         let asked = ["node7", "10.0.0.7", "kubernetes"]
             .map(str::to_owned)
             .to_vec();

@@ -1,4 +1,4 @@
-//! Accounts that live as long as somebody looks: a ServiceAccount with a role, and a token that ends by itself.
+//! Temporary accounts for one session: a ServiceAccount with a role, and a token that expires.
 
 use super::{KubeClient, KubeError, ignore_missing, made_once};
 use jiff::{SignedDuration, Timestamp};
@@ -11,18 +11,21 @@ use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use rand::Rng;
 
 const NAMESPACE: &str = "kube-system";
-/// On everything that a visit has left behind.
+/// The label on all objects of temporary accounts.
 const LABEL: &str = "kopsrun.io/visitor";
 const LASTS: SignedDuration = SignedDuration::from_hours(1);
 
-/// A visitor's account and what opens the cluster to him.
+/// A temporary ServiceAccount and its token.
 pub struct TemporaryAccount {
     name: String,
     pub token: Secret<String>,
 }
 
 impl KubeClient {
-    /// An account with this ClusterRole, whose token ends after an hour.
+    /// Creates an account with this ClusterRole. Its token expires after an hour.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn create_temporary_account(
         &self,
         role: &str,
@@ -83,7 +86,10 @@ impl KubeClient {
         })
     }
 
-    /// The visit is over: his token opens nothing any more.
+    /// Deletes the account, which invalidates its token.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn delete_temporary_account(
         &self,
         temporary_account: &TemporaryAccount,
@@ -91,7 +97,7 @@ impl KubeClient {
         self.forget_account(&temporary_account.name).await
     }
 
-    /// Accounts of visits that were killed. Their tokens have ended.
+    /// Deletes the accounts that killed sessions have left, once their tokens have expired.
     async fn clean_up(&self) -> Result<(), KubeError> {
         let (accounts, ours) = (self.accounts(), ListParams::default().labels(LABEL));
         let left = self.call("list temporary ServiceAccounts", || accounts.list(&ours));
@@ -125,6 +131,9 @@ impl KubeClient {
     }
 
     /// All services of the cluster.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn services(&self) -> Result<Vec<Service>, KubeError> {
         let api: Api<Service> = Api::all(self.client.clone());
         let all = ListParams::default();
@@ -134,7 +143,10 @@ impl KubeClient {
             .items)
     }
 
-    /// Where a service is served: addresses and ports of its pods that are ready.
+    /// Returns addresses and ports of the service's ready pods.
+    ///
+    /// # Errors
+    /// No API server answers, or it refuses the request.
     pub async fn endpoints(
         &self,
         namespace: &str,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// How a component is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComponentConfig {
-    /// Of a container.
+    /// The image, if the component runs in a container.
     pub image: Option<String>,
     /// The program's path, as the component sees it. None: the command doesn't start that program as a server.
     pub program: Option<String>,
@@ -18,14 +18,14 @@ pub struct ComponentConfig {
     pub environment: BTreeMap<String, String>,
     /// The name of its container, in its pod or in Docker.
     pub container: Option<String>,
-    /// Relative paths start from it.
+    /// The working directory, from which relative paths start.
     pub directory: String,
-    /// Of a container, or a unit with bind mounts: where volumes are in the container, and where on the host if they are a `hostPath`.
+    /// The mounts of a container or unit: each path inside, and its path on the host if it has one.
     pub mounts: Option<Vec<(String, Option<String>)>>,
 }
 
 impl ComponentConfig {
-    /// The value that counts: the last one.
+    /// Returns the flag's last value, which is the one that counts.
     pub fn flag(&self, name: &str) -> Option<&str> {
         let found = self.flags.iter().rfind(|(flag, _)| flag == name);
         found.map(|(_, value)| value.as_str())
@@ -47,7 +47,7 @@ impl ComponentConfig {
         })
     }
 
-    /// The container that is called like `program`, else the first. None: it is no pod.
+    /// Reads the container named `program`, or else the first one. Returns `None` if the manifest is not a pod.
     pub fn from_pod(manifest: &str, program: &str) -> Option<Self> {
         let pod = parse_yaml(manifest)?;
         let spec = pod.get("spec")?;
@@ -134,7 +134,7 @@ fn list_bind_mounts(unit: &str) -> Option<Vec<(String, Option<String>)>> {
     (!lists.is_empty()).then(|| binds.collect())
 }
 
-/// Those of systemd.unit(5) that are the same on every host.
+/// Expands the specifiers of systemd.unit(5) that are the same on every host.
 pub(super) fn expand_specifiers(unit: &str, name: &str) -> String {
     let stem = name.trim_end_matches(".service");
     let prefix = stem.split('@').next().unwrap_or(stem);
@@ -165,7 +165,7 @@ pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
     })
 }
 
-/// The word that starts `program`. With a subcommand, as in `etcd gateway`, it is another thing.
+/// Finds the word that starts `program`. With a subcommand, as in `etcd gateway`, it is not that component.
 pub(super) fn find_program(words: &[String], program: &str) -> Option<String> {
     let before_flags = words.iter().take_while(|word| !word.starts_with("--"));
     let mut before_flags =
@@ -189,7 +189,7 @@ pub(super) fn expand_unit(
     Some((words, variables))
 }
 
-/// Of `NAME=value`, the last of each name.
+/// Collects `NAME=value` pairs. The last value of each name wins.
 pub(super) fn collect_variables(
     pairs: impl IntoIterator<Item = String>,
 ) -> BTreeMap<String, String> {
@@ -225,7 +225,7 @@ pub(super) fn expand_command(
     Some(words)
 }
 
-/// Variables could multiply a host's text.
+/// Limits an expanded command, in bytes, because variables could multiply a host's text.
 const LONGEST_COMMAND: usize = 64 << 10;
 
 /// The first document. An error isn't kept, because it would quote a file with keys.
@@ -279,7 +279,7 @@ pub fn unit_values(unit: &str, name: &str) -> Vec<String> {
     values
 }
 
-/// Without comments, and with continued lines joined.
+/// Returns the text without comments, and with continued lines joined.
 pub(super) fn logical_lines(text: &str) -> String {
     let lines = text.lines().map(str::trim);
     let lines: Vec<&str> = lines.filter(|line| !line.starts_with(['#', ';'])).collect();

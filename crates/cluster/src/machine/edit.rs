@@ -1,5 +1,5 @@
-//! One setting in the text of a unit, a script, an environment file, a manifest or a configuration file. Comments and all other
-//! lines stay. Pure. Whoever edits reads the result with the model again, to prove it.
+//! Edits one setting in a unit, script, environment file, manifest or configuration file. All other lines stay. Pure. The caller verifies
+//! the result by reading it with the model again.
 
 use std::ops::Range;
 

@@ -4,7 +4,7 @@ pub const KUBE_DIR: &str = "/etc/kubernetes";
 /// The kubelet's `staticPodPath`, with kubeadm and kubespray.
 pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
 pub const API_SERVER_MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
-/// Manifests that are taken from a kubelet while etcd has to stand still.
+/// The directory to which manifests are moved while etcd has to be stopped.
 pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
 
 pub const KUBEADM_PKI: &str = "/etc/kubernetes/pki";
@@ -32,15 +32,15 @@ pub const KUBEADM_CONFIG: &str = "/etc/kubernetes/kubeadm-config.yaml";
 pub const KUBELET_UNIT: &str = "kubelet.service";
 pub const ETCD_UNIT: &str = "etcd.service";
 pub const ETCD_DATA: &str = "/var/lib/etcd";
-/// A backup set from before sets listed etcd's files has these, and maybe the unit.
+/// An older backup set has no list of etcd's files. It has these, and maybe the unit.
 pub const ETCD_ENVIRONMENT_FILES: [&str; 3] =
     ["/etc/etcd.env", "/etc/etcd/etcd.env", "/etc/default/etcd"];
 pub const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
-/// What the directories of temporary etcds begin with.
+/// The prefix of the directories of temporary etcds.
 pub const TEMPORARY_ETCD: &str = "/var/lib/kopsrun-etcd.";
 
-/// Only root writes these.
+/// The program directories to which only root can write.
 pub const PROGRAM_DIRECTORIES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/opt/bin"];
 
 /// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
@@ -62,7 +62,7 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/secrets_encryption.yaml",
 ];
 
-/// What it holds of every node. A worker is asked only for these and [`MACHINE_SETTINGS`].
+/// The files that a complete set has of every node. A worker is asked only for these and [`MACHINE_SETTINGS`].
 pub const NODE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/kubeadm-client.conf",
     KUBELET_KUBECONFIG,

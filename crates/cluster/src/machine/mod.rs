@@ -1,4 +1,4 @@
-//! The one model of a machine: which components it has, what supervises them, and how they were told.
+//! The model of a machine: its components, their supervisors and their configuration.
 //!
 //! A process is a component's because its supervisor says so, never because of its name. Everything here is a host's data.
 
@@ -47,7 +47,7 @@ impl ComponentKind {
         Self::Dockerd,
         Self::CriDockerd,
     ];
-    /// Of Kubernetes and etcd.
+    /// The components of Kubernetes and etcd.
     pub const ALL: [Self; 6] = [
         Self::Etcd,
         Self::ApiServer,
@@ -77,14 +77,14 @@ impl ComponentKind {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ComponentSupervisor {
     Unit(String),
-    /// By the path of its manifest.
+    /// A static pod, with the path of its manifest.
     StaticPod(String),
     /// This unit calls `docker run`.
     ContainerOf(String),
 }
 
 impl ComponentSupervisor {
-    /// Of the unit or the manifest.
+    /// Returns the file name of the unit or manifest.
     pub fn file_name(&self) -> &str {
         match self {
             Self::StaticPod(path) => path.rsplit('/').next().unwrap_or(path),
@@ -115,20 +115,20 @@ impl fmt::Display for ComponentSupervisor {
 pub struct ComponentState {
     pub kind: ComponentKind,
     pub supervisor: ComponentSupervisor,
-    /// What its next start gets.
+    /// The configuration of the next start.
     pub config: ComponentConfig,
     pub process: Option<InspectedProcess>,
     /// A restart of the machine would start it.
     pub is_enabled: bool,
     /// It has a process, or its unit is starting, stopping or about to start again.
     pub is_active: bool,
-    /// Who runs it.
+    /// The user that it runs as.
     pub user: String,
     /// The files that start and configure it, with their texts. A later one overrides an earlier one.
     pub files: Vec<(String, String)>,
-    /// The one of `files` that is a script, which its unit starts.
+    /// The path in `files` of the script that the unit starts, if any.
     pub script: Option<String>,
-    /// The one of `files` that it reads itself.
+    /// The path in `files` of the component's own configuration file, if any.
     pub config_file: Option<String>,
     /// Further manifests of the same pod that the kubelet reads, such as `etcd.yaml.bak`.
     pub copies: Vec<String>,
@@ -156,7 +156,7 @@ impl ComponentState {
         format!("{}.{extension}", self.kind.program())
     }
 
-    /// What its process got; without one, what it would get.
+    /// Returns the configuration of the running process, or else that of the next start.
     pub fn current_config(&self) -> ComponentConfig {
         self.running_config().unwrap_or_else(|| self.config.clone())
     }
@@ -168,7 +168,7 @@ impl ComponentState {
         path.filter(|path| HostPath::new(path).is_some())
     }
 
-    /// A runtime whose records aren't known leaves a pod without its process, and the process without a container.
+    /// Returns whether the process may be this pod's. With an unknown container runtime, pods and processes can't be matched.
     pub fn may_own(&self, unsupervised: &InspectedProcess) -> bool {
         self.is_pod()
             && self.process.is_none()
@@ -181,7 +181,7 @@ impl ComponentState {
         found.map(|(_, text)| text.as_str())
     }
 
-    /// What its process got; None without one.
+    /// Returns the configuration of the running process, if there is one.
     pub fn running_config(&self) -> Option<ComponentConfig> {
         let process = self
             .process
@@ -217,8 +217,8 @@ impl ComponentState {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineModel {
     pub components: Vec<ComponentState>,
-    /// Processes of system users on the host's network that are called like a component, and that no supervisor has. They are a
-    /// reason for care, and nothing of them is ever run or believed.
+    /// Processes that are named like a component but have no supervisor. Only those of system users on the host's network count. They are a
+    /// reason for caution, and are never executed or trusted.
     pub unsupervised: Vec<InspectedProcess>,
     pub has_docker: bool,
     inspection: HostInspection,
@@ -245,7 +245,7 @@ impl MachineModel {
         self.components.iter().filter(move |one| one.kind == kind)
     }
 
-    /// Also one whose command isn't understood.
+    /// Returns the kubelet's unit, even if its command isn't understood.
     pub fn kubelet_unit(&self) -> Option<&InspectedUnit> {
         let kubelet = self.component(ComponentKind::Kubelet);
         let name = kubelet.and_then(|one| one.supervisor.unit());
@@ -299,7 +299,7 @@ impl MachineModel {
         })
     }
 
-    /// What a stopped machine would be that had these files in place of the host's.
+    /// Returns the model that this machine would have if it were stopped and had these files.
     pub fn with_files(&self, files: &[(String, String)]) -> Self {
         let mut inspection = self.inspection.clone();
         inspection.processes.clear();

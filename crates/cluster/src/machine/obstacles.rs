@@ -11,12 +11,12 @@ pub struct LayoutObstacle {
     pub hint: String,
     /// A new etcd member can't be made from this one either.
     pub spoils_copy: bool,
-    /// It would go on running, so it can't be replaced on its machine either.
+    /// The component can't be stopped, so it can't be replaced on the same machine either.
     pub prevents_stop: bool,
 }
 
 impl MachineModel {
-    /// Of these components of Kubernetes, as far as they are in use.
+    /// Returns the obstacles to restarting those of these components that are in use.
     pub fn obstacles(&self, kinds: &[ComponentKind]) -> Vec<LayoutObstacle> {
         let components = kinds.iter().filter_map(|kind| self.component(*kind));
         let mut found = Vec::new();
@@ -49,7 +49,7 @@ impl MachineModel {
         }).collect()
     }
 
-    /// The step files know manifests and Kubernetes' units by their usual names. They are told the name of etcd's unit.
+    /// The step files expect the usual names of manifests and Kubernetes units. Only the name of etcd's unit is passed to them.
     pub(crate) fn supervisor_obstacles(&self, component: &ComponentState) -> Vec<LayoutObstacle> {
         let program = component.kind.program();
         let mut found = Vec::new();

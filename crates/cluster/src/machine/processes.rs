@@ -12,7 +12,7 @@ pub fn process_root(pid: u32) -> String {
 }
 
 impl RemoteHost {
-    /// The processes that are meant. Each gets the `signal`, if there is one.
+    /// Returns the selected processes, and sends each the `signal`, if there is one.
     ///
     /// # Errors
     /// The host can't be reached, or doesn't permit the signal.
@@ -55,7 +55,8 @@ impl RemoteHost {
             .map(drop)
     }
 
-    /// Doesn't wait until it serves. A kubelet starts its pods whatever ended them, but systemd may take a signal for a wish to stop.
+    /// Restarts a component without waiting for it. A static pod gets a signal. A unit is restarted by systemd, which may treat a signal as
+    /// a stop.
     ///
     /// # Errors
     /// As [`Self::control_unit`].

@@ -4,7 +4,7 @@ use super::layout::PROGRAM_DIRECTORIES;
 use crate::etcd::etcd_instance::EtcdInstances;
 use crate::{RemoteHost, RemoteHostError, quote};
 
-/// What `$unpacked` begins with.
+/// The prefix of the directory `$unpacked`.
 pub const UNPACKED_PROGRAMS: &str = "/var/lib/kopsrun-programs.";
 
 /// Since 3.6 `etcdctl` can't restore. Of an image, the programs are copied out; it is never started.

@@ -1,4 +1,4 @@
-//! From a host, or from its archive, to its model.
+//! Reads the machine model from a host or from its archive.
 
 use super::layout::{
     ETCD_ENVIRONMENT_FILES, ETCD_UNIT, MANIFESTS, MANIFESTS_ASIDE, UNIT_DIRECTORY,
@@ -12,12 +12,12 @@ use host::modules::inspect::{HostInspection, InspectedUnit, LARGEST_FILE};
 use serde_json::json;
 use std::io;
 
-/// A unit names a script, that a file with variables, and one of those a configuration file.
+/// A unit may name a script, which names an environment file, which names a configuration file. Each takes one round.
 const MOST_ROUNDS: usize = 4;
 const MOST_ENTRIES: usize = 512;
 
 impl MachineModel {
-    /// One round trip. Files that a script or a stopped component names take more, and so does an unusual `staticPodPath`.
+    /// Reads the model, usually in one round trip. Scripts, stopped components and an unusual `staticPodPath` need more.
     ///
     /// # Errors
     /// The host can't be reached, or its answer is no inspection.
@@ -29,7 +29,7 @@ impl MachineModel {
         }
     }
 
-    /// With the container runtime, and always live.
+    /// Like [`Self::read`], but includes the container runtime and never uses the cache.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -55,7 +55,7 @@ async fn read_components(
 }
 
 impl RemoteHost {
-    /// Only this part of the model. It needs no systemd and starts no process.
+    /// Reads only the kernel's state. It needs no systemd and starts no process.
     ///
     /// # Errors
     /// The host can't be reached, or its answer is no inspection.
@@ -136,7 +136,7 @@ async fn inspect_files(host_access: &dyn HostAccess) -> io::Result<HostInspectio
     let mut found = HostInspection::default();
     read_files(host_access, paths.iter().cloned(), &mut found).await?;
     paths.retain(|path| matches!(found.files.get(path), Some(Some(_))));
-    // Those that are no pod are passed over.
+    // Files that are not pod manifests are skipped later.
     found.manifests.clone_from(&paths);
     let has_unit = paths.iter().any(|path| path.ends_with(".service"));
     let environment = paths

@@ -1,4 +1,4 @@
-//! From an inspection to components. Pure.
+//! Recognises the components in a host's inspection. Pure.
 
 use super::config::{self, ComponentConfig, parse_yaml, text, unit_values};
 use super::layout::{ETCD_UNIT, MANIFESTS_ASIDE, TEMPORARY_ETCD};
@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// Debian and Red Hat give lower ids to root and to services.
 const FIRST_LOGIN_UID: u32 = 1000;
 
-/// The texts that one component is made of.
+/// Collects the files that configure one component.
 pub(super) struct FileCollector<'a> {
     inspection: &'a HostInspection,
     unread: &'a mut BTreeSet<String>,
@@ -163,7 +163,7 @@ fn recognise_unit(
     let is_component =
         config.program.is_some() && !is_job || process.is_some() && unit.name.contains(program);
     let used = files.used;
-    // Whatever starts it there, that member is not gone.
+    // An enabled etcd.service counts as a member even if its command isn't understood.
     let is_opaque =
         !is_component && kind == ComponentKind::Etcd && unit.name == ETCD_UNIT && unit.is_enabled;
     if !is_component && !is_opaque {
@@ -192,7 +192,7 @@ fn recognise_unit(
     })
 }
 
-/// The newest: a script that is called like the program starts before it.
+/// Returns the newest matching process, because a script with the program's name starts before the program.
 fn find_process(
     inspection: &HostInspection,
     program: &str,

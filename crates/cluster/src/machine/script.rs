@@ -20,7 +20,7 @@ const SWITCHES: [&str; 12] = [
     "--oom-kill-disable",
 ];
 
-/// They start the program behind their own options.
+/// Programs that run the command which follows their own options.
 const LAUNCHERS: [&str; 5] = ["nice", "ionice", "taskset", "chrt", "nohup"];
 
 /// The words of the line that starts `program` or a container. `variables` get what the script sets or sources before it.
@@ -85,7 +85,7 @@ pub(super) fn find_inline_script(unit: &str) -> Option<String> {
     is_shell.then(|| commands.replace("$$", "$"))
 }
 
-/// At `;` and `&&`, unless one of them is inside of quotes.
+/// Splits a line at `;` and `&&`, unless one of them is inside quotes.
 fn split_commands(line: &str) -> Vec<&str> {
     let commands = Vec::from_iter(line.split(';').flat_map(|part| part.split("&&")));
     let is_whole =

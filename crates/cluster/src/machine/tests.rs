@@ -82,7 +82,7 @@ fn in_pod(pid: u32, namespace: &str, uid: &str) -> InspectedProcess {
 }
 
 #[test]
-fn settings_are_read_and_changed_however_etcd_is_told() {
+fn etcd_settings_are_read_and_changed_in_every_layout() {
     let environment = format!("{URLS}ETCD_NAME=\"a\"\nETCD_DATA_DIR=/data\n");
     let stale = environment.replace("/data", "/old");
     let with_file = "[Service]\nEnvironmentFile=-/e\nExecStart=/bin/etcd\n";
@@ -170,7 +170,7 @@ fn settings_are_read_and_changed_however_etcd_is_told() {
 }
 
 #[test]
-fn a_pods_data_is_where_its_volume_is() {
+fn pod_data_dir_resolves_to_its_host_volume() {
     let member = read_member(&[(MANIFEST, POD)]);
     assert_eq!(
         member.settings.data_dir(),
@@ -179,7 +179,7 @@ fn a_pods_data_is_where_its_volume_is() {
 }
 
 #[test]
-fn a_process_is_the_members_only_if_its_supervisor_says_so() {
+fn process_belongs_to_the_member_only_through_its_supervisor() {
     let local_user = InspectedProcess {
         uid: 1000,
         ..etcd_process(2, &[])
@@ -204,7 +204,7 @@ fn a_process_is_the_members_only_if_its_supervisor_says_so() {
 }
 
 #[test]
-fn an_etcd_without_a_supervisor_is_not_taken_for_gone() {
+fn unsupervised_etcd_counts_as_running() {
     let host = read_host(&[], vec![etcd_process(7, &[])]);
     assert!(host.may_run());
     assert!(
@@ -216,7 +216,7 @@ fn an_etcd_without_a_supervisor_is_not_taken_for_gone() {
 }
 
 #[test]
-fn a_stray_process_and_a_specifier_are_named_and_the_units_own_script_is_not() {
+fn stray_process_and_specifier_are_obstacles_but_start_script_is_not() {
     let reasons = |unit: &str, processes| {
         let member = read_host(&[(UNIT, unit), ("/e", URLS)], processes).member;
         let obstacles = member.expect("a member").obstacles().into_iter();
@@ -234,7 +234,7 @@ fn a_stray_process_and_a_specifier_are_named_and_the_units_own_script_is_not() {
 }
 
 #[test]
-fn the_etcd_for_events_is_never_the_member() {
+fn events_etcd_is_never_the_member() {
     let unit = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/etcd\n";
     let events = InspectedProcess {
         unit: Some("etcd-events.service".to_owned()),
@@ -251,7 +251,7 @@ fn the_etcd_for_events_is_never_the_member() {
 }
 
 #[test]
-fn obstacles_are_named() {
+fn unsupported_etcd_settings_are_named_as_obstacles() {
     let unit = |flags: &str| {
         format!("[Service]\nEnvironment={URLS}ExecStart=/bin/etcd --data-dir=/d {flags}\n")
     };
@@ -299,7 +299,7 @@ fn obstacles_are_named() {
 }
 
 #[test]
-fn a_control_plane_that_step_files_would_miss_is_named() {
+fn unusual_control_plane_layout_is_an_obstacle() {
     let pod = POD.replace("etcd", "kube-apiserver");
     let [usual, copy, old] = ["yaml", "yaml.bak", "manifest"]
         .map(|end| format!("/etc/kubernetes/manifests/kube-apiserver.{end}"));
@@ -329,7 +329,7 @@ fn a_control_plane_that_step_files_would_miss_is_named() {
 }
 
 #[test]
-fn a_job_that_names_a_program_is_no_component() {
+fn oneshot_unit_that_names_a_program_is_no_component() {
     let job = "Type=oneshot\nExecStart=/bin/mkdir -p /var/lib/kubelet /var/lib/etcd";
     assert_eq!(
         read_host(&[("/u/disks.service", job)], Vec::new())
@@ -340,7 +340,7 @@ fn a_job_that_names_a_program_is_no_component() {
 }
 
 #[test]
-fn a_system_pod_is_known_by_the_runtimes_record() {
+fn system_pod_is_recognised_by_the_runtime_record() {
     let processes = vec![
         etcd_process(2, &[]),
         in_pod(3, "default", "0-1"),
@@ -352,7 +352,7 @@ fn a_system_pod_is_known_by_the_runtimes_record() {
 }
 
 #[test]
-fn a_stopped_member_that_is_not_understood_is_named_and_not_gone() {
+fn stopped_member_with_unknown_command_is_an_obstacle() {
     for (unit, name) in [
         (
             "EnvironmentFile=/etc/%i.conf\nExecStart=/bin/etcd",

@@ -1,4 +1,4 @@
-//! The way from a certificate to a trusted CA, as a TLS peer looks for it.
+//! Builds the chain from a certificate to a trusted CA, as a TLS peer does.
 
 use super::reissue::IssuedCertificate;
 use jiff::Timestamp;

@@ -1,4 +1,4 @@
-//! Certificates, in memory and at ports.
+//! Certificates: chains, reissuing, and reading them from TLS ports.
 
 pub mod chain;
 #[cfg(test)]

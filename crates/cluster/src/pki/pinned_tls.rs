@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
 };
 
-/// For HTTP/2. The server must show `certificate` (DER), and have its key.
+/// Makes a TLS connection for HTTP/2. The server must present `certificate` (DER), and have its key.
 pub(crate) async fn connect(
     stream: HostTunnel,
     host: &str,

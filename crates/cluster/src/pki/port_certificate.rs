@@ -1,5 +1,4 @@
-//! What a port shows whose certificate isn't judged: the certificate itself, or whether somebody answers at all. Nothing
-//! secret is sent there, and nothing is trusted.
+//! Probes a TLS port without verifying it, to read its certificate or an HTTP status. No secret is sent, and nothing is trusted.
 
 use crate::host_access::HostAccess;
 use kopsrun_connection::HostTunnel;
@@ -24,10 +23,11 @@ pub async fn server_certificate(
     address: &str,
     port: u16,
 ) -> Option<Vec<u8>> {
-    let look = Arc::new(CertificateProbe::new());
+    let probe = Arc::new(CertificateProbe::new());
     // A server that wants a certificate of ours may end the handshake; it has shown its own by then.
-    drop(tls_handshake(host_access, address, port, &look).await);
-    look.seen
+    drop(tls_handshake(host_access, address, port, &probe).await);
+    probe
+        .seen
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
         .take()
@@ -71,17 +71,17 @@ async fn tls_handshake(
     host_access: &dyn HostAccess,
     address: &str,
     port: u16,
-    look: &Arc<CertificateProbe>,
+    probe: &Arc<CertificateProbe>,
 ) -> Option<TlsStream<HostTunnel>> {
     let stream = timeout(HANDSHAKE, host_access.connect_port(address, port))
         .await
         .ok()?
         .ok()?;
-    let config = ClientConfig::builder_with_provider(Arc::clone(&look.provider))
+    let config = ClientConfig::builder_with_provider(Arc::clone(&probe.provider))
         .with_safe_default_protocol_versions()
         .ok()?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::clone(look) as Arc<dyn ServerCertVerifier>)
+        .with_custom_certificate_verifier(Arc::clone(probe) as Arc<dyn ServerCertVerifier>)
         .with_no_client_auth();
     let name = ServerName::try_from("localhost").ok()?;
     let connector = TlsConnector::from(Arc::new(config));
@@ -91,7 +91,7 @@ async fn tls_handshake(
         .ok()
 }
 
-/// Looks at the certificate and goes on.
+/// A verifier that records the server's certificate and accepts it.
 #[derive(Debug)]
 struct CertificateProbe {
     provider: Arc<CryptoProvider>,

@@ -32,17 +32,17 @@ const IP_ADDRESS: u32 = 7;
 /// Gives the new host's name or address for one of the old host.
 type RenameHost<'a> = &'a dyn Fn(&str) -> String;
 
-/// A certificate as far as making it anew is concerned.
+/// A certificate, with the fields that are needed to reissue it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IssuedCertificate {
     pub der: Vec<u8>,
     pub subject: String,
     pub issuer: String,
-    /// It may sign others.
+    /// The certificate is a CA.
     pub ca: bool,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
-    /// SHA-256 of all that stays when it is made anew: equal for a certificate and its successors.
+    /// The SHA-256 of issuer, subject, key and extensions. It is equal for a certificate and its renewals.
     pub identity: String,
 }
 
@@ -82,7 +82,7 @@ impl IssuedCertificate {
         })
     }
 
-    /// This authority has signed it.
+    /// Returns whether this CA has signed the certificate.
     pub fn signed_by(&self, authority: &Self) -> bool {
         let parsed = X509Certificate::from_der(&self.der);
         let authority = X509Certificate::from_der(&authority.der);
@@ -225,7 +225,7 @@ pub struct UnsignedCertificate {
 }
 
 impl UnsignedCertificate {
-    /// The certificate, if the signature is the authority's.
+    /// Adds the signature. Returns `None` if it is not a valid signature of the CA.
     pub fn finish(
         &self,
         signature: &[u8],
@@ -381,7 +381,7 @@ mod tests {
     };
 
     #[test]
-    fn a_sibling_is_made_out_to_another_host() {
+    fn certificate_for_another_host_has_its_names_and_key() {
         let ca_key = KeyPair::generate().expect("a key");
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn only_serial_number_and_time_change() {
+    fn renewal_changes_only_serial_number_and_validity() {
         let ca_key = KeyPair::generate().expect("a key");
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
@@ -451,7 +451,7 @@ mod tests {
         let old = IssuedCertificate::read(pem.as_bytes()).expect("read");
         assert!(old.signed_by(&authority) && !authority.signed_by(&old));
         assert_eq!(old.pem().replace('\r', ""), pem.replace('\r', ""));
-        // Both forms of time.
+        // X.509 encodes times from 2050 on in another format.
         for year in ["2049", "2051"] {
             let from: Timestamp = "2026-11-21T10:11:12Z".parse().expect("a time");
             let to: Timestamp = format!("{year}-12-31T23:59:59Z").parse().expect("a time");

@@ -1,5 +1,5 @@
-//! A throwaway etcd, started from a snapshot: the only proof that a snapshot can be restored. Or from the copy of a member's data, to
-//! get a snapshot of them when there is no quorum that could give one. It runs on the controller if that has the programs, else on a node.
+//! A temporary etcd. Started from a snapshot, it proves that the snapshot can be restored. Started from a copy of a member's data, it gives
+//! a snapshot when there is no quorum. It runs on the controller if that has the programs, else on a node.
 //!
 //! It listens on Unix sockets in its own private directory, so nobody else on the machine can read what it serves.
 
@@ -28,7 +28,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-/// In bytes. An API server writes when it starts, and etcd's default of 2 GiB would refuse that on a larger snapshot.
+/// The backend quota in bytes. An API server writes when it starts, and etcd's default of 2 GiB would refuse that on a larger snapshot.
 const QUOTA: &str = "34359738368";
 /// How long unpacking may take; etcd hashes and rewrites the whole file.
 const RESTORE: Duration = Duration::from_secs(1800);
@@ -48,7 +48,7 @@ pub struct EtcdBinaries {
     pub version: EtcdVersion,
 }
 
-/// `3.5.16`.
+/// A version such as `3.5.16`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EtcdVersion {
     pub major: u32,
@@ -70,7 +70,7 @@ impl EtcdVersion {
         })
     }
 
-    /// Patterns for grep of the versions that start from its data, the better first.
+    /// Returns grep patterns for the versions that can start from this version's data, the preferred one first.
     pub fn fitting_releases(self) -> [String; 2] {
         [self.minor, self.minor.saturating_add(1)]
             .map(|minor| format!("{}.{minor}[.].*", self.major))
@@ -131,7 +131,7 @@ impl EtcdBinaries {
     }
 }
 
-/// A running throwaway etcd. It ends when this is dropped.
+/// A temporary etcd on the controller. It is killed on drop.
 pub struct TemporaryEtcd {
     child: Child,
     client: Client,
@@ -142,7 +142,7 @@ pub struct TemporaryEtcd {
 pub enum TemporaryEtcdError {
     #[error("{0}: {1}")]
     Io(String, io::Error),
-    /// The program said this.
+    /// A program failed with this output.
     #[error("{program} failed: {said}")]
     Failed { program: String, said: String },
     #[error(transparent)]
@@ -151,9 +151,9 @@ pub enum TemporaryEtcdError {
     Node(#[from] RemoteHostError),
 }
 
-/// Where a throwaway etcd can be started.
+/// Where a temporary etcd can be started.
 pub enum TemporaryEtcdHost {
-    /// On this machine, by programs that its operator has put there.
+    /// On the controller, with programs that the operator has installed.
     Here(EtcdBinaries),
     Node(NodeEtcd),
 }
@@ -166,7 +166,10 @@ impl TemporaryEtcdHost {
         }
     }
 
-    /// Start etcd from a snapshot of this machine; `dir` is an empty private directory here.
+    /// Starts etcd from a snapshot on the controller. `dir` is an empty private directory on the controller.
+    ///
+    /// # Errors
+    /// The snapshot can't be restored, etcd doesn't start, or the node is unreachable or lacks disk space.
     pub async fn start(
         self,
         snapshot: &Path,
@@ -196,7 +199,7 @@ impl fmt::Display for TemporaryEtcdHost {
     }
 }
 
-/// A throwaway etcd that serves.
+/// A running temporary etcd.
 pub enum TrialResult {
     Here(Box<TemporaryEtcd>),
     Node(Box<NodeEtcd>),
@@ -204,6 +207,9 @@ pub enum TrialResult {
 
 impl TrialResult {
     /// The revision, and how many keys there are at it; read linearizably.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn count(&mut self) -> Result<(i64, u64), TemporaryEtcdError> {
         Ok(match self {
             Self::Here(etcd) => etcd.count().await?,
@@ -212,6 +218,9 @@ impl TrialResult {
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn hash_kv(&mut self, revision: i64) -> Result<(u32, i64), TemporaryEtcdError> {
         Ok(match self {
             Self::Here(etcd) => etcd.hash_kv(revision).await?,
@@ -219,7 +228,10 @@ impl TrialResult {
         })
     }
 
-    /// Forget the history before `revision`, as the member that is compared with has done since.
+    /// Compacts the history before `revision`, to match the member that it is compared with.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn compact(&mut self, revision: i64) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.compact(revision).await?,
@@ -228,7 +240,10 @@ impl TrialResult {
         Ok(())
     }
 
-    /// Write its database to `into` on this machine, a checksum behind it, as `etcdctl snapshot save` does.
+    /// Writes a snapshot with its checksum to `into` on the controller, as `etcdctl snapshot save` does.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` exists or can't be written.
     pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.snapshot(into).await,
@@ -236,7 +251,7 @@ impl TrialResult {
         }
     }
 
-    /// End it and wait until it is gone.
+    /// Stops etcd, and waits until it has exited.
     pub async fn stop(self) {
         match self {
             Self::Here(etcd) => etcd.stop().await,
@@ -248,6 +263,9 @@ impl TrialResult {
 impl TemporaryEtcd {
     /// Restore `snapshot` below `dir`, an empty private directory, and start etcd from it. Returns when it has served a
     /// linearizable read.
+    ///
+    /// # Errors
+    /// The snapshot can't be restored, or etcd exits or serves no read in time.
     pub async fn start(
         programs: &EtcdBinaries,
         snapshot: &Path,
@@ -263,8 +281,11 @@ impl TemporaryEtcd {
         Ok(etcd)
     }
 
-    /// Start etcd as the only member of the data that lie in `data` below `dir`, the copy of a member's data directory. All
-    /// that is in its log counts as committed, with the `ending` of `wal::commit_all`. Authentication stays as it is, also in a snapshot.
+    /// Starts a single-member etcd from `dir/data`, a copy of a member's data directory. With the `ending` from `wal::commit_all`, every
+    /// entry in its log counts as committed. Authentication stays as it is, also in a snapshot.
+    ///
+    /// # Errors
+    /// The log can't be changed, or etcd exits or serves no read in time.
     pub async fn start_from_data_dir(
         programs: &EtcdBinaries,
         dir: &Path,
@@ -341,6 +362,9 @@ impl TemporaryEtcd {
     }
 
     /// The revision, and how many keys there are at it; read linearizably.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn count(&mut self) -> Result<(i64, u64), EtcdError> {
         let options = GetOptions::new().with_all_keys().with_count_only();
         let found = timeout(CALL, self.client.get("", Some(options)))
@@ -354,6 +378,9 @@ impl TemporaryEtcd {
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn hash_kv(&mut self, revision: i64) -> Result<(u32, i64), EtcdError> {
         let found = timeout(CALL, self.client.hash_kv(revision))
             .await
@@ -362,7 +389,10 @@ impl TemporaryEtcd {
         Ok((found.hash(), found.compact_version()))
     }
 
-    /// Forget the history before `revision`, as the member that is compared with has done since.
+    /// Compacts the history before `revision`, to match the member that it is compared with.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn compact(&mut self, revision: i64) -> Result<(), EtcdError> {
         let options = CompactionOptions::new().with_physical();
         timeout(CALL, self.client.compact(revision, Some(options)))
@@ -372,7 +402,10 @@ impl TemporaryEtcd {
             .map(drop)
     }
 
-    /// Write its database to `into`, a checksum behind it, as `etcdctl snapshot save` does.
+    /// Writes a snapshot with its checksum to `into`, as `etcdctl snapshot save` does.
+    ///
+    /// # Errors
+    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` exists or can't be written.
     pub async fn snapshot(&mut self, into: &Path) -> Result<(), TemporaryEtcdError> {
         const WHAT: &str = "take a snapshot";
         let failed = |error| TemporaryEtcdError::Io(into.display().to_string(), error);
@@ -399,7 +432,7 @@ impl TemporaryEtcd {
         file.sync_all().await.map_err(failed)
     }
 
-    /// End it and wait until it is gone.
+    /// Stops etcd, and waits until it has exited.
     pub async fn stop(mut self) {
         let _gone_already = self.child.kill().await;
     }
@@ -463,7 +496,7 @@ fn last_lines(text: &str) -> String {
 
 async fn connect(dir: &Path, root: &RootCertificate) -> Result<Client, EtcdError> {
     let fail = |error: String| EtcdError::Unreachable(error);
-    // The name of a socket may have 108 bytes at most, and directories are longer: through the open directory it is short.
+    // A socket's path has at most 108 bytes. The path through the open directory is always short enough.
     let open = std::sync::Arc::new(File::open(dir).map_err(|e| fail(e.to_string()))?);
     let connector = tower::service_fn(move |_: tonic::transport::Uri| {
         let open = std::sync::Arc::clone(&open);
@@ -492,7 +525,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_read_and_compared() {
+    fn versions_are_parsed_and_compared() {
         let version = |text: &str| EtcdVersion::parse(text).expect("a version");
         let old = version("etcd Version: 3.4.23\nGit SHA: x\n");
         assert_eq!(old.to_string(), "3.4.23");

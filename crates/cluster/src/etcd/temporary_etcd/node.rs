@@ -1,7 +1,7 @@
-//! A throwaway etcd on a node of the cluster, by the programs that the node has: what a host says is etcd never runs on this machine.
+//! A temporary etcd on a node, with the node's own programs. A program from a host never runs on the controller.
 //!
-//! It is asked through its own `etcdctl`, as root, over a Unix socket in a private directory: nobody else on the node can read what it
-//! serves. The directory goes with it; where that came to nothing, with the next one.
+//! It is queried with its own `etcdctl`, as root, over a Unix socket in a private directory. So no other user on the node can read its
+//! data. The directory is removed with it, or after a kill by the next run.
 
 use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{EtcdVersion, PEER, QUOTA, SOCKET};
@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use tokio::io::AsyncWriteExt;
 
-/// Restored data take as much room as the snapshot, while it is still there; and etcd writes a log of its own.
+/// A restore needs this many times the snapshot's size on disk, and `LOG` bytes for etcd's write-ahead log.
 const ROOM: u64 = 3;
 const LOG: u64 = 512 << 20;
 
@@ -28,7 +28,7 @@ pub struct NodeEtcd {
     free: u64,
 }
 
-/// What directories of this machine begin with on nodes: the next run ends what a killed one has left.
+/// Returns the prefix of this controller's directories on nodes. The next run finds the leftovers of a killed one by it.
 fn prefix() -> String {
     let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
     let sum = Sha256::digest([b"kopsrun-etcd ", machine.as_slice()].concat());
@@ -37,7 +37,11 @@ fn prefix() -> String {
 }
 
 impl NodeEtcd {
-    /// None where the node has no etcd of this `release` (a pattern for grep) that can restore. `image` may have one.
+    /// Copies the node's etcd programs of this `release` (a grep pattern), possibly from `image`. Returns `None` if it has none that can
+    /// restore.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the script fails.
     pub async fn prepare(
         remote: &RemoteHost,
         release: &str,
@@ -52,13 +56,13 @@ impl NodeEtcd {
              for p in etcd etcdctl etcdutl; do [ ! -x $found/$p ] || cp -L $found/$p $t/ || {{ rm -rf $t; exit 1; }}; done; \
              echo $t; df -Pk $t | awk 'NR == 2 {{ print $4 }}'; $t/etcd --version | sed -n 1p"
         );
-        let told = remote.script(&script).await?;
-        let mut lines = told.lines().map(str::trim);
+        let output = remote.script(&script).await?;
+        let mut lines = output.lines().map(str::trim);
         let (Some(dir), Some(free), Some(version)) = (lines.next(), lines.next(), lines.next())
         else {
             return Ok(None);
         };
-        // It is removed later.
+        // The directory is removed later, so the host's answer must be a path with our prefix.
         if dir
             .strip_prefix(&prefix)
             .is_none_or(|rest| rest.contains('/'))
@@ -78,7 +82,7 @@ impl NodeEtcd {
         Ok(Some(found))
     }
 
-    /// Ends what runs of this machine have left there that were killed.
+    /// Stops and removes the temporary etcds that killed runs of this controller have left on the node.
     async fn clean_up_killed(remote: &RemoteHost, prefix: &str) -> Result<(), RemoteHostError> {
         let script = format!("for d in {prefix}.*; do [ ! -d $d ] || echo $d; done");
         for dir in remote.script(&script).await?.lines().map(str::trim) {
@@ -100,7 +104,10 @@ impl NodeEtcd {
         Ok(())
     }
 
-    /// Restore a snapshot of this machine there and start etcd from it.
+    /// Uploads a snapshot from the controller, restores it, and starts etcd.
+    ///
+    /// # Errors
+    /// The node is unreachable or lacks disk space, the snapshot can't be restored, or etcd doesn't start.
     pub async fn start(&mut self, snapshot: &Path) -> Result<(), RemoteHostError> {
         let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
         self.has_room(size.saturating_mul(ROOM))?;
@@ -121,6 +128,9 @@ impl NodeEtcd {
     }
 
     /// Start etcd as the only member of a copy of the data and the write-ahead log in these directories of the node.
+    ///
+    /// # Errors
+    /// The node is unreachable or lacks disk space, the data can't be copied, or etcd doesn't start.
     pub async fn start_from_data_dir(
         &mut self,
         data_dir: &str,
@@ -143,7 +153,7 @@ impl NodeEtcd {
             self.remote
                 .write(&path, &record, ["0600", "0", "0"], false)
                 .await?;
-            // Through a link, the member's own log would change.
+            // The file is replaced, not edited: if it were a link, an edit would change the member's own log.
             self.run_in_directory(&format!(
                 r#"f=$(ls data/member/wal/*.wal | tail -n 1); head -c {offset} "$f" >wal && cat ending >>wal && mv wal "$f""#
             )).await?;
@@ -170,7 +180,7 @@ impl NodeEtcd {
         })
     }
 
-    /// Whatever becomes of this machine, it ends after three hours.
+    /// Starts etcd. It ends after three hours, even if the controller is gone.
     async fn launch(&self, more: &str) -> Result<(), RemoteHostError> {
         let root = RootCertificate::generate()?;
         for (name, content) in root.files() {
@@ -194,42 +204,54 @@ impl NodeEtcd {
     }
 
     /// The revision, and how many keys there are at it; read linearizably.
+    ///
+    /// # Errors
+    /// The node is unreachable, or etcdctl fails or prints something unexpected.
     pub async fn count(&self) -> Result<(i64, u64), RemoteHostError> {
         // etcdctl 3.4 has no --count-only; the count is of all keys, whatever the limit.
         let script = format!("{CTL} get '' --from-key --keys-only --limit=1 --write-out=fields");
-        let told = self.run_in_directory(&script).await?;
+        let output = self.run_in_directory(&script).await?;
         let field = |name: &str| {
-            let line = told.lines().find(|line| line.starts_with(name))?;
+            let line = output.lines().find(|line| line.starts_with(name))?;
             line.rsplit(' ').next()?.parse::<i64>().ok()
         };
         match (field("\"Revision\""), field("\"Count\"")) {
             (Some(revision), Some(count)) => Ok((revision, count.unsigned_abs())),
-            _ => Err(self.unreadable_answer(&told)),
+            _ => Err(self.unreadable_answer(&output)),
         }
     }
 
     /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    ///
+    /// # Errors
+    /// The node is unreachable, or etcdctl fails or prints something unexpected.
     pub async fn hash_kv(&self, revision: i64) -> Result<(u32, i64), RemoteHostError> {
         let script = format!("{CTL} endpoint hashkv --rev={revision} --write-out=json");
-        let told = self.run_in_directory(&script).await?;
-        let found: Json = serde_json::from_str(&told).unwrap_or_default();
+        let output = self.run_in_directory(&script).await?;
+        let found: Json = serde_json::from_str(&output).unwrap_or_default();
         let found = &found[0]["HashKV"];
         let hash = found["hash"]
             .as_u64()
             .and_then(|hash| u32::try_from(hash).ok());
         match hash {
             Some(hash) => Ok((hash, found["compact_revision"].as_i64().unwrap_or_default())),
-            None => Err(self.unreadable_answer(&told)),
+            None => Err(self.unreadable_answer(&output)),
         }
     }
 
-    /// Forget the history before `revision`.
+    /// Compacts the history before `revision`.
+    ///
+    /// # Errors
+    /// The node is unreachable, or etcdctl fails.
     pub async fn compact(&self, revision: i64) -> Result<(), RemoteHostError> {
         let script = format!("{CTL} compact {revision} --physical");
         self.run_in_directory(&script).await.map(drop)
     }
 
-    /// Bring a snapshot of it to `into` on this machine.
+    /// Takes a snapshot, and downloads it to `into` on the controller.
+    ///
+    /// # Errors
+    /// The node is unreachable, etcdctl fails, or `into` exists or can't be written.
     pub async fn snapshot(&self, into: &Path) -> Result<(), RemoteHostError> {
         self.run_in_directory(&format!("{CTL} snapshot save saved.db >/dev/null"))
             .await?;
@@ -252,10 +274,10 @@ impl NodeEtcd {
         file.sync_all().await.map_err(failed)
     }
 
-    /// End whatever works in its directory, and remove that.
+    /// Kills all processes that work in the directory, and removes it.
     pub async fn stop(&self) {
         let inside = ProcessSelector::Directory(self.dir.clone());
-        // Else the next run finds the processes by their directory.
+        // If the kill fails, the directory stays, so that the next run can find the processes by it.
         if self
             .remote
             .select_processes(inside, Some(ProcessSignal::Kill))
@@ -275,10 +297,10 @@ impl NodeEtcd {
         self.remote.script(&script).await
     }
 
-    fn unreadable_answer(&self, told: &str) -> RemoteHostError {
+    fn unreadable_answer(&self, output: &str) -> RemoteHostError {
         RemoteHostError {
             message: format!(
-                "{}: unexpected output from etcdctl: {told:.200?}",
+                "{}: unexpected output from etcdctl: {output:.200?}",
                 self.remote.name
             ),
             hints: Vec::new(),
@@ -289,5 +311,5 @@ impl NodeEtcd {
 /// A socket has no name that a certificate could prove, and only root can make one in this directory.
 const CTL: &str = "./etcdctl --command-timeout=300s --endpoints=unixs://root:1 --cert=root.crt --key=root.key --insecure-skip-tls-verify";
 
-/// Answers to a read that no wait changes, as a pattern for grep.
+/// A grep pattern for the errors that waiting won't fix.
 const FINAL_ANSWERS: &str = "permission denied|user name|user not found|corrupt cluster";

@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 use std::io;
 
 pub(super) const ROOT: &str = "root";
-/// With TLS, beside the plain socket.
+/// The name of the TLS socket, which exists beside the plain one.
 pub(super) const ROOT_SOCKET: &str = "root:1";
 pub(super) const ROOT_FLAGS: [&str; 4] = [
     "--cert-file=root.crt",
@@ -15,7 +15,7 @@ pub(super) const ROOT_FLAGS: [&str; 4] = [
     "--client-cert-auth",
 ];
 
-/// PEM. Server and client show the same certificate, which has signed itself.
+/// A self-signed certificate and its key, in PEM. Server and client both use it.
 pub(super) struct RootCertificate {
     pub(super) certificate: String,
     pub(super) key: Secret<String>,
