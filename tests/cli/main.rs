@@ -23,6 +23,7 @@ mod packaging;
 mod play;
 mod play_flow;
 mod settings;
+mod shellcheck;
 mod stored;
 mod stores;
 mod terminal;

@@ -5,6 +5,7 @@
     set -e
     if [ ! -L "$from" ] && ! mountpoint -q "$from"; then exec mv -T -- "$from" "$from.$suffix"; fi
     aside="$from/member.before-$(basename "$from").$suffix"
+    # shellcheck disable=SC2174 # only the last directory is private
     mkdir -p -m 700 "$aside"
     find "$from/" -mindepth 1 -maxdepth 1 ! -name lost+found ! -name 'member.before-*' ! -name 'restoring-*' \
       -exec mv -t "$aside" -- {} +

@@ -29,6 +29,7 @@
         enabled*) ;;
         *) systemctl is-active -q "$unit" || continue ;;
       esac
+      # shellcheck disable=SC2174 # only the last directory is private
       mkdir -p -m 0700 "$aside"
       echo "$enabled" >"$aside/$unit.unit"
       systemctl disable -q --now "$unit"

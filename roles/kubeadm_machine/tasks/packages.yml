@@ -29,6 +29,7 @@
     dpkg --force-confold --configure -a
     # apt takes a package that was half unpacked for installed.
     half=$(dpkg-query -W -f='${db:Status-Eflag} ${binary:Package}=${Version}\n' | sed -n 's/=$//; s/^reinstreq //p')
+    # shellcheck disable=SC2086 # a list of packages
     apt-get -qy -o Dpkg::Options::=--force-confold --no-remove --no-install-recommends --allow-change-held-packages \
       --fix-broken --reinstall install $half && echo finished
   environment:

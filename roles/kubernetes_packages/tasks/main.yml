@@ -50,6 +50,7 @@
 # A package source that is broken matters only if the packages can't be had.
 - name: Download the packages without installing
   shell: |
+    # shellcheck disable=SC2194 # the word comes from a fact
     case {{ ansible_pkg_mgr }} in
       apt) apt-get -q update; apt-get -qy install --download-only --allow-downgrades --allow-change-held-packages {{ packages }} ;;
       *) {{ ansible_pkg_mgr }} -y install --downloadonly --disableexcludes=all {{ packages }} ;;

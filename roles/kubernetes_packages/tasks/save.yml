@@ -7,6 +7,7 @@
     [ "$version" = "{{ kubernetes_save_only | default('$version') }}" ] || exit 0
     kept={{ kubernetes_kept }}/$version/manifests
     [ ! -e "$kept" ] || exit 0
+    # shellcheck disable=SC2174 # only the last directory is private
     mkdir -p -m 700 "$kept.new"
     for manifest in /etc/kubernetes/manifests/*; do
       [ ! -f "$manifest" ] || copy_whole "$manifest" "$kept.new/$(basename "$manifest")"

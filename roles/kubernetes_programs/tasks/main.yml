@@ -6,7 +6,10 @@
       program=$(systemctl show --property ExecStart --value "$service.service" | sed -n 's/^{ path=\([^ ;]*\).*/\1/p' | head -n 1)
       [ -n "$program" ] || continue
       # A wrapper must neither be run nor be replaced.
-      basename "$program" | grep -qF "$service" && ! head -c 2 "$program" | grep -q '^#!' || { echo "$service is started through $program: let the unit start the binary itself" >&2; exit 1; }
+      if ! basename "$program" | grep -qF "$service" || head -c 2 "$program" | grep -q '^#!'; then
+        echo "$service is started through $program: let the unit start the binary itself" >&2
+        exit 1
+      fi
       echo "$service $program"
     done
   register: kubernetes_started
@@ -59,6 +62,7 @@
       set -eu
       while read -r service program; do
         pid=$(systemctl show --property MainPID --value "$service.service")
+        # shellcheck disable=SC3013 # dash and bash have -ef
         [ "/proc/$pid/exe" -ef "$program" ] || { systemctl restart "$service.service" </dev/null; echo "$service"; }
       done
     stdin: "{{ kubernetes_started.stdout }}"
@@ -68,6 +72,8 @@
 
 # Newer versions stay: they are staged for a later upgrade.
 - name: Delete old versions except the last one used
-  shell: cd {{ kubernetes_kept }} && ls -1d v* | sort -V | sed '/^{{ kube_version }}$/,$d' | xargs -r ls -1dt | tail -n +2 | xargs -r rm -r --
+  shell: |
+    # shellcheck disable=SC2012 # the names are versions
+    cd {{ kubernetes_kept }} && ls -1d v* | sort -V | sed '/^{{ kube_version }}$/,$d' | xargs -r ls -1dt | tail -n +2 | xargs -r rm -r --
   changed_when: false
   tags: swap

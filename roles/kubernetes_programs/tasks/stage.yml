@@ -29,14 +29,14 @@
   shell:
     cmd: |
       refuse() { echo "$service {{ kube_version }} wouldn't start, $1; remove it and restart the service" >&2; exit 1; }
-      while read -r service program; do
+      while read -r service _; do
         new={{ kubernetes_kept }}/{{ kube_version }}/$service
         pid=$(systemctl show --property MainPID --value "$service.service")
         [ "$pid" != 0 ] || continue
         unknown=$(tail -z -n +2 "/proc/$pid/cmdline" | xargs -0 "$new" --version 2>&1 | grep -m 1 -oE 'unknown flag: [a-z0-9_-]+')
         [ -z "$unknown" ] || refuse "$unknown"
         value() { tr '\0' ' ' <"/proc/$pid/cmdline" | grep -oE -e "--$1[= ][^ ]+" | sed "s/^--$1.//"; }
-        for gate in $({ value feature-gates | tr , '\n' | tr = :; value config | xargs -r cat 2>/dev/null; } |
+        for gate in $({ value feature-gates | tr , '\n' | tr '=' :; value config | xargs -r cat 2>/dev/null; } |
           sed -nE 's/^ *"?([A-Z][A-Za-z0-9]+)"?: *(true|false).*/\1/p'); do
           grep -qaF "$gate" "$new" || refuse "unknown feature gate: $gate"
         done

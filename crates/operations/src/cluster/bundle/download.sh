@@ -1,5 +1,6 @@
 # Functions for the connected machine. They write only below $work: nothing is installed, and the machine's package lists stay as they are.
 # kopsrun sets $work, $manager, $platform, $repository (empty: the machine's own sources have Kubernetes) and $minor.
+# shellcheck shell=sh disable=SC2154,SC1091
 set -eu
 export LC_ALL=C
 umask 022
@@ -56,6 +57,7 @@ apt_download() { # version, other packages
 own_dnf() {
   release=/
   ! dnf --version | grep -q dnf5 || release=$(. /etc/os-release; echo "$VERSION_ID")
+  # shellcheck disable=SC2046 # an option or none
   dnf -qy --installroot="$work/root" --releasever="$release" --setopt=reposdir="$work/sources" --setopt=keepcache=1 \
     --setopt=install_weak_deps=0 --setopt='disable_excludes=all,*' \
     $(. /etc/os-release; echo "${PLATFORM_ID:+--setopt=module_platform_id=$PLATFORM_ID}") "$@"
@@ -123,6 +125,7 @@ TEXT
   done
   ctr() { tools/usr/bin/ctr --address "$work/socket" "$@"; }
   ctr content fetch --hosts-dir "$work/mirrors" --platform "$platform" "$1" >/dev/null
+  # shellcheck disable=SC2046 # an option or none
   ctr images export $(local_flag export) --platform "$platform" "$2" "$1"
 }
 

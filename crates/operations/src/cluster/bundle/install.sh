@@ -1,8 +1,9 @@
 # Written by kopsrun. Installs packages of the bundle in this directory, and asks no other package source.
 # Usage: install [--check] PACKAGE...   (--check changes nothing)
+# shellcheck shell=sh disable=SC2154,SC2086 # $manager and $version are set above; $packages and $held are lists
 set -eu
 dir=$(dirname "$(readlink -f "$0")")
-check= held= packages=
+check='' held='' packages=''
 [ "$1" != --check ] || { check=yes; shift; }
 for name; do
   case $manager:$name in

@@ -1,4 +1,5 @@
 # Functions for the scripts that create a cluster. `$mark` is the mark of this creation.
+# shellcheck shell=sh disable=SC2154,SC2034
 dir=/var/lib/kopsrun/create
 prepared=/var/lib/kopsrun/prepared
 kube=/etc/kubernetes
@@ -16,6 +17,7 @@ has_kubelet_certificate() { [ -s $kube/kubelet.conf ] && [ -s /var/lib/kubelet/p
 
 take_lock() {
   mkdir -p /var/lib/kopsrun
+  # shellcheck disable=SC2174 # only the last directory is private
   mkdir -p -m 700 $dir
   exec 9>$dir/lock
   flock -w 900 9 || { echo "the kubeadm of an earlier run still runs after 15 minutes" >&2; exit 1; }
@@ -45,7 +47,7 @@ remove_half_written() {
   # Only its own: other keys may be the operator's, or come from a backup set.
   for name in ca sa apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-ca front-proxy-client etcd/ca etcd/server etcd/peer \
     etcd/healthcheck-client; do
-    for file in $kube/pki/$name.key $kube/pki/$name.crt $kube/pki/$name.pub; do [ -s $file ] || rm -f $file; done
+    for file in $kube/pki/$name.key $kube/pki/$name.crt $kube/pki/$name.pub; do [ -s "$file" ] || rm -f "$file"; done
     [ -e $kube/pki/$name.crt ] || [ -e $kube/pki/$name.pub ] || rm -f $kube/pki/$name.key
   done
 }

@@ -1,7 +1,7 @@
 # Says what some paths of a node are, and how its system is set up. Changes nothing. node_system.rs reads the output.
 # Lists of words: $files, $programs (files or directories), $named (found in the runtime's settings), $commands and $tools (names), $keys
 # (sysctls). $directories is where commands are looked for. $hashes: true or false.
-# shellcheck shell=sh disable=SC2154,SC2086,SC1091
+# shellcheck shell=sh disable=SC2154,SC2086,SC1091,SC2016
 export LC_ALL=C
 paths='' binaries=''
 

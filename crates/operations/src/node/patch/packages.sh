@@ -1,6 +1,7 @@
 # What `kopsrun patch` runs on a host: one of these functions is called at the end.
 # $manager is apt or dnf, or empty; $named are the packages that the operator has named; $security is true or false.
 # $restartable are patterns of the services that may be restarted.
+# shellcheck shell=sh disable=SC2154
 set -e
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 state=/var/lib/kopsrun/patch
@@ -27,13 +28,15 @@ updates() {
   there=$(for name in $named; do [ -z "$(version "$name")" ] || echo "$name"; done)
   [ -z "$named" ] || [ "$there" ] || return 0
   for name in $there; do echo "has $name"; done
-  if [ $manager = apt ]; then
+  if [ "$manager" = apt ]; then
+    # shellcheck disable=SC2086 # a list of packages
     if [ "$named" ]; then list=$($apt -s --allow-change-held-packages --only-upgrade install $there); else list=$($apt -s --with-new-pkgs upgrade); fi
     echo "$list" | sed -n 's/^Inst \([^ ]*\) \[\([^]]*\)\] (\([^ ]*\) .*/\1 \2 \3/p' | while read -r name old new; do
       ! $security || has_security_update "$name" "$old" || continue
       echo "update $name $old $new"
     done
   else
+    # shellcheck disable=SC2046,SC2086 # an option or none, and a list of packages
     list=$($dnf check-update $(! $security || echo --security) ${named:+--setopt=disable_excludes=all} $there) || [ $? = 100 ]
     echo "$list" | columns | while read -r name new _; do echo "update $name $(version "$name" | grep . || echo none) $new"; done
   fi
@@ -53,7 +56,7 @@ has_security_update() { # package, installed version
 boot() {
   # Debian asks for a reboot only where unattended-upgrades is installed. This socket is as old as the boot.
   if [ -e /run/reboot-required ] || [ "$(find /boot -maxdepth 1 -name 'vmlinuz-*' -cnewer /run/systemd/notify 2>/dev/null)" ] ||
-    { [ $manager = dnf ] && dnf -C needs-restarting -r 2>/dev/null | grep -q 'Reboot is required'; }; then echo reboot; fi
+    { [ "$manager" = dnf ] && dnf -C needs-restarting -r 2>/dev/null | grep -q 'Reboot is required'; }; then echo reboot; fi
 }
 
 # "kept NAME" for updates that are held, or need a package removed.
@@ -71,7 +74,7 @@ upgrade() { # options and packages
   esac
 }
 
-is_interrupted() { [ $manager = apt ] && [ "$(dpkg --audit; ls /var/lib/dpkg/updates)" ]; }
+is_interrupted() { [ "$manager" = apt ] && [ "$(dpkg --audit; ls /var/lib/dpkg/updates)" ]; }
 
 download() { # packages
   # apt refuses until dpkg has finished, and that waits for the drain.
@@ -81,7 +84,7 @@ download() { # packages
 
 # apt forgets the hold of a package that it upgrades.
 install() { # packages
-  if [ $manager = apt ]; then
+  if [ "$manager" = apt ]; then
     apt-mark showhold >>$state/held
     trap 'xargs -r apt-mark hold <$state/held >/dev/null && rm $state/held' EXIT
     ! is_interrupted || dpkg --force-confdef --force-confold --configure -a
@@ -92,6 +95,7 @@ install() { # packages
 may_restart() { # unit
   set -f
   for pattern in $restartable; do
+    # shellcheck disable=SC2254 # it is a pattern
     case $1 in $pattern | $pattern.service) ! systemctl show -p RefuseManualStop -p RefuseManualStart -- "$1" | grep -q yes; return ;; esac
   done
   return 1
@@ -121,8 +125,8 @@ compare() { # package, version with the fix, ...
     case $manager:$1:$own in dnf:kernel:?* | dnf:kernel-core:?* | dnf:kernel-modules*:?*) own=$(uname -r); own=${own%.*} ;; esac
     if [ -z "$own" ]; then echo absent
     elif [ -z "$2" ]; then echo unfixed
-    elif [ $manager = apt ] && dpkg --compare-versions "$own" ge "$2"; then echo fixed
-    elif [ $manager = dnf ] && rpm_is_at_least "$own" "$2"; then echo fixed
+    elif [ "$manager" = apt ] && dpkg --compare-versions "$own" ge "$2"; then echo fixed
+    elif [ "$manager" = dnf ] && rpm_is_at_least "$own" "$2"; then echo fixed
     else echo open; fi
     shift 2
   done
