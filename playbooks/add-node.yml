@@ -1,10 +1,21 @@
 ---
-# Provisions a new node. `kopsrun add-node` and `kopsrun replace-node` run one tag of this file at a time, limited to one host:
-#   prepare  install packages and system settings; kopsrun copies programs and their settings, and starts the runtime
-#   tools    install commands that pods may need, such as mount.nfs (always from this file)
-#   join     run `kubeadm join` (if `provisioner` is kubeadm)
-#   start    enable and start the node's services (all other provisioners)
-# To use your own playbook instead, give it the same tags and set `provisioner: /path/of/it.yml`.
+# `kopsrun add-node` and `kopsrun replace-node` do the following to a new node. They run one tag of this file at a time, on one host.
+#
+# Prepare all new machines at once. The cluster notices nothing.
+#   tag prepare  install packages, kernel modules, sysctls, users and directories, as on a healthy node
+#   tag tools    install commands that pods may need, such as mount.nfs; a failure is only a warning
+#   kopsrun      copy programs, settings and missing images from that node, start the runtime, try the kubelet without the cluster
+# Join one node, and then the others. An etcd member is added before its node joins, as in replace-node.yml.
+#   kopsrun      write certificates and kubeconfigs, or kubeadm's configuration with a temporary token
+#   tag join     run `kubeadm join` (if `provisioner` is kubeadm)
+#   tag start    enable and start the node's services (otherwise)
+#   kopsrun      set labels and taints, wait until the node is healthy, let it take pods
+# If a new node does not become healthy, it is removed again, with the tags stop-pods and stop of remove-node.yml.
+#
+# `provisioner: /path/of/it.yml` runs the tags prepare and start of that playbook instead. With `provisioner: kubespray`, kubespray does the work.
+#
+# "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
+# To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/step-files.md).
 - name: Provision a node
   # Played by hand, its tags would run all at once, on all hosts, and without any check.
   hosts: "{{ kopsrun_step_hosts | mandatory('this file is only one part of an operation, so nothing was changed; run: kopsrun add-node NODE') }}"
