@@ -17,14 +17,15 @@ const GROUPS: [(&str, &str); 8] = [
     ),
     ("Daemons", "serve heal"),
     ("History", "runs resume"),
-    ("More", "explain lab completions man schema version"),
+    ("More", "explain lab completions man schema util version"),
 ];
 
 /// Headings of options that many commands share, and the commands whose `-h` shows them nevertheless.
-const SHARED_HEADINGS: [(&str, &[&str]); 6] = [
+const SHARED_HEADINGS: [(&str, &[&str]); 7] = [
     ("Connection", &[]),
     ("Privilege escalation", &[]),
     ("Sharding", &[]),
+    ("Step files", &[]),
     ("Output and records", &[]),
     ("Vault", &["vault"]),
     ("Backup sets", &["backup", "restore", "rebuild", "schedule"]),

@@ -18,6 +18,7 @@ use crate::language::value::Value;
 use crate::operations::engine::cluster_site::{
     ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation, PendingHosts,
 };
+use crate::operations::engine::playbook_path::{self, StepFiles};
 use crate::operations::engine::report::{OperationReport, OperationStop};
 use crate::operations::{self, engine};
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
@@ -40,6 +41,11 @@ pub(crate) struct OperationArgs {
     pub connection: ConnectionArgs,
     #[command(flatten)]
     pub records: RecordArgs,
+    /// Use your edited playbooks and roles from this directory
+    ///
+    /// `kopsrun util eject DIR` writes them. A file that is missing there is the built-in one. The default is the inventory variable kopsrun_steps.
+    #[arg(help_heading = "Step files", long, value_name = "DIR")]
+    pub steps: Option<PathBuf>,
     /// Directory for backup sets on the controller
     #[arg(
         help_heading = "Backup sets",
@@ -102,6 +108,7 @@ impl OperationArgs {
             ("--passphrase-file", &self.passphrase_file),
             ("--private-key", &self.connection.private_key),
             ("--kubeconfig", &self.kubeconfig),
+            ("--steps", &self.steps),
         ];
         for (name, file) in files {
             if let Some(file) = file {
@@ -176,6 +183,7 @@ impl OperationArgs {
         let sources = context.sources(&self.hosts)?;
         let mut meta = RunMeta::new(command, &context.typed, run_record::absolute(&sources));
         meta.user = run_record::user(context);
+        meta.steps = playbook_path::find_directory(site)?;
         meta.options = serde_json::to_value(options).map_err(CliFailure::internal)?;
         let observer = run_record::observer(&meta, context)?;
         Ok(Arc::new(RecordedRun::create(
@@ -239,7 +247,7 @@ impl OperationArgs {
             make_lookups,
             connect: Arc::new(SshTransport::new(pool.clone())),
             request,
-            steps: None,
+            steps: StepFiles::new(self.steps.as_deref().map(|dir| context.path(dir))),
             runs: run_record::root(&self.records, context),
             locks: context.state().join("locks"),
             backups: self.backups(context),

@@ -13,6 +13,7 @@ mod config;
 mod dashboard;
 mod doc;
 mod doctor;
+mod eject;
 mod etcd;
 mod exec;
 mod explain;
@@ -100,11 +101,19 @@ pub(crate) enum CliCommand {
     Man(man::ManArgs),
     Schema(schema::SchemaArgs),
     Lab(lab::LabArgs),
+    /// Run a helper command
+    #[command(subcommand)]
+    Util(UtilCommand),
     Version(version::VersionArgs),
     #[command(hide = true, name = "__complete")]
     Complete(completions::CompleteArgs),
     #[command(hide = true)]
     Agent(agent::AgentArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UtilCommand {
+    Eject(eject::EjectArgs),
 }
 
 impl CliCommand {
@@ -160,6 +169,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Lint(args) => lint::run(args, context),
         CliCommand::Shadow(args) => shadow::run(args, context),
         CliCommand::Lab(args) => lab::run(args, context),
+        CliCommand::Util(UtilCommand::Eject(args)) => eject::run(args, context),
         CliCommand::Vault(args) => vault::run(args, context),
         CliCommand::Config(args) => config::run(args, context),
         CliCommand::Agent(args) => agent::run(args),

@@ -64,7 +64,8 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     if !meta.inventory.is_empty() {
         operation.hosts.inventory.clone_from(&meta.inventory);
     }
-    let site = operation.site(context)?;
+    let mut site = operation.site(context)?;
+    site.steps = site.steps.for_resume(&meta)?;
     let (run, _) = RecordedRun::reopen(
         &root,
         &id,

@@ -24,6 +24,7 @@ mod play;
 mod play_flow;
 mod settings;
 mod shellcheck;
+mod step_files;
 mod stored;
 mod stores;
 mod terminal;

@@ -21,6 +21,9 @@ pub struct RunMeta {
     pub arguments: Vec<String>,
     /// Absolute paths, so that the run can be resumed from elsewhere.
     pub inventory: Vec<PathBuf>,
+    /// The directory of the operator's step files, as an absolute path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<PathBuf>,
     pub user: String,
     pub host: String,
     pub pid: u32,
@@ -40,6 +43,7 @@ impl RunMeta {
             command: command.to_owned(),
             arguments: super::scrub(arguments),
             inventory,
+            steps: None,
             user: String::new(),
             host: rustix::system::uname()
                 .nodename()

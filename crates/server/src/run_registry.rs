@@ -159,6 +159,13 @@ pub async fn take_over(store: &dyn ScheduleStore, runs: &Path, id: &str) -> Resu
             told.meta.id, told.meta.host
         ));
     }
+    // A path from the store must not choose the playbooks that run here.
+    if told.meta.steps.is_some() {
+        return Err(format!(
+            "run {id} uses step files on {}: run its command again, there or on another controller",
+            told.meta.host
+        ));
+    }
     // Each machine has an inventory of its own.
     let meta = RunMeta {
         inventory: Vec::new(),
@@ -234,7 +241,8 @@ mod tests {
             change(&mut told.meta);
             serde_json::to_string(&told).expect("JSON")
         };
-        let changes: [fn(&mut RunMeta); 6] = [
+        let changes: [fn(&mut RunMeta); 7] = [
+            |meta| meta.steps = Some("/tmp/steps".into()),
             |meta| "play".clone_into(&mut meta.command),
             |meta| "../../etc".clone_into(&mut meta.id),
             |meta| meta.options["hooks"] = serde_json::json!({ "before": "/tmp/tasks.yml" }),

@@ -12,3 +12,4 @@ mod locks;
 mod messages;
 mod refusals;
 mod replacements;
+mod step_files;

@@ -2,6 +2,7 @@
 
 use crate::backup::backup_locations::BackupLocations;
 use crate::engine::StepFailure;
+use crate::engine::playbook_path::StepFiles;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
@@ -52,8 +53,7 @@ pub struct ClusterSite {
     /// Hands for plays, and a request with what the user asked for (forks, become…).
     pub connect: Arc<dyn kopsrun_runner::HostTransport>,
     pub request: kopsrun_runner::PlaybookRequest,
-    /// Where step files are looked for before the built-in ones: a directory with `playbooks/` and `roles/`.
-    pub steps: Option<PathBuf>,
+    pub steps: StepFiles,
     pub runs: PathBuf,
     pub locks: PathBuf,
     pub backups: SetDirectory,

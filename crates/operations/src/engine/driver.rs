@@ -84,9 +84,15 @@ pub(crate) async fn show_and_confirm(
     manner: RunManner,
 ) -> Result<(), OperationStop> {
     let question = format!("{title}?");
+    let step_files = engine::playbook_path::plan_notes(site, run)?;
     run.emit_synced(RunEvent::Plan {
         title,
-        notes: [part.notes.clone(), api_route::plan_notes(site).await].concat(),
+        notes: [
+            part.notes.clone(),
+            step_files,
+            api_route::plan_notes(site).await,
+        ]
+        .concat(),
         steps: part.planned.clone(),
     })?;
     if manner.plan_only {

@@ -12,6 +12,7 @@ pub mod playbook_path;
 pub(crate) mod poll;
 pub mod report;
 pub(crate) mod step;
+pub mod step_directory;
 pub(crate) mod tagged_playbook;
 
 use futures::future::BoxFuture;

@@ -1,257 +1,159 @@
-//! Where step files are: the operator's own come first, the built-in ones are laid out beside the record of the run.
+//! Which step files a run uses. They are laid out beside its record, so the record shows what ran.
 
-use std::fs;
-use std::io;
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::step_directory::{self, OwnStepFiles};
+use kopsrun_journal::{RecordedRun, RunMeta};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
-/// The step files of this version, by their path in the project.
-const BUILT_IN: &[(&str, &str)] = &[
-    (
-        "playbooks/replace-node.yml",
-        include_str!("../../../../playbooks/replace-node.yml"),
-    ),
-    (
-        "roles/etcd_member/defaults/main.yml",
-        include_str!("../../../../roles/etcd_member/defaults/main.yml"),
-    ),
-    (
-        "roles/etcd_member/tasks/main.yml",
-        include_str!("../../../../roles/etcd_member/tasks/main.yml"),
-    ),
-    (
-        "roles/etcd_member/tasks/prepare.yml",
-        include_str!("../../../../roles/etcd_member/tasks/prepare.yml"),
-    ),
-    (
-        "roles/etcd_member/tasks/aside.yml",
-        include_str!("../../../../roles/etcd_member/tasks/aside.yml"),
-    ),
-    (
-        "roles/etcd_service/defaults/main.yml",
-        include_str!("../../../../roles/etcd_service/defaults/main.yml"),
-    ),
-    (
-        "roles/etcd_service/tasks/stop.yml",
-        include_str!("../../../../roles/etcd_service/tasks/stop.yml"),
-    ),
-    (
-        "roles/etcd_service/tasks/start.yml",
-        include_str!("../../../../roles/etcd_service/tasks/start.yml"),
-    ),
-    (
-        "roles/etcd_service/tasks/manifest.yml",
-        include_str!("../../../../roles/etcd_service/tasks/manifest.yml"),
-    ),
-    (
-        "playbooks/restore-etcd.yml",
-        include_str!("../../../../playbooks/restore-etcd.yml"),
-    ),
-    (
-        "roles/etcd_restore/defaults/main.yml",
-        include_str!("../../../../roles/etcd_restore/defaults/main.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/main.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/main.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/stop.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/stop.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/prepare.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/prepare.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/aside.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/aside.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/back.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/back.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/leftovers.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/leftovers.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/restore.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/restore.yml"),
-    ),
-    (
-        "roles/etcd_restore/tasks/control-plane.yml",
-        include_str!("../../../../roles/etcd_restore/tasks/control-plane.yml"),
-    ),
-    (
-        "playbooks/add-node.yml",
-        include_str!("../../../../playbooks/add-node.yml"),
-    ),
-    (
-        "roles/kubernetes_node/tasks/packages.yml",
-        include_str!("../../../../roles/kubernetes_node/tasks/packages.yml"),
-    ),
-    (
-        "roles/kubernetes_node/defaults/main.yml",
-        include_str!("../../../../roles/kubernetes_node/defaults/main.yml"),
-    ),
-    (
-        "roles/kubernetes_node/tasks/main.yml",
-        include_str!("../../../../roles/kubernetes_node/tasks/main.yml"),
-    ),
-    (
-        "roles/kubernetes_node/tasks/prepare.yml",
-        include_str!("../../../../roles/kubernetes_node/tasks/prepare.yml"),
-    ),
-    (
-        "roles/kubernetes_node/tasks/start.yml",
-        include_str!("../../../../roles/kubernetes_node/tasks/start.yml"),
-    ),
-    (
-        "roles/kubernetes_node/tasks/join.yml",
-        include_str!("../../../../roles/kubernetes_node/tasks/join.yml"),
-    ),
-    (
-        "playbooks/create-cluster.yml",
-        include_str!("../../../../playbooks/create-cluster.yml"),
-    ),
-    (
-        "roles/kubeadm_machine/defaults/main.yml",
-        include_str!("../../../../roles/kubeadm_machine/defaults/main.yml"),
-    ),
-    (
-        "roles/kubeadm_machine/tasks/main.yml",
-        include_str!("../../../../roles/kubeadm_machine/tasks/main.yml"),
-    ),
-    (
-        "roles/kubeadm_machine/tasks/packages.yml",
-        include_str!("../../../../roles/kubeadm_machine/tasks/packages.yml"),
-    ),
-    (
-        "roles/kubeadm_machine/tasks/containerd.yml",
-        include_str!("../../../../roles/kubeadm_machine/tasks/containerd.yml"),
-    ),
-    (
-        "roles/kubeadm_machine/templates/config.toml.j2",
-        include_str!("../../../../roles/kubeadm_machine/templates/config.toml.j2"),
-    ),
-    (
-        "roles/kubeadm_machine/templates/hosts.toml.j2",
-        include_str!("../../../../roles/kubeadm_machine/templates/hosts.toml.j2"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/repository.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/repository.yml"),
-    ),
-    (
-        "playbooks/remove-node.yml",
-        include_str!("../../../../playbooks/remove-node.yml"),
-    ),
-    (
-        "roles/node_leave/defaults/main.yml",
-        include_str!("../../../../roles/node_leave/defaults/main.yml"),
-    ),
-    (
-        "roles/node_leave/tasks/main.yml",
-        include_str!("../../../../roles/node_leave/tasks/main.yml"),
-    ),
-    (
-        "roles/node_leave/tasks/reset.yml",
-        include_str!("../../../../roles/node_leave/tasks/reset.yml"),
-    ),
-    (
-        "playbooks/upgrade-binaries.yml",
-        include_str!("../../../../playbooks/upgrade-binaries.yml"),
-    ),
-    (
-        "playbooks/upgrade-kubeadm.yml",
-        include_str!("../../../../playbooks/upgrade-kubeadm.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/defaults/main.yml",
-        include_str!("../../../../roles/kubernetes_packages/defaults/main.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/back.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/back.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/install.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/install.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/kubeadm.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/kubeadm.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/main.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/main.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/save.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/save.yml"),
-    ),
-    (
-        "roles/kubernetes_packages/tasks/swap.yml",
-        include_str!("../../../../roles/kubernetes_packages/tasks/swap.yml"),
-    ),
-    (
-        "roles/kubernetes_programs/defaults/main.yml",
-        include_str!("../../../../roles/kubernetes_programs/defaults/main.yml"),
-    ),
-    (
-        "roles/kubernetes_programs/tasks/main.yml",
-        include_str!("../../../../roles/kubernetes_programs/tasks/main.yml"),
-    ),
-    (
-        "roles/kubernetes_programs/tasks/stage.yml",
-        include_str!("../../../../roles/kubernetes_programs/tasks/stage.yml"),
-    ),
-];
+/// The inventory variable that does what `--steps` does.
+const VARIABLE: &str = "kopsrun_steps";
+
+/// Where the operator's step files come from. Clones share what was read, so a run and its child runs use the files of the plan.
+#[derive(Clone)]
+pub struct StepFiles {
+    source: StepSource,
+    own: Arc<OnceLock<Result<OwnStepFiles, StepFailure>>>,
+}
+
+#[derive(Clone)]
+enum StepSource {
+    Inventory,
+    Directory(PathBuf),
+    BuiltIn,
+}
+
+impl StepFiles {
+    /// `typed` is `--steps`, as an absolute path. Without it the inventory decides.
+    pub fn new(typed: Option<PathBuf>) -> Self {
+        Self {
+            source: typed.map_or(StepSource::Inventory, StepSource::Directory),
+            own: Arc::default(),
+        }
+    }
+
+    /// Those that a run began with, whatever the inventory says by now. Fails if `--steps` names others, or if the directory is gone.
+    pub fn for_resume(&self, meta: &RunMeta) -> Result<Self, StepFailure> {
+        if let StepSource::Directory(typed) = &self.source
+            && meta.steps.as_ref().map(|dir| dir.canonicalize().ok())
+                != Some(typed.canonicalize().ok())
+        {
+            let used = meta.steps.as_ref().map_or_else(
+                || "the built-in step files".to_owned(),
+                |dir| format!("the step files in {}", dir.display()),
+            );
+            return Err(StepFailure::new(format!("the run {} uses {used}", meta.id))
+                .hint("to change the step files, run the command again: it skips completed steps")
+                .hint(format!(
+                    "resume it without --steps: kopsrun resume {}",
+                    meta.id
+                )));
+        }
+        let directory = meta
+            .steps
+            .as_deref()
+            .map(step_directory::open)
+            .transpose()?;
+        Ok(Self {
+            source: directory.map_or(StepSource::BuiltIn, StepSource::Directory),
+            own: Arc::default(),
+        })
+    }
+}
+
+/// The directory of the operator's step files, if there is one. Fails if it is missing, or if hosts name different ones.
+pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+    match &site.steps.source {
+        StepSource::Inventory => read_variable(site),
+        StepSource::Directory(dir) => step_directory::open(dir).map(Some),
+        StepSource::BuiltIn => Ok(None),
+    }
+}
+
+/// All hosts are asked, so that the variable may stand in any group.
+fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+    let mut first: Option<(String, PathBuf)> = None;
+    for host in site.inventory.hosts() {
+        let vars = site.inventory.vars(&host);
+        if !vars.is_ok_and(|vars| vars.contains_key(VARIABLE)) {
+            continue;
+        }
+        let value = (site.value)(&host, VARIABLE)?.unwrap_or_default();
+        let path = value.as_str().filter(|path| !path.is_empty());
+        let path = path.ok_or_else(|| {
+            StepFailure::new(format!(
+                "{host}: `{VARIABLE}` is {value}, but must be the path of a directory"
+            ))
+        })?;
+        let base = (site.variable)(&host, "inventory_dir").unwrap_or_default();
+        // Our own path, or the operator's.
+        let dir = step_directory::open(&Path::new(&base).join(path))
+            .map_err(|why| why.hint(format!("the inventory variable {VARIABLE} names it")))?;
+        let (other, used) = first.get_or_insert_with(|| (host.to_string(), dir.clone()));
+        if *used != dir {
+            return Err(StepFailure::new(format!(
+                "{other} and {host} have different values of `{VARIABLE}`"
+            ))
+            .hint("set it once, for the group `all`"));
+        }
+    }
+    Ok(first.map(|(_, dir)| dir))
+}
+
+/// Read and checked at the first call. Later edits don't reach a run that has shown its plan.
+fn load_own_files<'a>(
+    site: &'a ClusterSite,
+    run: &RecordedRun,
+) -> Result<&'a OwnStepFiles, StepFailure> {
+    let own = site.steps.own.get_or_init(|| match find_directory(site)? {
+        Some(dir) => OwnStepFiles::load(&dir, &site.request, &layout_root(run)),
+        None => Ok(OwnStepFiles::default()),
+    });
+    own.as_ref().map_err(Clone::clone)
+}
+
+fn layout_root(run: &RecordedRun) -> PathBuf {
+    run.dir().join("steps")
+}
+
+/// What a plan says of the operator's step files. Fails if one of them is broken.
+pub(crate) fn plan_notes(
+    site: &ClusterSite,
+    run: &RecordedRun,
+) -> Result<Vec<String>, StepFailure> {
+    Ok(load_own_files(site, run)?.notes.clone())
+}
 
 /// A step file and where its roles are.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct StepFile {
-    pub playbook: PathBuf,
-    pub roles: Vec<PathBuf>,
+pub(crate) struct StepFile {
+    pub(crate) playbook: PathBuf,
+    pub(crate) roles: Vec<PathBuf>,
 }
 
 impl StepFile {
-    fn in_directory(root: &Path, name: &str) -> Self {
+    /// An absolute `name` is a provisioner of the operator's. It has its roles beside it, and may use those in `root` too.
+    pub(crate) fn in_directory(root: &Path, name: &str) -> Self {
+        let mut roles = vec![root.join("roles")];
+        if Path::new(name).is_absolute() {
+            roles.insert(0, Path::new(name).with_file_name("roles"));
+        }
         Self {
             // Our own path, or the operator's.
             playbook: root.join("playbooks").join(name),
-            roles: vec![root.join("roles")],
+            roles,
         }
     }
 }
 
-/// Find a step file. An absolute `name` is the operator's own, with its roles beside it; it may use the built-in ones too.
-pub fn locate(own: Option<&Path>, run: &Path, name: &str) -> io::Result<StepFile> {
-    let path = Path::new(name);
-    if let Some(file) = own.map(|dir| StepFile::in_directory(dir, name))
-        && path.is_relative()
-        && file.playbook.is_file()
-    {
-        return Ok(file);
-    }
-    let root = run.join("steps");
-    for (path, content) in BUILT_IN {
-        // Our own path, or the operator's.
-        let path = root.join(path);
-        if let Some(dir) = path.parent() {
-            fs::create_dir_all(dir)?;
-        }
-        if fs::read(&path).is_ok_and(|there| there == content.as_bytes()) {
-            continue;
-        }
-        fs::write(&path, content)?;
-    }
-    // An absolute name stays what it is.
-    let mut file = StepFile::in_directory(&root, name);
-    if path.is_absolute() {
-        file.roles.insert(0, path.with_file_name("roles"));
-    }
-    Ok(file)
+pub(crate) fn locate(
+    site: &ClusterSite,
+    run: &RecordedRun,
+    name: &str,
+) -> Result<StepFile, StepFailure> {
+    let root = layout_root(run);
+    load_own_files(site, run)?.lay_out(&root)?;
+    Ok(StepFile::in_directory(&root, name))
 }
 
 #[cfg(test)]
@@ -259,22 +161,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn built_in_files_are_laid_out_and_own_ones_win() {
-        let run = tempfile::tempdir().expect("a directory");
-        let file = locate(None, run.path(), "replace-node.yml").expect("laid out");
-        assert!(
-            file.playbook.is_file() && file.roles[0].join("etcd_member/tasks/main.yml").is_file()
-        );
-        let own = tempfile::tempdir().expect("a directory");
-        fs::create_dir(own.path().join("playbooks")).expect("made");
-        fs::write(own.path().join("playbooks/replace-node.yml"), "[]").expect("written");
-        let file = locate(Some(own.path()), run.path(), "replace-node.yml").expect("found");
-        assert!(file.playbook.starts_with(own.path()));
-        // One that is named by its path has its roles beside it, and ours.
-        let path = own.path().join("mine.yml");
-        let file = locate(None, run.path(), path.to_str().expect("a path")).expect("found");
-        assert_eq!(file.playbook, path);
-        assert_eq!(file.roles[0], own.path().join("roles"));
-        assert!(file.roles[1].join("kubernetes_node").is_dir());
+    fn own_provisioner_has_its_roles_first() {
+        let file = StepFile::in_directory(Path::new("/run"), "/ops/mine.yml");
+        assert_eq!(file.playbook, Path::new("/ops/mine.yml"));
+        assert_eq!(file.roles, ["/ops/roles", "/run/roles"].map(PathBuf::from));
     }
 }

@@ -2,11 +2,12 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::playbook_path;
+use crate::engine::playbook_path::{self, StepFile};
 use indexmap::IndexMap;
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
+use kopsrun_language::lint::LintLevel;
 use kopsrun_language::value::Value;
-use kopsrun_runner::PlayError;
+use kopsrun_runner::{PlayError, PlaySource, PlaybookRequest};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::io;
@@ -45,19 +46,7 @@ impl StepFileRun<'_> {
         vars: IndexMap<String, Value>,
     ) -> Result<(), StepFailure> {
         let request = self.request(host, part, vars)?;
-        let listings = kopsrun_runner::list(&request).map_err(|error| faults(&error))?;
-        let plays = listings.iter().flat_map(|listing| &listing.plays);
-        let mut tags = plays
-            .flat_map(|play| &play.tasks)
-            .flat_map(|task| &task.tags);
-        match tags.any(|tag| tag == part) {
-            true => Ok(()),
-            false => Err(StepFailure::new(format!(
-                "{} has no task with the tag '{part}'",
-                self.file
-            ))
-            .hint("if there is nothing to do, add a `meta: noop` task with that tag")),
-        }
+        require_tag(&list_tags(&request)?, part, self.file)
     }
 
     fn request(
@@ -65,31 +54,99 @@ impl StepFileRun<'_> {
         host: &str,
         part: &str,
         vars: IndexMap<String, Value>,
-    ) -> Result<kopsrun_runner::PlaybookRequest, StepFailure> {
-        let file = playbook_path::locate(self.site.steps.as_deref(), self.run.dir(), self.file)
-            .map_err(|e| {
-                StepFailure::new(format!("the built-in step files can't be written: {e}"))
-            })?;
-        let is_built_in = file.playbook.starts_with(self.run.dir());
-        let mut request = request(self.site, file.playbook, host, vars);
+    ) -> Result<PlaybookRequest, StepFailure> {
+        let file = playbook_path::locate(self.site, self.run, self.file)?;
+        let is_provisioner = !file.playbook.starts_with(self.run.dir());
+        let request = request(self.site, file.playbook.clone(), host, vars);
+        let mut request = with_step_file(request, file);
         // The checks ran as root. Variables of the inventory would win over the play's `become`, in the middle of the operation.
-        if is_built_in {
+        if !is_provisioner {
             request.extra_vars.extend(self::vars([
                 ("ansible_become", Json::from(true)),
                 ("ansible_become_user", Json::from("root")),
             ]));
         }
-        // The step files refuse to run without it.
-        (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
-        request.extra_vars.extend(self::vars([(
-            "kopsrun_copy_whole",
-            Json::from(crate::saved_files::COPY_WHOLE),
-        )]));
-        request.roles_path.splice(0..0, file.roles);
-        request.system_path = true;
         request.tags = vec![part.to_owned()];
         Ok(request)
     }
+}
+
+/// The request, made to run a step file.
+pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> PlaybookRequest {
+    request.source = PlaySource::Playbooks(vec![file.playbook]);
+    // The step files refuse to run without it.
+    (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
+    request.extra_vars.extend(vars([(
+        "kopsrun_copy_whole",
+        Json::from(crate::saved_files::COPY_WHOLE),
+    )]));
+    request.roles_path.splice(0..0, file.roles);
+    request.system_path = true;
+    request
+}
+
+/// The tags of all tasks that the request would run.
+pub(crate) fn list_tags(request: &PlaybookRequest) -> Result<BTreeSet<String>, StepFailure> {
+    let listings = kopsrun_runner::list(request).map_err(|error| faults(&error))?;
+    let plays = listings.into_iter().flat_map(|listing| listing.plays);
+    let tasks = plays.flat_map(|play| play.tasks);
+    Ok(tasks.flat_map(|task| task.tags).collect())
+}
+
+fn require_tag(tags: &BTreeSet<String>, tag: &str, file: &str) -> Result<(), StepFailure> {
+    if tags.contains(tag) {
+        return Ok(());
+    }
+    Err(
+        StepFailure::new(format!("{file} has no task with the tag '{tag}'"))
+            .hint("if there is nothing to do, add a `meta: noop` task with that tag"),
+    )
+}
+
+/// Finds what an edit has broken in a step file of which operations run the `required` tags, and tasks that would never run.
+pub(crate) fn check_edited(
+    request: &PlaybookRequest,
+    required: &BTreeSet<String>,
+) -> Result<(), StepFailure> {
+    // Unlike a listing, lint follows includes and refuses modules that kopsrun lacks.
+    let mut findings = kopsrun_runner::lint(request).into_iter();
+    if let Some(error) = findings.find(|finding| finding.rule.level == LintLevel::Error) {
+        let place = error.place.map(|place| format!("{place}: "));
+        return Err(StepFailure {
+            message: place.unwrap_or_default() + &error.message,
+            hints: error.hints,
+        });
+    }
+    let tags = list_tags(request)?;
+    for listing in kopsrun_runner::list(request).map_err(|error| faults(&error))? {
+        let file = listing
+            .playbook
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy();
+        for tag in required {
+            require_tag(&tags, tag, &file)?;
+        }
+        for play in &listing.plays {
+            if play.patterns != ["all"] {
+                return Err(StepFailure::new(format!(
+                    "{file}: the play '{}' has other hosts than the built-in one",
+                    play.name
+                ))
+                .hint("kopsrun chooses the host; use `delegate_to` for a task on another one"));
+            }
+            let is_run = |tag: &String| required.contains(tag) || tag == "always";
+            if let Some(task) = play.tasks.iter().find(|task| !task.tags.iter().any(is_run)) {
+                let required = Vec::from_iter(required.iter().map(String::as_str)).join(", ");
+                return Err(StepFailure::new(format!(
+                    "{}: the task '{}' would never run",
+                    task.place, task.name
+                ))
+                .hint(format!("give it one of the tags of {file}: {required}")));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// What a playbook is told. Text is data there, and never templated.
@@ -105,9 +162,9 @@ pub(crate) fn request(
     playbook: PathBuf,
     host: &str,
     vars: IndexMap<String, Value>,
-) -> kopsrun_runner::PlaybookRequest {
+) -> PlaybookRequest {
     let mut request = site.request.clone();
-    request.source = kopsrun_runner::PlaySource::Playbooks(vec![playbook]);
+    request.source = PlaySource::Playbooks(vec![playbook]);
     request.limit = Some(host.to_owned());
     // What the operator said with -e stays, where it isn't what kopsrun knows better.
     request.extra_vars.extend(vars);
@@ -128,7 +185,7 @@ pub(crate) enum UnreachedDelegate {
 pub(crate) async fn play(
     site: &ClusterSite,
     run: &Arc<RecordedRun>,
-    request: &kopsrun_runner::PlaybookRequest,
+    request: &PlaybookRequest,
     host: &str,
     what: &str,
     unreached: UnreachedDelegate,
@@ -154,7 +211,7 @@ pub(crate) async fn play(
 }
 
 /// Find what is wrong with a playbook, without a connection.
-pub(crate) fn check(request: &kopsrun_runner::PlaybookRequest) -> Result<(), StepFailure> {
+pub(crate) fn check(request: &PlaybookRequest) -> Result<(), StepFailure> {
     kopsrun_runner::list(request).map_err(|error| faults(&error))?;
     Ok(())
 }

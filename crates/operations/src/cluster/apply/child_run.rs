@@ -66,6 +66,7 @@ impl ChildOperation {
         };
         let mut meta = RunMeta::new(command, &arguments, parent.meta().inventory.clone());
         meta.user.clone_from(&parent.meta().user);
+        meta.steps.clone_from(&parent.meta().steps);
         // So `resume` knows it as a step of that run, also after that was resumed by another process.
         meta.pid = parent.meta().pid;
         meta.options = options;

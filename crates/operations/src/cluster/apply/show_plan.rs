@@ -113,7 +113,8 @@ impl ApplyContext<'_> {
         // All hosts are still there.
         let site = self.site_for(facts, actions)?;
         // Every plan ends with them, also ours.
-        let routes = api_route::plan_notes(&site).await;
+        let mut routes = api_route::plan_notes(&site).await;
+        routes.extend(crate::engine::playbook_path::plan_notes(&site, self.run)?);
         for (index, action) in actions.iter().enumerate() {
             check_cancelled(self.stop)?;
             let Some(operation) = self.choose_operation(facts, action, true) else {

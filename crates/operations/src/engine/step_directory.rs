@@ -1,0 +1,356 @@
+//! A directory of step files that the operator edits: `kopsrun util eject` fills it, and his files replace the built-in ones one by one.
+
+use crate::engine::playbook_path::StepFile;
+use crate::engine::{StepFailure, tagged_playbook};
+use include_dir::{Dir, DirEntry, include_dir};
+use kopsrun_runner::PlaybookRequest;
+use kopsrun_safe_types::foreign;
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use walkdir::WalkDir;
+
+static PLAYBOOKS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../playbooks");
+static ROLES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../roles");
+
+/// The step files of this version, by their path in the project.
+static BUILT_IN: LazyLock<BTreeMap<String, &[u8]>> = LazyLock::new(|| {
+    let mut files = BTreeMap::new();
+    let mut folders = vec![("playbooks", &PLAYBOOKS), ("roles", &ROLES)];
+    while let Some((top, folder)) = folders.pop() {
+        for entry in folder.entries() {
+            match entry {
+                _ if is_hidden(entry.path()) => {}
+                DirEntry::Dir(below) => folders.push((top, below)),
+                DirEntry::File(file) => {
+                    files.insert(format!("{top}/{}", file.path().display()), file.contents());
+                }
+            }
+        }
+    }
+    files
+});
+
+/// The checksum that each built-in file had when it was ejected, as `sha256sum` writes them. It tells an edit from an older version.
+const CHECKSUMS: &str = ".ejected.sha256";
+/// The mode of built-in files.
+const MODE: u32 = 0o644;
+
+fn is_hidden(path: &Path) -> bool {
+    path.file_name()
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+fn checksum(content: &[u8]) -> String {
+    hex::encode(Sha256::digest(content))
+}
+
+fn path_in(dir: &Path, name: &str) -> PathBuf {
+    // Our own path, or the operator's.
+    dir.join(name)
+}
+
+fn file_failure(path: &Path, why: impl Display) -> StepFailure {
+    StepFailure::new(format!("{}: {why}", path.display()))
+}
+
+fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, StepFailure> {
+    match fs::read(path) {
+        Ok(content) => Ok(Some(content)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(file_failure(path, error)),
+    }
+}
+
+/// Whole or not at all: half a file would count as an edit.
+fn write_file(path: &Path, content: &[u8], mode: u32) -> io::Result<fs::File> {
+    let folder = path.parent().unwrap_or(path);
+    fs::create_dir_all(folder)?;
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.as_file()
+        .set_permissions(fs::Permissions::from_mode(mode))?;
+    file.write_all(content)?;
+    Ok(file.persist(path)?)
+}
+
+/// By file name.
+fn read_checksums(dir: &Path) -> Result<BTreeMap<String, String>, StepFailure> {
+    let path = dir.join(CHECKSUMS);
+    let content = read_if_present(&path)?.unwrap_or_default();
+    let text = String::from_utf8_lossy(&content);
+    let parse = |line: &str| {
+        let (sum, name) = line.split_once("  ").ok_or_else(|| {
+            file_failure(&path, format!("'{line}' is not a checksum and a file name"))
+        })?;
+        Ok((name.to_owned(), sum.to_owned()))
+    };
+    text.lines().map(parse).collect()
+}
+
+/// How a file of the directory relates to the built-in one of its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StepFileState {
+    Missing,
+    Unchanged,
+    /// Not edited, but ejected by another version.
+    Outdated,
+    Edited,
+    /// Edited, and the built-in file has changed since it was ejected.
+    Diverged,
+}
+
+impl StepFileState {
+    fn compare(content: Option<&[u8]>, built_in: &[u8], ejected: Option<&String>) -> Self {
+        match (content, ejected) {
+            (None, _) => Self::Missing,
+            (Some(content), _) if content == built_in => Self::Unchanged,
+            (Some(content), Some(sum)) if *sum == checksum(content) => Self::Outdated,
+            (_, Some(sum)) if *sum != checksum(built_in) => Self::Diverged,
+            _ => Self::Edited,
+        }
+    }
+}
+
+/// Writes the built-in files that are missing or outdated in `dir`, and leaves edited ones alone. Returns how it found each file.
+///
+/// Fails if a file can't be read or written.
+pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFailure> {
+    let write = |name: &str, content: &[u8]| {
+        let path = path_in(dir, name);
+        let written = write_file(&path, content, MODE).and_then(|file| file.sync_all());
+        written.map_err(|error| file_failure(&path, error))
+    };
+    let mut checksums = read_checksums(dir)?;
+    let mut states = BTreeMap::new();
+    for (name, built_in) in &*BUILT_IN {
+        let content = read_if_present(&path_in(dir, name))?;
+        let state = StepFileState::compare(content.as_deref(), built_in, checksums.get(name));
+        if matches!(state, StepFileState::Missing | StepFileState::Outdated) {
+            write(name, built_in)?;
+        }
+        if state != StepFileState::Diverged {
+            checksums.insert(name.clone(), checksum(built_in));
+        }
+        states.insert(name.as_str(), state);
+    }
+    let lines = checksums
+        .iter()
+        .map(|(name, sum)| format!("{sum}  {name}\n"));
+    write(CHECKSUMS, lines.collect::<String>().as_bytes())?;
+    Ok(states)
+}
+
+/// The absolute path of a step directory. Fails if `dir` is none.
+pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
+    let why = match fs::read_dir(dir) {
+        Ok(_) if dir.join("playbooks").is_dir() || dir.join("roles").is_dir() => {
+            return std::path::absolute(dir).map_err(|error| file_failure(dir, error));
+        }
+        Ok(_) => "has neither playbooks/ nor roles/".to_owned(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => "does not exist".to_owned(),
+        Err(error) => format!("can't be read: {error}"),
+    };
+    let dir = dir.display();
+    Err(
+        StepFailure::new(format!("the step directory {dir} {why}")).hint(format!(
+            "correct the path, or write the built-in files there: kopsrun util eject {dir}"
+        )),
+    )
+}
+
+/// All files below `dir`, by their relative path. Hidden ones are those of Git and of editors.
+fn list_files(dir: &Path) -> Result<Vec<String>, StepFailure> {
+    let entries = WalkDir::new(dir)
+        .follow_links(true)
+        .min_depth(1)
+        .into_iter();
+    let mut names = Vec::new();
+    for entry in entries.filter_entry(|entry| !is_hidden(entry.path())) {
+        let entry = entry.map_err(|error| StepFailure::new(error.to_string()))?;
+        if entry.file_type().is_file() {
+            let name = entry.path().strip_prefix(dir).unwrap_or(entry.path());
+            names.push(name.to_string_lossy().into_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
+struct OwnFile {
+    content: Vec<u8>,
+    mode: u32,
+}
+
+/// The files that the operator has edited or added.
+#[derive(Default)]
+pub struct OwnStepFiles {
+    files: BTreeMap<String, OwnFile>,
+    /// Sentences for the plan.
+    pub notes: Vec<String>,
+}
+
+impl OwnStepFiles {
+    /// Reads `dir`, and lays out the result in `root` to check it. Fails if a playbook couldn't run with these files.
+    pub fn load(dir: &Path, request: &PlaybookRequest, root: &Path) -> Result<Self, StepFailure> {
+        let own = Self::read(dir)?;
+        own.check(request, root).map_err(|why| {
+            // The operator edits the originals, not the run's copies.
+            let to_original = |text: String| {
+                own.files.keys().fold(text, |text, name| {
+                    let [copy, original] = [root, dir].map(|top| path_in(top, name));
+                    text.replace(&*copy.to_string_lossy(), &original.to_string_lossy())
+                })
+            };
+            let message = format!("the step files in {} can't be used: {why}", dir.display());
+            let failure = StepFailure {
+                message: to_original(message),
+                hints: why.hints.into_iter().map(to_original).collect(),
+            };
+            failure.hint("correct your file, or move it away to use the built-in one")
+        })?;
+        Ok(own)
+    }
+
+    fn read(dir: &Path) -> Result<Self, StepFailure> {
+        let checksums = read_checksums(dir)?;
+        let mut own = Self::default();
+        let (mut outdated, mut warnings) = (0, Vec::new());
+        for name in list_files(dir)? {
+            let path = path_in(dir, &name);
+            if !name.starts_with("playbooks/") && !name.starts_with("roles/") {
+                if !name.ends_with(".md") {
+                    warnings.push(format!(
+                        "{} is not used: step files are in playbooks/ and roles/",
+                        path.display()
+                    ));
+                }
+                continue;
+            }
+            // Its copy would lose the mark, and would be trusted.
+            if foreign::is_fetched(&path) {
+                return Err(file_failure(
+                    &path,
+                    "a file that was fetched from a host can't be a step file",
+                ));
+            }
+            let failed = |error| file_failure(&path, error);
+            let content = fs::read(&path).map_err(failed)?;
+            let compare =
+                |built_in| StepFileState::compare(Some(&content), built_in, checksums.get(&name));
+            match BUILT_IN.get(&name).copied().map(compare) {
+                Some(StepFileState::Unchanged) => continue,
+                Some(StepFileState::Outdated) => {
+                    outdated += 1;
+                    continue;
+                }
+                Some(StepFileState::Diverged) => warnings.push(format!(
+                    "the built-in {name} has changed since you ejected it, and your file lacks that change; to compare: kopsrun util eject NEW_DIR"
+                )),
+                _ => {}
+            }
+            let mode = fs::metadata(&path).map_err(failed)?.permissions().mode() & 0o777;
+            own.files.insert(name, OwnFile { content, mode });
+        }
+        let (used, unused): (Vec<&str>, Vec<&str>) =
+            (own.files.keys().map(String::as_str)).partition(|name| own.is_used(name));
+        let shown = dir.display();
+        let mut notes = vec![if used.is_empty() {
+            format!("no step file in {shown} is edited, so the built-in ones are used")
+        } else {
+            format!("your step files in {shown}: {}", used.join(", "))
+        }];
+        notes.extend(unused.iter().filter(|name| !name.ends_with(".md")).map(|name| {
+            format!("{shown}/{name} is not used: it replaces no built-in file, and none of your files names it")
+        }));
+        notes.extend(warnings);
+        if outdated > 0 {
+            notes.push(format!(
+                "the built-in files replace {outdated} that you have not edited since another version ejected them; to update those: kopsrun util eject {shown}"
+            ));
+        }
+        own.notes = notes;
+        Ok(own)
+    }
+
+    /// Judged by names: a file that only a template names counts as unused. So it is laid out all the same.
+    fn is_used(&self, name: &str) -> bool {
+        let is_named = |word: &str| {
+            let mut others = self.files.iter().filter(|(other, _)| *other != name);
+            others.any(|(_, file)| {
+                String::from_utf8_lossy(&file.content)
+                    .split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c))
+                    .any(|own| own == word || word.strip_suffix(".yml") == Some(own))
+            })
+        };
+        let is_role = |role: &str| {
+            let prefix = format!("roles/{role}/");
+            BUILT_IN.keys().any(|name| name.starts_with(&prefix)) || is_named(role)
+        };
+        match *Vec::from_iter(name.split('/')) {
+            _ if BUILT_IN.contains_key(name) => true,
+            ["playbooks", "group_vars" | "host_vars", ..] => true,
+            ["playbooks", ref rest @ ..] => rest.iter().copied().any(is_named),
+            [
+                "roles",
+                role,
+                "tasks" | "handlers" | "defaults" | "vars" | "meta",
+                "main.yml",
+            ] => is_role(role),
+            [
+                "roles",
+                role,
+                "tasks" | "handlers" | "defaults" | "vars" | "files" | "templates",
+                ref rest @ ..,
+            ] => is_role(role) && rest.iter().copied().any(is_named),
+            _ => false,
+        }
+    }
+
+    /// The built-in playbooks show which tags operations run.
+    fn check(&self, request: &PlaybookRequest, root: &Path) -> Result<(), StepFailure> {
+        let names = BUILT_IN
+            .keys()
+            .filter_map(|name| name.strip_prefix("playbooks/"));
+        let requests = names.map(|name| {
+            tagged_playbook::with_step_file(request.clone(), StepFile::in_directory(root, name))
+        });
+        let requests = Vec::from_iter(requests);
+        Self::default().lay_out(root)?;
+        let tags = requests.iter().map(tagged_playbook::list_tags);
+        let tags = tags.collect::<Result<Vec<_>, _>>()?;
+        self.lay_out(root)?;
+        (requests.iter().zip(&tags))
+            .try_for_each(|(request, tags)| tagged_playbook::check_edited(request, tags))
+    }
+
+    /// Makes `root` hold these files, the other built-in ones, and nothing else.
+    pub(crate) fn lay_out(&self, root: &Path) -> Result<(), StepFailure> {
+        let built_in = BUILT_IN
+            .iter()
+            .map(|(name, content)| (name, (*content, MODE)));
+        let own = (self.files.iter()).map(|(name, file)| (name, (&*file.content, file.mode)));
+        let mut files = BTreeMap::from_iter(built_in);
+        files.extend(own);
+        for (name, (content, mode)) in &files {
+            let path = path_in(root, name);
+            if read_if_present(&path)?.as_deref() != Some(*content) {
+                write_file(&path, content, *mode).map_err(|error| file_failure(&path, error))?;
+            }
+        }
+        // The operator may have deleted a file before he resumed the run.
+        for name in list_files(root)? {
+            let path = path_in(root, &name);
+            if !files.contains_key(&name) {
+                fs::remove_file(&path).map_err(|error| file_failure(&path, error))?;
+            }
+        }
+        Ok(())
+    }
+}
