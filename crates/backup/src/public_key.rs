@@ -1,5 +1,7 @@
 //! Derives the public key from a private key, to match it with a certificate. It reads PKCS #1, SEC 1 (RFC 5915) and PKCS #8.
 
+use der::asn1::{AnyRef, BitStringRef};
+use der::{Decode, TagNumber, Tagged};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
@@ -40,39 +42,28 @@ fn pkcs8(der: &[u8]) -> Option<Vec<u8>> {
 
 /// ECPrivateKey ::= SEQUENCE { version, privateKey, parameters [0], publicKey [1] BIT STRING }
 fn sec1(der: &[u8]) -> Option<Vec<u8>> {
-    const SEQUENCE: u8 = 0x30;
-    const PUBLIC_KEY: u8 = 0xa1;
-    const BIT_STRING: u8 = 0x03;
-    let (tag, mut inside, _) = element(der)?;
-    if tag != SEQUENCE {
-        return None;
-    }
-    while !inside.is_empty() {
-        let (tag, content, rest) = element(inside)?;
-        inside = rest;
-        if tag == PUBLIC_KEY {
-            let (tag, bits, _) = element(content)?;
-            // The first byte counts unused bits.
-            return (tag == BIT_STRING).then(|| bits.get(1..).map(<[u8]>::to_vec))?;
-        }
-    }
-    None
+    let (fields, _) = Vec::<AnyRef<'_>>::from_der_partial(der).ok()?;
+    let tag = TagNumber(1).context_specific(true);
+    let public_key = fields.into_iter().find(|field| field.tag() == tag)?;
+    let bits = BitStringRef::from_der(public_key.value()).ok()?;
+    Some(bits.raw_bytes().to_vec())
 }
 
-/// Tag, content and what follows.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&tag, rest) = der.split_first()?;
-    let (&first, rest) = rest.split_first()?;
-    let (length, rest) = match first {
-        short if short < 0x80 => (usize::from(short), rest),
-        long => {
-            let (bytes, rest) = rest.split_at_checked(usize::from(long & 0x7f))?;
-            let length = bytes.iter().try_fold(0usize, |n, b| {
-                n.checked_mul(256)?.checked_add(usize::from(*b))
-            })?;
-            (length, rest)
-        }
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::PublicKeyData;
+
+    #[test]
+    fn sec1_key_gives_its_public_key_unless_truncated() {
+        let pair = rcgen::KeyPair::generate().expect("a key");
+        // The third field of PKCS #8 is the key in the format of SEC 1.
+        let fields = Vec::<AnyRef<'_>>::from_der(pair.serialized_der()).expect("PKCS #8");
+        let key = fields[2].value();
+        assert_eq!(
+            public_key("EC PRIVATE KEY", key).as_deref(),
+            Some(pair.der_bytes())
+        );
+        assert_eq!(public_key("EC PRIVATE KEY", &key[..key.len() - 1]), None);
+    }
 }
