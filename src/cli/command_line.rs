@@ -1,19 +1,8 @@
-//! The command line before it is parsed and as it is recorded: options in front of the command, second names of commands.
+//! The command line before it is parsed and as it is recorded: options may stand in front of the command.
 
 use super::ansible_argv;
 use clap::Command;
 use std::ffi::OsString;
-
-/// Second names of commands, and the names that run records and `resume` know them by.
-const SECOND_NAMES: [(&[&str], &[&str]); 7] = [
-    (&["node", "add"], &["add-node"]),
-    (&["node", "replace"], &["replace-node"]),
-    (&["node", "remove"], &["remove-node"]),
-    (&["drain"], &["node", "drain"]),
-    (&["cordon"], &["node", "cordon"]),
-    (&["uncordon"], &["node", "uncordon"]),
-    (&["backup", "schedule"], &["schedule"]),
-];
 
 /// The program, the command with its subcommands, then all options, spelled as the grammar takes them.
 pub(crate) fn normalize(
@@ -64,15 +53,8 @@ fn starts_with_any(word: &str, prefixes: &[&str]) -> bool {
 
 /// The arguments of a run record, from a normalized command line: all that follows the first word of the command.
 pub(crate) fn record_arguments(words: &[OsString]) -> Vec<String> {
-    let words = words.iter().skip(1);
-    let mut words: Vec<String> = words.map(|word| word.to_string_lossy().into()).collect();
-    let mut names = SECOND_NAMES.iter();
-    let name = names.find(|(second, _)| second.iter().eq(words.iter().take(second.len())));
-    if let Some((second, first)) = name {
-        let first = first.iter().map(ToString::to_string);
-        words = first.chain(words.split_off(second.len())).collect();
-    }
-    words.into_iter().skip(1).collect()
+    let words = words.iter().skip(2);
+    words.map(|word| word.to_string_lossy().into()).collect()
 }
 
 #[cfg(test)]
@@ -122,18 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn both_names_of_a_command_give_the_same_record() {
-        for (second, first) in SECOND_NAMES {
-            let [second, first] = [second, first].map(|name| {
-                let mut grammar = &crate::cli::grammar();
-                for word in name {
-                    grammar = grammar.find_subcommand(word).expect("a command");
-                }
-                record_arguments(&normalize_line(&format!("kopsrun {} n1", name.join(" "))))
-            });
-            assert_eq!(second, first);
-        }
-        let words = normalize_line("kopsrun -i a drain n1");
+    fn record_has_the_options_behind_the_command() {
+        let words = normalize_line("kopsrun -i a node drain n1");
         assert_eq!(record_arguments(&words), ["drain", "-i", "a", "n1"]);
     }
 }

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Start", "init apply doctor status top"),
     (
         "Nodes",
-        "add-node replace-node remove-node drain cordon uncordon node upgrade patch bundle",
+        "add-node replace-node remove-node node upgrade patch bundle",
     ),
     ("Data", "backup restore recover rebuild etcd certs"),
     ("Access", "kubeconfig tunnel dashboard"),
@@ -28,7 +28,7 @@ const SHARED_HEADINGS: [(&str, &[&str]); 7] = [
     ("Step files", &[]),
     ("Output and records", &[]),
     ("Vault", &["vault"]),
-    ("Backup sets", &["backup", "restore", "rebuild", "schedule"]),
+    ("Backup sets", &["backup", "restore", "rebuild"]),
 ];
 
 const EXAMPLES_IN_SHORT_HELP: usize = 3;

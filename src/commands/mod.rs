@@ -35,7 +35,6 @@ mod replace_node;
 mod restore;
 mod resume;
 mod runs;
-mod schedule;
 mod schema;
 mod serve;
 mod shadow;
@@ -61,13 +60,6 @@ pub(crate) enum CliCommand {
     Doctor(doctor::DoctorArgs),
     Recover(recover::RecoverClusterArgs),
     Node(node::NodeArgs),
-    Drain(node::drain::DrainArgs),
-    /// Mark nodes as unschedulable
-    ///
-    /// Your user name is recorded on the nodes.
-    Cordon(node::edit::NodesArgs),
-    /// Mark nodes as schedulable again
-    Uncordon(node::edit::NodesArgs),
     ReplaceNode(replace_node::ReplaceNode),
     AddNode(add_node::AddNode),
     RemoveNode(remove_node::RemoveNode),
@@ -87,9 +79,6 @@ pub(crate) enum CliCommand {
     Vault(vault::VaultArgs),
     Config(config::ConfigArgs),
     Facts(facts::FactsArgs),
-    // Now `backup schedule`.
-    #[command(hide = true)]
-    Schedule(schedule::ScheduleArgs),
     Heal(Box<heal::HealArgs>),
     Serve(Box<serve::ServeArgs>),
     Top(top::TopArgs),
@@ -137,9 +126,6 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Doctor(args) => doctor::run(args, context),
         CliCommand::Recover(args) => recover::run(args, context),
         CliCommand::Node(args) => node::run(args, context),
-        CliCommand::Drain(args) => node::drain::run(args, context),
-        CliCommand::Cordon(args) => node::edit::cordon(args, true, context),
-        CliCommand::Uncordon(args) => node::edit::cordon(args, false, context),
         CliCommand::RemoveNode(args) => remove_node::run(args, context),
         CliCommand::Upgrade(args) => upgrade::run(args, context),
         CliCommand::Patch(args) => patch::run(args, context),
@@ -154,7 +140,6 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Certs(args) => certs::run(args, context),
         CliCommand::Facts(args) => facts::run(args, context),
         CliCommand::Resume(args) => resume::run(args, context),
-        CliCommand::Schedule(args) => schedule::run(args, context),
         CliCommand::Heal(args) => heal::run(args, context),
         CliCommand::Serve(args) => serve::run(args, context),
         CliCommand::Top(args) => top::run(args, context),

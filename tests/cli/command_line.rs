@@ -30,7 +30,7 @@ fn a_limit_is_honoured_or_refused() {
     let case = case(&[]);
     for line in [
         "restore etcd set -l a",
-        "node replace a -l a",
+        "replace-node a -l a",
         "doctor -l a",
     ] {
         run(&case, line).says(64, &["can't be limited"]);
@@ -55,10 +55,10 @@ fn options_may_come_before_the_command() {
 }
 
 #[test]
-fn second_names_are_recorded_as_the_first() {
+fn runs_are_recorded_as_they_were_typed() {
     let case = case(&[]);
-    run(&case, "node replace none --plan").says(5, &[]);
-    run(&case, "drain none --plan").says(5, &[]);
+    run(&case, "replace-node none --plan").says(5, &[]);
+    run(&case, "node drain none --plan").says(5, &[]);
     run(&case, "runs").says(0, &[" replace-node none --plan", " node drain none --plan"]);
 }
 

@@ -26,13 +26,13 @@ fn commands_options_and_names_are_offered() {
         .says(0, &[]);
     let case = case.add("group_vars/all.yml", "$ANSIBLE_VAULT;1.1;AES256\n3132\n");
     for (line, expected) in [
-        ("node re", "replace remove"),
-        ("drain --delete", "--delete-emptydir-data"),
+        ("node d", "diff drain"),
+        ("node drain --delete", "--delete-emptydir-data"),
         ("status -o ", "text json yaml"),
-        ("drain ", "a b"),
-        ("drain a ", ""),
-        ("-i hosts.ini cordon node4 n", "node4 node5"),
-        ("node replace -ihosts.ini node4 --with=f", "--with=first"),
+        ("node drain ", "a b"),
+        ("node drain a ", ""),
+        ("-i hosts.ini node cordon node4 n", "node4 node5"),
+        ("replace-node -ihosts.ini node4 --with=f", "--with=first"),
         ("exec --inventory=hosts.ini 'etcd:!w", "etcd:!workers"),
         ("exec all -m linein", "lineinfile"),
         ("backup show --backups-dir sets ", set),
@@ -60,7 +60,7 @@ fn no_program_is_run() {
     ]);
     fs::set_permissions(case.path().join("script"), Permissions::from_mode(0o755)).expect("set");
     assert_eq!(
-        complete(&case, "drain ") + &complete(&case, "drain -i script "),
+        complete(&case, "node drain ") + &complete(&case, "node drain -i script "),
         ""
     );
     assert!(!case.path().join("ran").exists());

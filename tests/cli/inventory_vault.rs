@@ -88,7 +88,7 @@ fn old_group_names_cause_one_warning() {
 fn an_operation_needs_all_variables_before_it_starts() {
     let case = with_vault(case(&[]), "host_vars/b.yml");
     run(&case, "exec a -m ping").says(0, &["pong"]);
-    run(&case, "drain a --plan").says(4, &["no vault secrets", "host_vars/b.yml"]);
+    run(&case, "node drain a --plan").says(4, &["no vault secrets", "host_vars/b.yml"]);
 }
 
 #[test]

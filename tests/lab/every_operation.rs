@@ -42,8 +42,11 @@ fn replace_dead_control_plane_node(cluster: &KubeCluster) {
 
 /// As cron runs it. `schedule` has the systemd timer.
 fn take_scheduled_snapshot(lab: &TestLab) {
-    run(lab, "schedule add nightly --every 6h --drill --print cron");
-    lab.bare(&["schedule", "run", "nightly"])
+    run(
+        lab,
+        "backup schedule add nightly --every 6h --drill --print cron",
+    );
+    lab.bare(&["backup", "schedule", "run", "nightly"])
         .says(0, &["VERIFIED", &format!("API server {OLD} read")]);
 }
 

@@ -1,4 +1,4 @@
-//! `kopsrun schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab.
+//! `kopsrun backup schedule` with a real systemd: kopsrun itself runs on a machine of the lab. Needs root and the lab.
 
 use crate::machines::{FinishedCommand, TestLab};
 
@@ -27,7 +27,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
         INVENTORY.replace('\n', "\\n")
     ));
 
-    let add = "kopsrun schedule add etcd-backup -i /root/inventory.yml --drill --keep-last 2 --metrics /var/lib/metrics/kopsrun.prom \
+    let add = "kopsrun backup schedule add etcd-backup -i /root/inventory.yml --drill --keep-last 2 --metrics /var/lib/metrics/kopsrun.prom \
         --ping file:///etc/hostname";
     host(&format!("{add} --every 7h")).says(4, &["'7h' is not a valid interval"]);
     host(&format!("{} --every 6h", add.replace("etcd-backup", "a/b")))
@@ -37,7 +37,7 @@ fn kubekey_never_runs_its_scheduled_backup() {
     host(&format!("{add} --every 6h --print cron")).says(
         0,
         &[
-            "0 */6 * * * '/usr/local/bin/kopsrun' schedule run etcd-backup --spread",
+            "0 */6 * * * '/usr/local/bin/kopsrun' backup schedule run etcd-backup --spread",
             "NEW BACKUP KEY",
         ],
     );
@@ -100,19 +100,19 @@ fn kubekey_never_runs_its_scheduled_backup() {
             && !metrics.contains("last_verified_timestamp_seconds{job=\"etcd-backup\"} 0\n"),
         "{metrics}"
     );
-    host("kopsrun schedule list").says(0, &["etcd-backup", "*-*-* 00/6:00:00", "cluster-"]);
+    host("kopsrun backup schedule list").says(0, &["etcd-backup", "*-*-* 00/6:00:00", "cluster-"]);
 
     // Nobody sleeps through a failure: the unit fails, and the file counts it.
     well("systemctl stop etcd");
     let failed = host("systemctl start kopsrun-etcd-backup.service");
     assert_ne!(failed.code, 0, "{failed}");
-    host("kopsrun schedule run etcd-backup").says(2, &["etcd-backup failed: backup create"]);
+    host("kopsrun backup schedule run etcd-backup").says(2, &["etcd-backup failed: backup create"]);
     assert!(
         well("cat /var/lib/metrics/kopsrun.prom").contains("failures{job=\"etcd-backup\"} 2\n")
     );
     // A store that fails makes the run fail; the set is there, and proven.
     well("systemctl start etcd; mv /srv/sets /srv/away");
-    host("kopsrun schedule run etcd-backup").says(
+    host("kopsrun backup schedule run etcd-backup").says(
         2,
         &[
             "there is no such directory",
@@ -122,12 +122,12 @@ fn kubekey_never_runs_its_scheduled_backup() {
     );
     well("mv /srv/away /srv/sets");
     // Not twice at once.
-    host("exec 9>>/root/.local/state/kopsrun/schedules/etcd-backup.lock; flock 9; kopsrun schedule run etcd-backup")
+    host("exec 9>>/root/.local/state/kopsrun/schedules/etcd-backup.lock; flock 9; kopsrun backup schedule run etcd-backup")
         .says(6, &["etcd-backup is still running"]);
 
-    host("kopsrun schedule remove etcd-backup").says(0, &["its backup sets are kept"]);
+    host("kopsrun backup schedule remove etcd-backup").says(0, &["its backup sets are kept"]);
     host("ls /etc/systemd/system/kopsrun-etcd-backup.*").says(2, &[]);
-    host("kopsrun schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
+    host("kopsrun backup schedule run etcd-backup").says(4, &["there is no job etcd-backup"]);
     assert_eq!(well("kopsrun backup list").matches("VERIFIED").count(), 3);
     a_key_that_nobody_saw_fails_the_job(&host, add);
     a_job_runs_as_the_user_who_asked(&host);
@@ -151,7 +151,7 @@ fn a_job_runs_as_the_user_who_asked(host: &dyn Fn(&str) -> FinishedCommand) {
         ],
     );
     host("ls /etc/systemd/system/kopsrun-own.*").says(2, &[]);
-    ops("kopsrun schedule list").says(0, &["no jobs yet"]);
+    ops("kopsrun backup schedule list").says(0, &["no jobs yet"]);
 
     ops("ssh-keygen -qN \"\" -t ed25519 -f .ssh/id_ed25519 && cat .ssh/id_ed25519.pub >>.ssh/authorized_keys && ssh-keyscan 127.0.0.1 >.ssh/known_hosts").says(0, &[]);
     let installed = ops(&format!("sudo {add}"));
@@ -167,14 +167,14 @@ fn a_job_runs_as_the_user_who_asked(host: &dyn Fn(&str) -> FinishedCommand) {
     host("systemctl stop etcd; ! systemctl start kopsrun-own.service; systemctl start etcd")
         .says(0, &[]);
     for command in [
-        "schedule list",
+        "backup schedule list",
         "status -i hosts.ini",
         "doctor -i hosts.ini",
     ] {
         ops(&format!("kopsrun {command}; true"))
             .says(0, &["own: the last run failed: backup create"]);
     }
-    ops("kopsrun schedule remove own").says(0, &[]);
+    ops("kopsrun backup schedule remove own").says(0, &[]);
     host("ls /etc/systemd/system/kopsrun-own.*").says(2, &[]);
 }
 
@@ -185,7 +185,7 @@ fn a_key_that_nobody_saw_fails_the_job(host: &dyn Fn(&str) -> FinishedCommand, a
         "{add}; rm -r /root/.local/state/kopsrun/backup-key"
     ))
     .says(0, &[]);
-    let run = "kopsrun schedule run etcd-backup";
+    let run = "kopsrun backup schedule run etcd-backup";
     for _ in 0..2 {
         host(run).says(2, &["VERIFIED", "a key that is new to this job"]);
     }

@@ -21,13 +21,11 @@ const MOVED: SignedDuration = SignedDuration::from_hours(3);
 /// How often a moment is tried whose processes or controllers died.
 const TRIES: u32 = 3;
 /// Words with which a schedule may begin: what comes to an end by itself and needs nobody at a terminal.
-const VERBS: [&str; 17] = [
+const VERBS: [&str; 14] = [
     "add-node",
     "apply",
     "backup",
     "certs",
-    "cordon",
-    "drain",
     "etcd",
     "exec",
     "facts",
@@ -37,7 +35,6 @@ const VERBS: [&str; 17] = [
     "remove-node",
     "replace-node",
     "status",
-    "uncordon",
     "upgrade",
 ];
 

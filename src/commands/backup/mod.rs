@@ -8,6 +8,7 @@ mod full_drill;
 mod import;
 mod list;
 mod prune;
+mod schedule;
 mod trust;
 mod verify;
 
@@ -52,7 +53,7 @@ enum BackupCommand {
     Fetch(list::FetchBackupArgs),
     Import(import::ImportSnapshotArgs),
     Trust(trust::TrustArgs),
-    Schedule(super::schedule::ScheduleArgs),
+    Schedule(schedule::ScheduleArgs),
 }
 
 const EXAMPLES: &str = "\
@@ -88,7 +89,7 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
         BackupCommand::Prune(args) => prune::run(args, context),
         BackupCommand::Fetch(args) => list::fetch(args, context),
         BackupCommand::Import(args) => import::run(args, context),
-        BackupCommand::Schedule(args) => super::schedule::run(args, context),
+        BackupCommand::Schedule(args) => schedule::run(args, context),
         BackupCommand::Trust(args) => trust::run(args, context),
     }
 }

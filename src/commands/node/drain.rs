@@ -9,9 +9,9 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun drain node4 -i inventory.yml --plan
-  kopsrun drain node4 -i inventory.yml --delete-emptydir-data --drain-timeout 900
-  kopsrun uncordon node4 -i inventory.yml
+  kopsrun node drain node4 -i inventory.yml --plan
+  kopsrun node drain node4 -i inventory.yml --delete-emptydir-data --drain-timeout 900
+  kopsrun node uncordon node4 -i inventory.yml
 
 DaemonSet pods and static pods stay. All other pods are evicted, which respects
 their PodDisruptionBudgets (PDBs). An eviction that a PDB blocks is retried.

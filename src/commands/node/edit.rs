@@ -12,7 +12,7 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun cordon node4 node5 -i inventory.yml\n  kopsrun uncordon node4 node5 -i inventory.yml"
+    after_help = "Examples:\n  kopsrun node cordon node4 node5 -i inventory.yml\n  kopsrun node uncordon node4 node5 -i inventory.yml"
 )]
 pub(crate) struct NodesArgs {
     /// Node names, from the inventory or from Kubernetes

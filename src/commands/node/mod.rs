@@ -1,15 +1,14 @@
-//! `kopsrun node`: all commands that work on single nodes.
+//! `kopsrun node`: changes and comparisons of nodes that stay in the cluster.
 
 mod diff;
-pub(super) mod drain;
-pub(super) mod edit;
+mod drain;
+mod edit;
 
-use super::{add_node, remove_node, replace_node};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Add, replace, remove, compare, drain, label and taint nodes
+/// Cordon, drain, label, taint and compare nodes
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
     #[command(subcommand)]
@@ -18,9 +17,6 @@ pub(crate) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum NodeCommand {
-    Add(add_node::AddNode),
-    Replace(replace_node::ReplaceNode),
-    Remove(remove_node::RemoveNode),
     /// Mark nodes as unschedulable
     ///
     /// Your user name is recorded on the nodes.
@@ -35,9 +31,6 @@ enum NodeCommand {
 
 pub(super) fn run(args: &NodeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     match &args.verb {
-        NodeCommand::Add(args) => add_node::run(args, context),
-        NodeCommand::Replace(args) => replace_node::run(args, context),
-        NodeCommand::Remove(args) => remove_node::run(args, context),
         NodeCommand::Cordon(args) => edit::cordon(args, true, context),
         NodeCommand::Uncordon(args) => edit::cordon(args, false, context),
         NodeCommand::Diff(args) => diff::run(args, context),

@@ -82,7 +82,7 @@ impl ScheduledJob {
             ))
             .hint("choose another name for the new job")
             .hint(format!(
-                "or remove the existing job first: kopsrun schedule remove {name}"
+                "or remove the existing job first: kopsrun backup schedule remove {name}"
             ))),
         }
     }

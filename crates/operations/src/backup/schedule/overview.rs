@@ -1,4 +1,4 @@
-//! What `status`, `doctor` and `schedule list` say of a job.
+//! What `status`, `doctor` and `backup schedule list` say of a job.
 
 use super::{JobDirectory, ScheduledJob, UNITS, unit_names};
 use jiff::Timestamp;

@@ -50,9 +50,9 @@ pub fn units(
         .collect();
     let service = |options: &str| {
         format!(
-            "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
+            "# Written by kopsrun backup schedule add. To remove it: kopsrun backup schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: scheduled backup {job}\nWants=network-online.target\nAfter=network-online.target\n\n\
-         [Service]\nType=oneshot\nUser={user}\nExecStart={program} schedule run {job}{options}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
+         [Service]\nType=oneshot\nUser={user}\nExecStart={program} backup schedule run {job}{options}\nEnvironment={home}{state}\nWorkingDirectory={directory}\n\
          UMask=0077\nTimeoutStartSec=6h\nNice=10\nNoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\n\
          ProtectKernelTunables=true\nProtectKernelModules=true\nProtectControlGroups=true\nLockPersonality=true\n\
          RestrictRealtime=true\nRestrictSUIDSGID=true\nRestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n{writable}",
@@ -69,7 +69,7 @@ pub fn units(
     };
     // One service never runs twice at once; a run that was missed while the machine was off is caught up.
     let timer = format!(
-        "# Written by kopsrun schedule add. To remove it: kopsrun schedule remove {job}\n\
+        "# Written by kopsrun backup schedule add. To remove it: kopsrun backup schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: timer for the scheduled backup {job}\n\n\
          [Timer]\nOnCalendar={calendar}\nRandomizedDelaySec={jitter}\nPersistent=true\n\n\
          [Install]\nWantedBy=timers.target\n",
@@ -91,7 +91,10 @@ pub fn crontab(job: &ScheduledJob, program: &Path) -> Option<String> {
     let cron = job.timing.cron.as_ref()?;
     let program = program.display().to_string().replace('\'', r"'\''");
     // A percent sign is a new line for cron.
-    let line = format!("{cron} '{program}' schedule run {} --spread", job.name);
+    let line = format!(
+        "{cron} '{program}' backup schedule run {} --spread",
+        job.name
+    );
     Some(format!("{}\n", line.replace('%', "\\%")))
 }
 
@@ -128,7 +131,7 @@ mod tests {
         assert!(
             service
                 .text
-                .contains("ExecStart=\"/opt/100%%/kops run\" schedule run b\n"),
+                .contains("ExecStart=\"/opt/100%%/kops run\" backup schedule run b\n"),
             "{}",
             service.text
         );
@@ -139,7 +142,7 @@ mod tests {
         );
         assert_eq!(
             crontab(&job, program).as_deref(),
-            Some("0 */6 * * * '/opt/100\\%/kops run' schedule run b --spread\n")
+            Some("0 */6 * * * '/opt/100\\%/kops run' backup schedule run b --spread\n")
         );
     }
 }

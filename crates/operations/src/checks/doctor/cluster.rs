@@ -350,7 +350,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
 
 fn run_job(job: &JobOverview) -> String {
     format!(
-        "run the job and see its output: kopsrun schedule run {}",
+        "run the job and see its output: kopsrun backup schedule run {}",
         job.name
     )
 }
@@ -363,7 +363,7 @@ fn backup(
     let advice = |without_job: &str| job.map_or_else(|| without_job.to_owned(), run_job);
     let Some(backup) = backup else {
         return of_all("backup", FindingState::Bad, "no backup on this controller")
-            .advise(advice("take one: kopsrun backup create; every night: kopsrun schedule add etcd-backup --every 1d --drill"));
+            .advise(advice("take one: kopsrun backup create; every night: kopsrun backup schedule add etcd-backup --every 1d --drill"));
     };
     let days = now.duration_since(backup.taken).as_hours() / 24;
     if backup.is_old(now) {
@@ -373,7 +373,7 @@ fn backup(
             format!("the newest backup is {} old", count_of(days, "day")),
         )
         .advise(advice(
-            "take one every night: kopsrun schedule add etcd-backup --every 1d --drill",
+            "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
         ));
     }
     match &backup.verified {

@@ -112,7 +112,7 @@ fn find_problem(host: &DeclaredHost, version: Option<EtcdVersion>) -> Option<Str
             node.kubelet
         )),
         (Some(NodeHolder::Other(run)), _) => Some(format!(
-            "{name} is cordoned by another operation; to keep the node as it is: kopsrun uncordon {name}; to finish that operation: kopsrun resume {run}"
+            "{name} is cordoned by another operation; to keep the node as it is: kopsrun node uncordon {name}; to finish that operation: kopsrun resume {run}"
         )),
         (Some(NodeHolder::Upgrade), None) => Some(format!(
             "the upgrade of {name} is not finished; set `kube_version` in the inventory"

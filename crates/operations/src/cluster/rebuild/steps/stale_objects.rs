@@ -144,7 +144,7 @@ async fn reset_nodes(
         }
         if spec.unschedulable == Some(true) {
             work.warn(format!(
-                "{name} was cordoned and stays so; to use it: kopsrun uncordon {name}"
+                "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! `kopsrun schedule`: backups at their times.
+//! `kopsrun backup schedule`: backups at their times.
 
 mod install;
 mod job;
@@ -122,7 +122,7 @@ struct RunScheduleArgs {
     /// Wait for a random time first, as the systemd timer does
     #[arg(long)]
     spread: bool,
-    /// Run the job that `schedule add` is trying
+    /// Run the job that `backup schedule add` is trying
     #[arg(long, hide = true)]
     trial: bool,
 }
@@ -177,7 +177,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             job.name
         );
         return Err(CliFailure::new(ExitKind::Input, why).hint(format!(
-            "choose another name, or remove that job first: kopsrun schedule remove {}",
+            "choose another name, or remove that job first: kopsrun backup schedule remove {}",
             job.name
         )));
     }
@@ -499,6 +499,6 @@ fn find_job(jobs: &JobDirectory, name: &str) -> Result<ScheduledJob, CliFailure>
         .flatten();
     there.ok_or_else(|| {
         CliFailure::new(ExitKind::Input, format!("there is no job {name}"))
-            .hint("list them: kopsrun schedule list")
+            .hint("list them: kopsrun backup schedule list")
     })
 }
