@@ -61,7 +61,7 @@ deb: release  ## a Debian package of the release, with manual pages and completi
 	@packaging/deb
 
 book: setup build  ## docs/ as a book, with a generated reference: target/book/index.html
-	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun man --markdown --to docs/reference
+	@mkdir -p docs/reference && $(TARGET)/debug/kopsrun util man --markdown --to docs/reference
 	@mdbook build docs --dest-dir $(TARGET)/book
 
 lab: setup  ## what the machines of make test are made of: images, etcd, Kubernetes, containerd, packages (once)

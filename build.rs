@@ -71,7 +71,7 @@ fn agent(root: &Path) -> io::Result<String> {
     }
 }
 
-/// A list of the lab's files, for `kopsrun lab`: name, content, whether it is a program.
+/// A list of the lab's files, for `kopsrun util lab`: name, content, whether it is a program.
 fn lab(dir: &Path) -> io::Result<()> {
     let mut files = Vec::new();
     walk(dir, &mut files)?;

@@ -114,7 +114,7 @@ enter_network() {
   exec nsenter --net="/run/netns/$NETNS" env PATH="$(kopsrun_path)" "$@"
 }
 
-# PATH with the kopsrun that runs this in front (`kopsrun lab`), or the one that was built last.
+# PATH with the kopsrun that runs this in front (`kopsrun util lab`), or the one that was built last.
 kopsrun_path() {
   local built=${KOPSRUN_PROGRAM:-}
   [ -n "$built" ] || built=$(ls -t "${CARGO_TARGET_DIR:-$ROOT/target}"/{release,debug}/kopsrun 2>/dev/null | head -1 || true)

@@ -3,21 +3,20 @@
 use clap::Command;
 
 /// The commands in the order of the help.
-const GROUPS: [(&str, &str); 8] = [
-    ("Start", "init apply doctor status top"),
+const GROUPS: [(&str, &str); 7] = [
+    ("Start", "init apply doctor status top access"),
     (
         "Nodes",
         "add-node replace-node remove-node node upgrade patch bundle",
     ),
     ("Data", "backup restore recover rebuild etcd certs"),
-    ("Access", "kubeconfig tunnel dashboard"),
     (
         "Playbooks",
-        "play exec lint shadow inventory facts vault doc config",
+        "play exec lint inventory facts vault doc config",
     ),
     ("Daemons", "serve heal"),
     ("History", "runs resume"),
-    ("More", "explain lab completions man schema util version"),
+    ("More", "explain util version"),
 ];
 
 /// Headings of options that many commands share, and the commands whose `-h` shows them nevertheless.

@@ -279,7 +279,7 @@ fn add_short_flags(command: clap::Command) -> clap::Command {
 const LIMITED: [&str; 13] = [
     "apply",
     "play",
-    "shadow replay",
+    "util shadow replay",
     "exec",
     "inventory",
     "facts",

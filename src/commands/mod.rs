@@ -2,18 +2,16 @@
 #![expect(clippy::print_stderr, reason = "commands talk to the terminal")]
 #![expect(clippy::disallowed_methods, reason = "commands read the environment")]
 
+mod access;
 mod add_node;
 mod agent;
 mod apply;
 mod backup;
 mod bundle;
 mod certs;
-mod completions;
 mod config;
-mod dashboard;
 mod doc;
 mod doctor;
-mod eject;
 mod etcd;
 mod exec;
 mod explain;
@@ -21,10 +19,7 @@ mod facts;
 mod heal;
 mod init;
 mod inventory;
-mod kubeconfig;
-mod lab;
 mod lint;
-mod man;
 mod node;
 mod patch;
 mod play;
@@ -35,13 +30,11 @@ mod replace_node;
 mod restore;
 mod resume;
 mod runs;
-mod schema;
 mod serve;
-mod shadow;
 mod status;
 mod top;
-mod tunnel;
 mod upgrade;
+mod util;
 mod vault;
 mod version;
 
@@ -54,7 +47,6 @@ pub(crate) enum CliCommand {
     Play(play::PlayArgs),
     Exec(exec::ExecArgs),
     Lint(lint::LintArgs),
-    Shadow(shadow::ShadowArgs),
     Apply(apply::ApplyArgs),
     Status(status::ClusterStatusArgs),
     Doctor(doctor::DoctorArgs),
@@ -71,9 +63,7 @@ pub(crate) enum CliCommand {
     Rebuild(rebuild::RebuildArgs),
     Etcd(etcd::EtcdArgs),
     Certs(certs::CertsArgs),
-    Tunnel(tunnel::TunnelArgs),
-    Dashboard(dashboard::DashboardArgs),
-    Kubeconfig(kubeconfig::KubeconfigArgs),
+    Access(access::AccessArgs),
     Init(Box<init::InitArgs>),
     Inventory(inventory::InventoryArgs),
     Vault(vault::VaultArgs),
@@ -86,23 +76,12 @@ pub(crate) enum CliCommand {
     Resume(resume::ResumeArgs),
     Doc(doc::DocArgs),
     Explain(explain::ExplainArgs),
-    Completions(completions::CompletionsArgs),
-    Man(man::ManArgs),
-    Schema(schema::SchemaArgs),
-    Lab(lab::LabArgs),
-    /// Run a helper command
-    #[command(subcommand)]
-    Util(UtilCommand),
+    Util(util::UtilArgs),
     Version(version::VersionArgs),
     #[command(hide = true, name = "__complete")]
-    Complete(completions::CompleteArgs),
+    Complete(util::completions::CompleteArgs),
     #[command(hide = true)]
     Agent(agent::AgentArgs),
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum UtilCommand {
-    Eject(eject::EjectArgs),
 }
 
 impl CliCommand {
@@ -130,9 +109,7 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Upgrade(args) => upgrade::run(args, context),
         CliCommand::Patch(args) => patch::run(args, context),
         CliCommand::Bundle(args) => bundle::run(args, context),
-        CliCommand::Tunnel(args) => tunnel::run(args, context),
-        CliCommand::Dashboard(args) => dashboard::run(args, context),
-        CliCommand::Kubeconfig(args) => kubeconfig::run(args, context),
+        CliCommand::Access(args) => access::run(args, context),
         CliCommand::Backup(args) => backup::run(args, context),
         CliCommand::Restore(args) => restore::run(args, context),
         CliCommand::Rebuild(args) => rebuild::run(args, context),
@@ -146,15 +123,10 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Runs(args) => runs::run(args, context),
         CliCommand::Explain(args) => explain::run(args, context),
         CliCommand::Doc(args) => doc::run(args, context),
-        CliCommand::Completions(args) => completions::run(args, context),
-        CliCommand::Complete(args) => completions::complete(args, context),
+        CliCommand::Complete(args) => util::completions::complete(args, context),
         CliCommand::Version(_) => version::run(context),
-        CliCommand::Man(args) => man::run(args, context),
-        CliCommand::Schema(args) => schema::run(args, context),
         CliCommand::Lint(args) => lint::run(args, context),
-        CliCommand::Shadow(args) => shadow::run(args, context),
-        CliCommand::Lab(args) => lab::run(args, context),
-        CliCommand::Util(UtilCommand::Eject(args)) => eject::run(args, context),
+        CliCommand::Util(args) => util::run(args, context),
         CliCommand::Vault(args) => vault::run(args, context),
         CliCommand::Config(args) => config::run(args, context),
         CliCommand::Agent(args) => agent::run(args),

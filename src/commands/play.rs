@@ -49,7 +49,7 @@ pub(crate) struct PlayArgs {
     records: RecordArgs,
 }
 
-// Shared with `shadow replay`. A doc comment here would become the help text of both.
+// Shared with `util shadow replay`. A doc comment here would become the help text of both.
 #[derive(Debug, Args)]
 pub(super) struct PlaybookArgs {
     /// Playbooks to run, in order

@@ -1,4 +1,4 @@
-//! What `kopsrun schema` says of files fits the files of this project, as the validator of Python's package jsonschema sees it.
+//! What `kopsrun util schema` says of files fits the files of this project, as the validator of Python's package jsonschema sees it.
 
 use crate::oracle;
 use std::fs;
@@ -22,7 +22,7 @@ const REQUIREMENTS: &str = "jsonschema==4.25.1\nPyYAML==6.0.3\n";
 fn faults(schema: &str, files: &[PathBuf]) -> String {
     let dir = tempfile::tempdir().expect("a directory");
     let printed = Command::new(env!("CARGO_BIN_EXE_kopsrun"))
-        .args(["schema", schema])
+        .args(["util", "schema", schema])
         .env("HOME", dir.path())
         .output()
         .expect("it starts");

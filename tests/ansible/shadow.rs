@@ -1,4 +1,4 @@
-//! `kopsrun shadow` on recordings of the real Ansible. A file that is edited after the recording stands for a difference.
+//! `kopsrun util shadow` on recordings of the real Ansible. A file that is edited after the recording stands for a difference.
 #![allow(
     clippy::disallowed_methods,
     reason = "tests read the environment of the machine that they run on"
@@ -52,7 +52,7 @@ impl ShadowProject {
         let bin = ansible.parent().expect("a directory").display();
         let path = std::env::var("PATH").unwrap_or_default();
         Command::new(env!("CARGO_BIN_EXE_kopsrun"))
-            .arg("shadow")
+            .args(["util", "shadow"])
             .args(args)
             .current_dir(self.dir.path())
             .env_clear()

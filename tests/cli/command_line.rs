@@ -64,7 +64,7 @@ fn runs_are_recorded_as_they_were_typed() {
 
 #[test]
 fn an_administrators_key_is_not_shown() {
-    let shown = case(&[]).on_terminal(&[], &["kopsrun", "kubeconfig"]);
+    let shown = case(&[]).on_terminal(&[], &["kopsrun", "access", "kubeconfig"]);
     assert_shows(&shown, 5, "kubeconfig --to");
 }
 

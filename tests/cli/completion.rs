@@ -74,7 +74,7 @@ fn bash_completes() {
         ("hosts.ini", HOSTS),
         (
             "bashrc",
-            "PS1='ready> '; source <(kopsrun completions bash)\n",
+            "PS1='ready> '; source <(kopsrun util completions bash)\n",
         ),
     ]);
     let typed = "kopsrun -i hos\t exe\t etcd,wo\t --list-h\t --limit=fi\t; exit\\n";

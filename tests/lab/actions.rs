@@ -197,8 +197,11 @@ fn an_action_plugin_runs_over_ssh_and_its_run_in_ansible_is_replayed() {
     let path = format!("{}/bin:/usr/bin:/bin", oracle::home().display());
     for (command, words) in [
         ("play site.yml", "ok=2"),
-        ("shadow record run -- ansible-playbook site.yml", "ok=2"),
-        ("shadow replay run site.yml", "results replayed: 2"),
+        (
+            "util shadow record run -- ansible-playbook site.yml",
+            "ok=2",
+        ),
+        ("util shadow replay run site.yml", "results replayed: 2"),
     ] {
         let mut command = lab.command(&command.split(' ').collect::<Vec<_>>());
         // Ansible's default would leave an ssh behind for a minute.

@@ -251,7 +251,7 @@ fn other_programs_get_in(cluster: &KubeCluster) {
     let other = "kind: Config\nclusters: [{name: other, cluster: {server: 'https://other'}}]\n";
     lab.write("access/admin.conf", other);
     for _ in 0..2 {
-        lab.succeed(&["kubeconfig", "--to", path]);
+        lab.succeed(&["access", "kubeconfig", "--to", path]);
     }
     let merged = std::fs::read_to_string(&file).expect("a kubeconfig");
     assert!(merged.contains("https://other") && merged.matches("server: ").count() == 2);
@@ -263,7 +263,7 @@ fn other_programs_get_in(cluster: &KubeCluster) {
     lab.kopsrun(&["status", "--kubeconfig", path])
         .says(0, &["4 of 4 nodes ready"]);
 
-    let mut tunnel = lab.start(&["tunnel", "api"]);
+    let mut tunnel = lab.start(&["access", "tunnel", "api"]);
     let mut lines = BufReader::new(tunnel.stdout.take().expect("its output")).lines();
     let access = lines.find_map(|line| {
         line.ok()?

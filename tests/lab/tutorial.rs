@@ -140,7 +140,7 @@ fn a_stranger_installs_the_package_and_follows_the_tutorial() {
     let mut inside = false;
     for TutorialCommand { command, printed } in typed {
         match command.as_str() {
-            "kopsrun lab in bash" => inside = true,
+            "kopsrun util lab in bash" => inside = true,
             "exit" => inside = false,
             _ => {
                 let mut shell = Command::new("env");

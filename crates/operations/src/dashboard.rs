@@ -22,7 +22,7 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
     let services = kube.services().await?;
     let (namespace, name) = find(&services).ok_or_else(|| {
         StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(format!(
-            "kopsrun looked for the services {}; for another service: kopsrun tunnel HOST:PORT",
+            "kopsrun looked for the services {}; for another service: kopsrun access tunnel HOST:PORT",
             NAMES.join(", ")
         ))
     })?;

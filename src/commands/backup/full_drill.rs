@@ -7,7 +7,7 @@ use crate::backup::{BackupSet, RecoveryTime};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
-use crate::commands::lab;
+use crate::commands::util::lab;
 use crate::journal::{EventSink, MessageLevel, RunEvent};
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
@@ -100,7 +100,10 @@ impl<'a> FullDrill<'a> {
             Ok(_) if !ended.success() => Err(StepFailure::new(
                 "the lab, which has the cluster's keys, was not removed",
             )
-            .hint(format!("remove it: LAB={} kopsrun lab down", lab_name()))),
+            .hint(format!(
+                "remove it: LAB={} kopsrun util lab down",
+                lab_name()
+            ))),
             measured => measured,
         }
     }
@@ -130,7 +133,7 @@ impl<'a> FullDrill<'a> {
         let directory = Path::new(directory.trim_end());
         if !directory.is_absolute() {
             return Err(StepFailure::new("the lab's machines could not be created")
-                .hint("see what the lab needs: kopsrun lab help"));
+                .hint("see what the lab needs: kopsrun util lab help"));
         }
         let mut command = self.rebuild_command(directory).map_err(lab_failure)?;
         let begin = Instant::now();

@@ -127,7 +127,7 @@ fn a_kubeconfig_of_a_host_runs_nothing_here(cluster: &KubeCluster) {
     for plane in &PLANES[1..] {
         lab.sh(plane, &write);
     }
-    for words in [&["status"][..], &["kubeconfig", "--to", path]] {
+    for words in [&["status"][..], &["access", "kubeconfig", "--to", path]] {
         let ran = lab.kopsrun(words);
         assert!(
             ran.text().contains("is not allowed in a kubeconfig"),

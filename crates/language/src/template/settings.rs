@@ -47,7 +47,7 @@ pub struct TemplateSettings {
     pub command: Option<RunCommand>,
     /// For `kopsrun lint`: the templates may be anybody's, so only harmless lookups run.
     pub only_reads: bool,
-    /// For `kopsrun shadow replay`.
+    /// For `kopsrun util shadow replay`.
     pub replay: Option<ReplayLookup>,
     /// `jinja2_native`: templates give what their expressions give, and text that reads as a literal of Python is one.
     pub native: bool,

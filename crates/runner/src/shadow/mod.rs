@@ -1,4 +1,4 @@
-//! `kopsrun shadow replay`: runs playbooks with the results that the real Ansible got, and compares what both did.
+//! `kopsrun util shadow replay`: runs playbooks with the results that the real Ansible got, and compares what both did.
 //!
 //! The runner works as always, except that every call of a module goes to [`ShadowReplay::call`]. Each host has a queue of
 //! recorded steps, and each result of a task or loop item must match the next step.

@@ -117,7 +117,7 @@ impl AnsibleRecording {
             Diagnostic::new(format!(
                 "{path} is not a recording of this kopsrun version: line {number} is invalid"
             ))
-            .hint("see how to record a run: kopsrun shadow record --help")
+            .hint("see how to record a run: kopsrun util shadow record --help")
         };
         let file = File::open(path).map_err(|error| {
             Diagnostic::new(format!("the recording can't be read: {error}"))

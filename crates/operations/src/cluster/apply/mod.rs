@@ -169,7 +169,7 @@ async fn create_cluster(
         node_marks::record_or_warn(site, options, run).await;
     }
     let next = [
-        "get access to it: kopsrun kubeconfig --to FILE",
+        "get access to it: kopsrun access kubeconfig --to FILE",
         "take the first backup: kopsrun backup create",
     ];
     let done = (

@@ -1,4 +1,4 @@
-//! `kopsrun shadow record`: runs the real ansible-playbook with the callback plugin.
+//! `kopsrun util shadow record`: runs the real ansible-playbook with the callback plugin.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -14,8 +14,8 @@ use std::process::Command;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun shadow record run.jsonl -- ansible-playbook site.yml -i inventory.yml --check
-  kopsrun shadow record run.jsonl -- ./deploy.sh staging";
+  kopsrun util shadow record run.jsonl -- ansible-playbook site.yml -i inventory.yml --check
+  kopsrun util shadow record run.jsonl -- ./deploy.sh staging";
 
 /// Run ansible-playbook and record what it does
 ///
@@ -68,7 +68,7 @@ pub(super) fn run(args: &RecordShadowArgs, context: &CommandContext) -> Result<u
     eprintln!(
         "The run is recorded in {shown}. The file may hold secrets: delete it after the replay."
     );
-    eprintln!("Replay it with the same options: kopsrun shadow replay {shown} {options}");
+    eprintln!("Replay it with the same options: kopsrun util shadow replay {shown} {options}");
     Ok(code.unwrap_or(ExitKind::Interrupted.code()))
 }
 

@@ -1,4 +1,4 @@
-//! `kopsrun tunnel`: a way into the cluster for other programs.
+//! `kopsrun access tunnel`: a way into the cluster for other programs.
 
 use super::kubeconfig;
 use crate::cli::block_on;
@@ -12,9 +12,9 @@ use tokio::net::TcpListener;
 
 const TUNNEL: &str = "\
 Examples:
-  kopsrun tunnel api -i inventory.yml  # prints the KUBECONFIG to use with kubectl
-  kopsrun tunnel etcd -i inventory.yml --port 2379
-  kopsrun tunnel node4:10250 -i inventory.yml
+  kopsrun access tunnel api -i inventory.yml  # prints the KUBECONFIG to use with kubectl
+  kopsrun access tunnel etcd -i inventory.yml --port 2379
+  kopsrun access tunnel node4:10250 -i inventory.yml
 
 Each connection goes through a control-plane node that is reachable at that
 time, so the tunnel survives the failure of some of them. Press Ctrl-C to stop.";

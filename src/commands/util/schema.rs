@@ -1,4 +1,4 @@
-//! `kopsrun schema`: what editors need to know of the files that people write.
+//! `kopsrun util schema`: what editors need to know of the files that people write.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun schema playbook >~/.config/kopsrun/playbook.json
+  kopsrun util schema playbook >~/.config/kopsrun/playbook.json
   # then, in the first line of a playbook: # yaml-language-server: $schema=~/.config/kopsrun/playbook.json";
 
 /// Print a JSON Schema for editor completion and validation

@@ -1,4 +1,4 @@
-//! `kopsrun completions`: scripts for shells. Those of bash, zsh and fish ask the hidden command `__complete` at each Tab.
+//! `kopsrun util completions`: scripts for shells. Those of bash, zsh and fish ask the hidden command `__complete` at each Tab.
 
 mod cursor;
 mod values;
@@ -11,9 +11,9 @@ use cursor::CursorPosition;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun completions bash >/etc/bash_completion.d/kopsrun
-  kopsrun completions zsh >/usr/local/share/zsh/site-functions/_kopsrun
-  kopsrun completions fish >~/.config/fish/completions/kopsrun.fish
+  kopsrun util completions bash >/etc/bash_completion.d/kopsrun
+  kopsrun util completions zsh >/usr/local/share/zsh/site-functions/_kopsrun
+  kopsrun util completions fish >~/.config/fish/completions/kopsrun.fish
 
 bash, zsh and fish also complete hosts, groups, backup sets, runs and modules.
 Completion only reads local files. It runs no inventory script and opens no
@@ -57,7 +57,7 @@ pub(crate) struct CompleteArgs {
 type WordCandidate = (String, String);
 
 /// Prints one candidate a line, with a tab in front of its description.
-pub(super) fn complete(args: &CompleteArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(crate) fn complete(args: &CompleteArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let (before, word) = cursor::split_line(&args.line);
     // In front of the command, the grammar doesn't know this option.
     if before

@@ -1,13 +1,13 @@
-//! `kopsrun kubeconfig`: an administrator's access for other programs.
+//! `kopsrun access kubeconfig`: an administrator's access for other programs.
 
 mod merge;
 
-use super::vault::files;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::cli::{output_file, slow_hosts};
+use crate::commands::vault::files;
 use crate::operations::cluster::name::guess_name;
 use crate::operations::tunnel;
 use crate::secret::Secret;
@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 const KUBECONFIG: &str = "\
 Examples:
-  kopsrun kubeconfig -i inventory.yml --to ~/.kube/config
-  kopsrun kubeconfig -i inventory.yml --server https://api.example.com:6443 --to admin.conf
+  kopsrun access kubeconfig -i inventory.yml --to ~/.kube/config
+  kopsrun access kubeconfig -i inventory.yml --server https://api.example.com:6443 --to admin.conf
 
 The kubeconfig grants administrator access. Protect it like a password.
 It is written to a file or a pipe, but never to a terminal. In an existing
@@ -47,7 +47,7 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
         let why =
             "the kubeconfig contains an administrator's key, so it is not shown on a terminal";
         return Err(CliFailure::new(ExitKind::Refused, why)
-            .hint("write it to a file: kopsrun kubeconfig --to admin.conf"));
+            .hint("write it to a file: kopsrun access kubeconfig --to admin.conf"));
     }
     let site = args.operation.site(context)?;
     block_on(context, async {

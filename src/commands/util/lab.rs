@@ -1,4 +1,4 @@
-//! `kopsrun lab`: the scripts that make real machines on this one, for who has only the program.
+//! `kopsrun util lab`: the scripts that make real machines on this one, for who has only the program.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -23,10 +23,10 @@ const FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/lab.rs"));
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
-    after_help = "Examples:\n  kopsrun lab help\n  kopsrun lab up node1 node2 node3 && kopsrun lab etcd 35 node1 node2 node3\n  kopsrun lab inventory >inventory.yml\n  kopsrun lab in kopsrun etcd status -i inventory.yml\n  kopsrun lab down"
+    after_help = "Examples:\n  kopsrun util lab help\n  kopsrun util lab up node1 node2 node3 && kopsrun util lab etcd 35 node1 node2 node3\n  kopsrun util lab inventory >inventory.yml\n  kopsrun util lab in kopsrun etcd status -i inventory.yml\n  kopsrun util lab down"
 )]
 pub(crate) struct LabArgs {
-    /// Lab command (see `kopsrun lab help`)
+    /// Lab command (see `kopsrun util lab help`)
     #[arg(
         value_name = "VERB",
         trailing_var_arg = true,
@@ -36,7 +36,7 @@ pub(crate) struct LabArgs {
 }
 
 /// The lab's script, unpacked.
-pub(super) fn unpack_script(context: &CommandContext) -> Result<PathBuf, CliFailure> {
+pub(crate) fn unpack_script(context: &CommandContext) -> Result<PathBuf, CliFailure> {
     if !host::platform::IS_LINUX {
         return Err(CliFailure::new(ExitKind::Input, "the lab needs Linux")
             .hint("run it in a virtual machine with Debian 12 or newer"));

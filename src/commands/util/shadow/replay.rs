@@ -1,4 +1,4 @@
-//! `kopsrun shadow replay`: replays a recording, and shows the differences.
+//! `kopsrun util shadow replay`: replays a recording, and shows the differences.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -17,9 +17,9 @@ use std::path::{Path, PathBuf};
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun shadow replay run.jsonl site.yml -i inventory.yml
-  kopsrun shadow replay run.jsonl site.yml -i inventory.yml -e @site-vars.yml --show-values
-  kopsrun shadow replay run.jsonl site.yml -i inventory.yml --output json";
+  kopsrun util shadow replay run.jsonl site.yml -i inventory.yml
+  kopsrun util shadow replay run.jsonl site.yml -i inventory.yml -e @site-vars.yml --show-values
+  kopsrun util shadow replay run.jsonl site.yml -i inventory.yml --output json";
 
 /// Hosts that a line of text names.
 const NAMED_HOSTS: usize = 5;
@@ -35,7 +35,7 @@ const NAMED_HOSTS: usize = 5;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct ReplayShadowArgs {
-    /// File written by `kopsrun shadow record`
+    /// File written by `kopsrun util shadow record`
     #[arg(value_name = "RECORDING")]
     recording: PathBuf,
     #[command(flatten)]

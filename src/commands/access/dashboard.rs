@@ -1,4 +1,4 @@
-//! `kopsrun dashboard`: the Kubernetes dashboard on this machine.
+//! `kopsrun access dashboard`: the Kubernetes dashboard on this machine.
 
 use super::tunnel::listen;
 use crate::cli::block_on;
@@ -11,8 +11,8 @@ use clap::Args;
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun dashboard -i inventory.yml
-  kopsrun dashboard -i inventory.yml --role cluster-admin  # with write access
+  kopsrun access dashboard -i inventory.yml
+  kopsrun access dashboard -i inventory.yml --role cluster-admin  # with write access
 
 The dashboard must already be installed in the cluster. The token expires after
 one hour, or when this command exits.";

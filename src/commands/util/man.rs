@@ -1,15 +1,15 @@
-//! `kopsrun man`: manual pages, made from the grammar itself.
+//! `kopsrun util man`: manual pages, made from the grammar itself.
 
-use super::doc;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::commands::doc;
 use clap::Args;
 use std::path::PathBuf;
 
 /// Write a manual page for each command
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun man --to /usr/local/share/man/man1 && man kopsrun-replace-node\n  kopsrun man --markdown --to docs/reference"
+    after_help = "Examples:\n  kopsrun util man --to /usr/local/share/man/man1 && man kopsrun-replace-node\n  kopsrun util man --markdown --to docs/reference"
 )]
 pub(crate) struct ManArgs {
     /// Target directory (must exist)
@@ -65,7 +65,7 @@ mod tests {
     fn help_of_all_commands() {
         // Help shows the values that variables have at the moment.
         let filters = vec![(r"\[env:\s+(\w+)=[^\]]*\]", "[env: $1=]")];
-        insta::with_settings!({ filters => filters, snapshot_path => "../../tests/vectors", prepend_module_to_snapshot => false }, {
+        insta::with_settings!({ filters => filters, snapshot_path => "../../../tests/vectors", prepend_module_to_snapshot => false }, {
             insta::assert_snapshot!("help", super::commands());
         });
     }

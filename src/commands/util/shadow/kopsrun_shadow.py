@@ -1,4 +1,4 @@
-"""Records a run of ansible-playbook for `kopsrun shadow replay`, as JSON lines in the file $KOPSRUN_SHADOW_RECORDING.
+"""Records a run of ansible-playbook for `kopsrun util shadow replay`, as JSON lines in the file $KOPSRUN_SHADOW_RECORDING.
 
 Callbacks see a result only after `changed_when`, `failed_when` and `until` have changed it, and they never see lookups. So this
 plugin also wraps some methods of the task executor, which the forked workers inherit. The wrappers only observe.
@@ -23,7 +23,7 @@ from ansible.utils import hashing
 DOCUMENTATION = """
 name: kopsrun_shadow
 type: notification
-short_description: records a run for kopsrun shadow replay
+short_description: records a run for kopsrun util shadow replay
 description: Does nothing unless the environment variable KOPSRUN_SHADOW_RECORDING names a new file.
 """
 

@@ -1,4 +1,4 @@
-//! `kopsrun shadow`: whether kopsrun would do what ansible-playbook did.
+//! `kopsrun util shadow`: whether kopsrun would do what ansible-playbook did.
 
 mod record;
 mod replay;
@@ -12,13 +12,13 @@ const PLUGIN: &str = include_str!("kopsrun_shadow.py");
 
 const EXAMPLES: &str = "\
 Examples:
-  kopsrun shadow record run.jsonl -- ansible-playbook site.yml -i inventory.yml --check
-  kopsrun shadow replay run.jsonl site.yml -i inventory.yml";
+  kopsrun util shadow record run.jsonl -- ansible-playbook site.yml -i inventory.yml --check
+  kopsrun util shadow replay run.jsonl site.yml -i inventory.yml";
 
 const PLUGIN_EXAMPLES: &str = "\
 Examples:
   mkdir -p callback_plugins
-  kopsrun shadow plugin > callback_plugins/kopsrun_shadow.py
+  kopsrun util shadow plugin > callback_plugins/kopsrun_shadow.py
   KOPSRUN_SHADOW_RECORDING=run.jsonl ansible-playbook site.yml";
 
 /// Compare kopsrun with a recorded Ansible run
