@@ -4,7 +4,7 @@ use clap::Command;
 
 /// The commands in the order of the help.
 const GROUPS: [(&str, &str); 7] = [
-    ("Start", "init apply doctor status top access"),
+    ("Start", "init apply doctor status access"),
     (
         "Nodes",
         "add-node replace-node remove-node node upgrade patch bundle",

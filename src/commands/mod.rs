@@ -32,7 +32,6 @@ mod resume;
 mod runs;
 mod serve;
 mod status;
-mod top;
 mod upgrade;
 mod util;
 mod vault;
@@ -71,7 +70,6 @@ pub(crate) enum CliCommand {
     Facts(facts::FactsArgs),
     Heal(Box<heal::HealArgs>),
     Serve(Box<serve::ServeArgs>),
-    Top(top::TopArgs),
     Runs(runs::RunsArgs),
     Resume(resume::ResumeArgs),
     Doc(doc::DocArgs),
@@ -119,7 +117,6 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Resume(args) => resume::run(args, context),
         CliCommand::Heal(args) => heal::run(args, context),
         CliCommand::Serve(args) => serve::run(args, context),
-        CliCommand::Top(args) => top::run(args, context),
         CliCommand::Runs(args) => runs::run(args, context),
         CliCommand::Explain(args) => explain::run(args, context),
         CliCommand::Doc(args) => doc::run(args, context),

@@ -10,6 +10,7 @@ use crate::cluster::kube::NodeTaint;
 use crate::operations::checks::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
+use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::etcd::status::EtcdStatus as Etcd;
 use crate::operations::node::api_route;
 use crate::operations::wording::{count_of, format_duration};
@@ -19,27 +20,44 @@ use crate::output::table::TextTable;
 use clap::Args;
 use futures::future::join;
 use jiff::{SignedDuration, Timestamp};
+use std::io::{self, Write};
+use std::time::Duration;
+
+/// Moves the cursor to the top left corner, and erases all below it.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Show an overview of the cluster
 ///
 /// Shows nodes, etcd, certificates, backups and running operations. The exit code is 2 if there is a problem.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun status -i inventory.yml\n  kopsrun status -i inventory.yml --output json"
+    after_help = "Examples:\n  kopsrun status -i inventory.yml\n  kopsrun status -i inventory.yml --output json\n  kopsrun status -i inventory.yml --watch"
 )]
 pub(crate) struct ClusterStatusArgs {
+    /// Refresh the overview on the terminal until Ctrl-C
+    ///
+    /// The pause between two checks is 5 seconds, or SECONDS.
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u64).range(1..))]
+    watch: Option<u64>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if args.watch.is_some() && (!context.terminal || context.format == OutputFormat::Json) {
+        let why = "--watch needs a terminal and text output";
+        return Err(
+            CliFailure::new(ExitKind::Usage, why).hint("to print the status once: kopsrun status")
+        );
+    }
     let site = args.operation.site(context)?;
     block_on(context, async {
-        let read = join(
-            cluster_status::read_cluster(&site),
-            api_route::summary(&site),
-        );
-        let (overview, routes) = slow_hosts::with_notice(&site, context, read).await;
+        if let Some(seconds) = args.watch {
+            let watching = watch(&site, Duration::from_secs(seconds), context);
+            let ended = context.cancel.run_until_cancelled(watching).await;
+            return ended.unwrap_or(Ok(0));
+        }
+        let (overview, routes) = read_overview(&site, context).await;
         match context.format {
             OutputFormat::Json => {
                 let mut document = serde_json::to_value(&overview).map_err(CliFailure::internal)?;
@@ -57,12 +75,34 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
     })
 }
 
-pub(super) fn draw(
-    report: &mut ReportText,
-    overview: &ClusterOverview,
-    routes: &[String],
-    now: Timestamp,
-) {
+async fn read_overview(
+    site: &ClusterSite,
+    context: &CommandContext,
+) -> (ClusterOverview, Vec<String>) {
+    let read = join(cluster_status::read_cluster(site), api_route::summary(site));
+    slow_hosts::with_notice(site, context, read).await
+}
+
+/// Ends only with an error. The old overview stays on the screen until the new one is complete.
+async fn watch(
+    site: &ClusterSite,
+    pause: Duration,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    loop {
+        let (overview, routes) = read_overview(site, context).await;
+        let (mut report, now) = (ReportText::default(), Timestamp::now());
+        draw(&mut report, &overview, &routes, now);
+        let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
+        report.field("updated", LineTone::Dim, &time);
+        // `print` would escape this. If the terminal is gone, the report below says so.
+        let _closed = write!(io::stdout(), "{CLEAR_SCREEN}");
+        context.print_report(&report)?;
+        tokio::time::sleep(pause).await;
+    }
+}
+
+fn draw(report: &mut ReportText, overview: &ClusterOverview, routes: &[String], now: Timestamp) {
     match &overview.kubernetes {
         Some(kubernetes) => draw_nodes(report, kubernetes),
         None => report.field("Kubernetes", LineTone::Dim, "unknown"),
