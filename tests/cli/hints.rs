@@ -35,7 +35,7 @@ const MUTUAL: &[(&str, &str)] = &[
     ("doctor", "recover"),
     // `etcd coldstart` advises --from, with which `etcd recover` doesn't count the disks.
     ("etcd coldstart", "etcd recover"),
-    // One folder has the hints of both: `etcd reclaim` is advised by `etcd alarms`, never by `etcd remove`.
+    // One folder has the hints of both: `etcd reclaim` is advised by `etcd disarm`, never by `etcd remove`.
     ("etcd reclaim", "etcd remove"),
     // `recover` names these when etcd has quorum: `etcd remove` for an unhealthy member, `etcd reclaim` after its removal.
     ("etcd reclaim", "recover"),

@@ -1,4 +1,4 @@
-//! `kopsrun etcd members|add|remove|promote|move-leader|defrag|compact|alarms|hashkv|quorum` against real etcd on real machines.
+//! `kopsrun etcd status|add|remove|promote|move-leader|defrag|compact|reclaim|disarm` against real etcd on real machines.
 //! Needs root and the lab.
 
 use crate::machines::TestLab;
@@ -46,21 +46,32 @@ fn leader(lab: &TestLab) -> String {
 fn members_are_changed_where_the_quorum_bears_it() {
     let lab = TestLab::with_etcd("members", "35");
     small(&lab);
-    lab.succeed(&["etcd", "members"])
-        .says(0, &["etcd1", "https://10.99.0.13:2380"]);
-    lab.succeed(&["etcd", "hashkv"])
-        .says(0, &["the same data at revision"]);
-    lab.succeed(&["etcd", "quorum"]).says(
+    lab.succeed(&["etcd", "status", "-v"]).says(
         0,
         &[
-            "3 of 3 voters healthy, 2 needed, 1 more may fail",
+            "etcd1",
+            "https://10.99.0.13:2380",
+            "https://10.99.0.13:2379",
+        ],
+    );
+    lab.succeed(&["etcd", "status", "--hashes"])
+        .says(0, &["the same data at revision"]);
+    lab.succeed(&["etcd", "status", "--failures", "1"]).says(
+        0,
+        &[
+            "3 of 3 voters healthy, quorum 2, failure tolerance 1",
             "promote the learner",
             "survives the failure of any 1 of the healthy members",
         ],
     );
-    lab.succeed(&["etcd", "quorum", "--crashes", "2"])
+    lab.succeed(&["etcd", "status", "--failures", "2"])
         .says(0, &["the quorum is lost if these fail: etcd1 + etcd2"]);
-    lab.succeed(&["etcd", "alarms"]).says(0, &["no alarm"]);
+    let all = lab.succeed(&["etcd", "status", "--hashes", "--failures=2", "-o", "json"]);
+    let all: Value = serde_json::from_str(&all.stdout).expect("JSON");
+    assert_eq!(all["view"]["alarms"], serde_json::json!([]));
+    assert_eq!(all["voters"]["tolerance"], 1);
+    assert_eq!(all["fatal_failures"][0], "etcd1 + etcd2");
+    assert_eq!(all["hashes"]["same"], true);
 
     let other = if leader(&lab) == "etcd2" {
         "etcd3"
@@ -91,13 +102,15 @@ fn members_are_changed_where_the_quorum_bears_it() {
     lab.run(&["kill", "node3"]);
     lab.kopsrun(&["etcd", "add", "https://10.99.0.14:2380", "--yes"])
         .says(5, &["etcd3 is unhealthy"]);
+    lab.kopsrun(&["etcd", "status", "--hashes"])
+        .says(2, &["2 of 3 voters healthy", "its hash can't be compared"]);
     lab.kopsrun(&["etcd", "defrag", "--yes"])
         .says(5, &["etcd3 is unhealthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--check"])
         .says(0, &["plan only", "2 voters, 2 healthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--yes"])
         .says(0, &["is removed"]);
-    let members = lab.succeed(&["etcd", "members"]).stdout;
+    let members = lab.succeed(&["etcd", "status"]).stdout;
     assert!(!members.contains("etcd3"), "{members}");
 }
 
@@ -111,15 +124,16 @@ pub fn fill_database(lab: &TestLab) {
 
 fn space_is_won_back(lab: &TestLab) {
     fill_database(lab);
-    lab.kopsrun(&["etcd", "alarms"]).says(2, &["NOSPACE"]);
-    lab.kopsrun(&["etcd", "alarms", "--disarm", "--yes"])
+    lab.kopsrun(&["etcd", "status"])
+        .says(2, &["ALARM: NOSPACE"]);
+    lab.kopsrun(&["etcd", "disarm", "--yes"])
         .says(2, &["would come back", "kopsrun etcd reclaim"]);
     lab.succeed(&["etcd", "compact", "--keep", "0", "--yes"])
         .says(0, &["compacted the history before revision"]);
     // Under the alarm it doesn't go by what the members call free.
     let defrag = ["etcd", "defrag", "--free", "90", "--yes"];
     lab.succeed(&defrag).says(0, &["3 databases defragmented"]);
-    lab.succeed(&["etcd", "alarms", "--disarm", "--yes"])
+    lab.succeed(&["etcd", "disarm", "--yes"])
         .says(0, &["no alarm is left"]);
     lab.succeed(&defrag).says(0, &["nothing to do"]);
     fill_database(lab);
@@ -128,7 +142,8 @@ fn space_is_won_back(lab: &TestLab) {
         "etcd reclaim",
     );
     lab.run(&["etcdctl", "node1", "put", "again", "writable"]);
-    lab.succeed(&["etcd", "hashkv"]).says(0, &["the same data"]);
+    lab.succeed(&["etcd", "status", "--hashes"])
+        .says(0, &["the same data"]);
 }
 
 fn learners_come_and_go(lab: &TestLab) {
@@ -139,9 +154,9 @@ fn learners_come_and_go(lab: &TestLab) {
         .says(0, &["as learner"]);
     lab.kopsrun(&["etcd", "add", "https://10.99.0.15:2380", "--yes"])
         .says(5, &["already has a learner"]);
-    let list = lab.succeed(&["etcd", "members", "--output", "json"]);
+    let list = lab.kopsrun(&["etcd", "status", "--output", "json"]);
     let list: Value = serde_json::from_str(&list.stdout).expect("JSON");
-    let found = list
+    let found = list["view"]["members"]
         .as_array()
         .expect("members")
         .iter()

@@ -31,7 +31,8 @@ fn an_etcd_of_kubeadm_survives_every_disaster() {
 
 /// Returns the name of a proven set.
 fn it_is_looked_at_backed_up_and_renewed(lab: &TestLab) -> String {
-    lab.succeed(&["etcd", "hashkv"]).says(0, &["the same data"]);
+    lab.succeed(&["etcd", "status", "--hashes"])
+        .says(0, &["the same data"]);
     lab.succeed(&["etcd", "move-leader", "node2", "--yes"])
         .says(0, &["node2"]);
     lab.succeed(&["etcd", "defrag", "--yes"]);

@@ -4,6 +4,7 @@ pub(super) mod members;
 mod recover;
 mod snapshot;
 mod status;
+mod tolerance;
 mod upgrade;
 
 use crate::cli::context::CommandContext;
@@ -20,11 +21,6 @@ pub(crate) struct EtcdArgs {
 #[derive(Debug, Subcommand)]
 enum EtcdCommand {
     Status(status::StatusArgs),
-    Members(members::MembersArgs),
-    Quorum(members::QuorumArgs),
-    #[command(name = "hashkv")]
-    HashKv(members::HashKvArgs),
-    Alarms(members::AlarmsArgs),
     Snapshot(snapshot::SnapshotArgs),
     Add(members::AddMemberArgs),
     /// Promote a learner to a voter once it has caught up
@@ -47,6 +43,7 @@ enum EtcdCommand {
     /// Compacts all history and defragments every member.
     #[command(after_help = "Examples:\n  kopsrun etcd reclaim -i inventory.yml")]
     Reclaim(members::MemberChangeArgs),
+    Disarm(members::DisarmArgs),
     Upgrade(upgrade::EtcdUpgradeArgs),
     Recover(recover::RecoverArgs),
     Coldstart(recover::ColdstartArgs),
@@ -56,10 +53,6 @@ pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFa
     match &args.verb {
         EtcdCommand::Status(args) => status::run(args, context),
         EtcdCommand::Snapshot(args) => snapshot::run(args, context),
-        EtcdCommand::Members(args) => members::list(args, context),
-        EtcdCommand::Quorum(args) => members::quorum(args, context),
-        EtcdCommand::HashKv(args) => members::hashkv(args, context),
-        EtcdCommand::Alarms(args) => members::alarms(args, context),
         EtcdCommand::Add(args) => members::add(args, context),
         EtcdCommand::Promote(args) => members::promote(args, context),
         EtcdCommand::MoveLeader(args) => members::move_leader(args, context),
@@ -67,6 +60,7 @@ pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFa
         EtcdCommand::Compact(args) => members::compact(args, context),
         EtcdCommand::Defrag(args) => members::defrag(args, context),
         EtcdCommand::Reclaim(args) => members::reclaim(args, context),
+        EtcdCommand::Disarm(args) => members::disarm(args, context),
         EtcdCommand::Upgrade(args) => upgrade::run(args, context),
         EtcdCommand::Recover(args) => recover::recover(args, context),
         EtcdCommand::Coldstart(args) => recover::coldstart(args, context),

@@ -1,5 +1,6 @@
 //! `kopsrun etcd status`: members, leader, health, what can be lost.
 
+use super::tolerance;
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -9,45 +10,146 @@ use crate::cli::slow_hosts;
 use crate::cluster::common_cause::describe_causes;
 use crate::cluster::{ClusterView, MemberHealth, ObservedMember};
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::etcd::members;
 use crate::operations::etcd::status::{self, EtcdStatus};
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;
 use clap::Args;
+use serde::Serialize;
+use serde_json::json;
 
-/// Show members, leader, health and failure tolerance
+/// Show members, leader, health, alarms and failure tolerance
 ///
 /// Health is tested with a linearizable read on each member. The exit code is 2 if a member is unhealthy or an
-/// alarm is active. With -v, the peer URLs are shown too.
+/// alarm is active. With -v, the peer URLs and client URLs are shown too.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  kopsrun etcd status -i inventory.yml\n  kopsrun etcd status -i inventory.yml --output json"
+    after_help = "Examples:\n  kopsrun etcd status -i inventory.yml\n  kopsrun etcd status -i inventory.yml --hashes --failures 2\n  kopsrun etcd status -i inventory.yml --output json"
 )]
 pub(super) struct StatusArgs {
+    /// Also compare the data hashes of all members
+    ///
+    /// Each member reads its whole database for this. The exit code is 2 if the hashes differ or can't be compared.
+    #[arg(long)]
+    hashes: bool,
+    /// Also show which failures of up to N members cost the quorum
+    ///
+    /// The failure tolerance after each step of a member replacement is shown too.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
+    failures: Option<u8>,
     #[command(flatten)]
     operation: OperationArgs,
+}
+
+/// The result of `--hashes`.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum HashComparison {
+    Compared {
+        revision: i64,
+        same: bool,
+        members: Vec<String>,
+    },
+    Failed {
+        error: String,
+    },
 }
 
 pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     block_on(context, async {
         let status = read_status(&site, context).await?;
+        let hashes = if args.hashes {
+            Some(compare_hashes(&site).await)
+        } else {
+            None
+        };
         match context.format {
             OutputFormat::Json => {
-                let document = serde_json::to_value(&status).map_err(CliFailure::internal)?;
-                context.print_json(&document)?;
+                context.print_json(&to_json(&status, args.failures, hashes.as_ref())?)?
             }
-            OutputFormat::Text => context.print_report(&draw(&status, context.verbosity > 0))?,
+            OutputFormat::Text => {
+                let mut report = draw(&status, context.verbosity > 0);
+                if let Some(failures) = args.failures {
+                    tolerance::draw(&mut report, &status.view, failures);
+                }
+                if let Some(hashes) = &hashes {
+                    draw_hashes(&mut report, hashes);
+                }
+                context.print_report(&report)?;
+            }
         }
-        let well = status.view.members.iter().all(ObservedMember::healthy)
+        let is_healthy = status.view.members.iter().all(ObservedMember::healthy)
             && status.view.alarms.is_empty()
-            && status.split.is_none();
-        Ok(if well { 0 } else { ExitKind::Failed.code() })
+            && status.split.is_none()
+            && matches!(
+                hashes,
+                None | Some(HashComparison::Compared { same: true, .. })
+            );
+        Ok(if is_healthy {
+            0
+        } else {
+            ExitKind::Failed.code()
+        })
     })
 }
 
-pub(super) async fn read_status(
+/// A failure is a part of the result, so that the rest of the status is still shown.
+async fn compare_hashes(site: &ClusterSite) -> HashComparison {
+    match members::compare_hashes(site).await {
+        Ok((revision, same, members)) => HashComparison::Compared {
+            revision,
+            same,
+            members,
+        },
+        Err(why) => HashComparison::Failed { error: why.message },
+    }
+}
+
+fn to_json(
+    status: &EtcdStatus,
+    failures: Option<u8>,
+    hashes: Option<&HashComparison>,
+) -> Result<serde_json::Value, CliFailure> {
+    let mut document = serde_json::to_value(status).map_err(CliFailure::internal)?;
+    let voters = status.view.voters();
+    document["voters"] = json!({
+        "total": voters.total, "healthy": voters.healthy, "quorum": voters.quorum(), "tolerance": voters.tolerance(),
+    });
+    if let Some(failures) = failures {
+        document["fatal_failures"] = tolerance::list_fatal_failures(&status.view, failures).into();
+    }
+    if let Some(hashes) = hashes {
+        document["hashes"] = json!(hashes);
+    }
+    Ok(document)
+}
+
+fn draw_hashes(report: &mut ReportText, hashes: &HashComparison) {
+    report.gap();
+    match hashes {
+        HashComparison::Failed { error } => report.line(LineTone::Bad, error),
+        HashComparison::Compared {
+            revision,
+            same,
+            members,
+        } => {
+            for member in members {
+                report.line(LineTone::Plain, member);
+            }
+            let (tone, verdict) = if *same {
+                (LineTone::Good, "the same data")
+            } else {
+                (LineTone::Bad, "DIFFERENT DATA")
+            };
+            report.line(tone, &format!("{verdict} at revision {revision}"));
+        }
+    }
+}
+
+async fn read_status(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<EtcdStatus, CliFailure> {
@@ -60,7 +162,15 @@ pub(super) async fn read_status(
 
 fn member_table(view: &ClusterView) -> TextTable {
     let mut table = TextTable::new([
-        "MEMBER", "ID", "STATE", "ROLE", "VERSION", "REVISION", "DB SIZE", "ADDRESS",
+        "MEMBER",
+        "ID",
+        "STATE",
+        "ROLE",
+        "VERSION",
+        "REVISION",
+        "DB SIZE",
+        "PEER URLS",
+        "CLIENT URLS",
     ]);
     for seen in &view.members {
         let (version, revision, size) =
@@ -84,6 +194,7 @@ fn member_table(view: &ClusterView) -> TextTable {
             revision,
             size,
             seen.member.peer_urls.join(","),
+            seen.member.client_urls.join(","),
         ]);
         table.set_tone("STATE", tone);
     }
@@ -94,10 +205,15 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
     let view = &status.view;
     let mut table = member_table(view);
     if !with_addresses {
-        table.remove_column("ADDRESS");
+        table.remove_column("PEER URLS");
+        table.remove_column("CLIENT URLS");
     }
     let mut report = ReportText::default();
     report.table(&table);
+    if view.stale {
+        let text = "this member list is not confirmed by a quorum and may be out of date";
+        report.line(LineTone::ATTENTION, text);
+    }
     let unhealthy = view.members.iter().filter_map(|seen| match &seen.health {
         MemberHealth::Sick { reason } => Some((seen.member.label().to_owned(), reason)),
         _ => None,

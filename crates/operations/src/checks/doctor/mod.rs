@@ -216,7 +216,7 @@ async fn check_etcd_data(
         Err(why) => {
             let told = format!("the members' data were not compared: {why}");
             DoctorFinding::new(CLUSTER, WHAT, FindingState::Warning, told)
-                .advise("try it again: kopsrun etcd hashkv")
+                .advise("try it again: kopsrun etcd status --hashes")
         }
     })
 }

@@ -55,6 +55,6 @@ pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFai
         (revision, false) => Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"
         ))
-        .hint("see which one differs: kopsrun etcd hashkv")),
+        .hint("see which one differs: kopsrun etcd status --hashes")),
     }
 }
