@@ -19,11 +19,17 @@ Examples:
   kopsrun recover -i inventory.yml --plan
   kopsrun recover -i inventory.yml --accept-new-host-key node2  # node2 is a new, empty machine
   kopsrun recover -i inventory.yml --fenced node3  # node3 is confirmed to be powered off
+  kopsrun recover -i inventory.yml --from node1  # keep the data on node1, whatever else is left
 
 This command reads the etcd data on every reachable host and chooses the method
 that loses the least data. It starts the members, recovers from a surviving
 member, or restores the newest verified backup. Then empty machines rejoin as
 etcd members and nodes.
+
+A recovery from a surviving member stops that member and copies its data to the
+controller. A temporary etcd turns the copy into a verified backup set. That
+set is restored on all etcd hosts. Old data is moved aside. Writes that only
+other members had will be lost.
 
 Each operation shows its plan and asks for confirmation. After an interruption,
 run the same command again.";
@@ -43,6 +49,11 @@ pub(crate) struct RecoverClusterArgs {
     /// The host is left out. It must not come back with its old etcd data. Can be repeated.
     #[arg(long, value_name = "NODE")]
     fenced: Vec<String>,
+    /// Recover etcd from this host's data
+    ///
+    /// The data of all other members, and newer backups, are not used. It is refused while etcd has quorum.
+    #[arg(long, value_name = "NODE")]
+    from: Option<String>,
     /// Directory on the controller with etcd and etcdutl
     ///
     /// The binaries are used for machines that do not have them. Before etcd 3.5, etcdctl is needed instead of etcdutl.
@@ -54,6 +65,15 @@ pub(crate) struct RecoverClusterArgs {
 
 pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let mut done = Vec::new();
+    // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
+    if args.from.is_some() {
+        let action = RecoveryAction::FromSurvivor(args.from.clone());
+        let code = carry_out(&action, args, context)?;
+        if code != 0 || args.plan {
+            return Ok(code);
+        }
+        done.push(action);
+    }
     loop {
         let site = args.operation.site(context)?;
         let plan = block_on(context, async {

@@ -12,9 +12,9 @@ const OPERATIONS: &[(&str, &str)] = &[
     ("etcd/members", "etcd remove"),
     ("etcd/members", "etcd reclaim"),
     ("etcd/membership", "replace-node"),
-    ("etcd/recover", "etcd recover"),
+    ("etcd/recover", "recover"),
     ("etcd/restore_etcd", "restore etcd"),
-    ("etcd/start_all", "etcd coldstart"),
+    ("etcd/start_all", "recover"),
     ("etcd/upgrade", "etcd upgrade"),
     ("certs/renew", "certs renew"),
     ("node/add", "add-node"),
@@ -33,22 +33,16 @@ const MUTUAL: &[(&str, &str)] = &[
     ("doctor", "etcd upgrade"),
     // `recover` names `doctor` only when etcd has quorum and nothing is left that it can do.
     ("doctor", "recover"),
-    // `etcd coldstart` advises --from, with which `etcd recover` doesn't count the disks.
-    ("etcd coldstart", "etcd recover"),
     // One folder has the hints of both: `etcd reclaim` is advised by `etcd disarm`, never by `etcd remove`.
     ("etcd reclaim", "etcd remove"),
     // `recover` names these when etcd has quorum: `etcd remove` for an unhealthy member, `etcd reclaim` after its removal.
     ("etcd reclaim", "recover"),
     ("etcd remove", "recover"),
-    // `etcd recover` names `recover` when etcd has quorum or no voter has data; then `recover` doesn't offer it, or says to stop etcd.
-    ("etcd recover", "recover"),
-    // `restore etcd` names `etcd recover` only when a run can't be resumed.
-    ("etcd recover", "restore etcd"),
     // `replace-node` names it for learners and unhealthy members, whose removal is not refused.
     ("etcd remove", "replace-node"),
     // `recover` names `replace-node` when etcd has quorum and space, and is named when it lacks one of them.
     ("recover", "replace-node"),
-    // `restore etcd` names `recover` in its plan, not in a refusal.
+    // `restore etcd` names `recover` in its plan, and when a run can't be resumed.
     ("recover", "restore etcd"),
 ];
 

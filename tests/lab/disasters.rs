@@ -72,13 +72,12 @@ fn no_write_is_lost_by_a_cold_start_and_a_recovery() {
             "systemctl disable -q etcd; systemctl kill -s KILL etcd; systemctl stop etcd",
         );
     }
-    let coldstart = ["etcd", "coldstart", "--yes"];
-    lab.succeed(&coldstart);
+    let recover = ["recover", "--yes"];
+    lab.succeed(&recover).says(0, &["nothing is lost"]);
     check.assert_healthy("a cold start");
-    lab.has_nothing_to_do(&coldstart, &["verify"]);
+    lab.has_nothing_to_do(&recover, &[]);
     lose_two_disks(lab);
-    let recover = ["etcd", "recover", "--yes"];
-    lab.succeed(&recover);
+    lab.succeed(&recover).says(0, &["from a surviving member"]);
     check.assert_healthy("a recovery");
     lab.has_nothing_to_do(&recover, &[]);
     let (written, lost, _) = writer.result(&cluster);

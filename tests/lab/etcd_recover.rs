@@ -1,4 +1,4 @@
-//! `kopsrun etcd recover` and `etcd coldstart` on real machines with real etcd. Needs root and the lab.
+//! `kopsrun recover` starts stopped members, or uses a survivor's data, on real machines with real etcd. Needs root and the lab.
 
 #![allow(
     clippy::print_stdout,
@@ -27,22 +27,24 @@ fn lose(lab: &TestLab, host: &str) {
 fn members_of_a_stopped_cluster_are_started_together() {
     let lab = TestLab::with_etcd("coldstart", "35");
     lab.etcdctl("node1", &["put", "before", "kept"]);
-    lab.succeed(&["etcd", "coldstart", "--yes"])
-        .says(0, &["already done", "3 of 3 voters are healthy"]);
+    lab.succeed(&["recover", "--yes"]).says(
+        0,
+        &["Nothing is left to recover", "3 of 3 voters are healthy"],
+    );
     for host in NODES {
         lab.run(&["sh", host, "systemctl", "disable", "-q", "--now", "etcd"]);
     }
-    lab.kopsrun(&["etcd", "coldstart", "--plan"])
+    lab.kopsrun(&["recover", "--plan"])
         .says(0, &["node1, node2, node3", "nothing was changed"]);
-    lab.kopsrun(&["etcd", "coldstart"])
-        .says(5, &["not confirmed"]);
+    lab.kopsrun(&["recover"]).says(5, &["not confirmed"]);
     // Data of a majority are no reason to lose any.
-    lab.kopsrun(&["etcd", "recover", "--yes"])
-        .says(5, &["enough members for quorum", "kopsrun etcd coldstart"]);
+    lab.kopsrun(&["recover", "--plan"])
+        .says(0, &["nothing is lost", "To do: start etcd"]);
     lab.run(&["kill", "node3"]);
-    let done = lab.succeed(&["etcd", "coldstart", "--yes"]);
+    // The exit code is 2 as long as a host is missing.
+    let done = lab.kopsrun(&["recover", "--yes"]);
     done.says(
-        0,
+        2,
         &[
             "node3 is unreachable and is left out",
             "2 of 3 voters are healthy, 0 more",
@@ -52,10 +54,10 @@ fn members_of_a_stopped_cluster_are_started_together() {
     let kept = lab.etcdctl("node2", &["get", "before", "--print-value-only"]);
     assert_eq!(kept.trim(), "kept");
     assert_eq!(lab.sh("node1", "systemctl is-enabled etcd"), "enabled");
-    // Fewer than a majority are not begun with: recover is for them.
+    // Fewer than a majority are not started, and their data count only once the others are fenced.
     lose(&lab, "node2");
-    lab.kopsrun(&["etcd", "coldstart", "--yes"])
-        .says(5, &["1 of 3 voters", "2 are needed", "kopsrun recover"]);
+    lab.kopsrun(&["recover", "--yes"])
+        .says(5, &["may have the newest data", "--fenced node3"]);
 }
 
 /// The survivor's keys are all there, on two members that serve, and old data lie aside.
@@ -81,14 +83,14 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
         lab.etcdctl("node1", &["put", &key, "kept"]);
         wanted.push(key);
     }
-    lab.kopsrun(&["etcd", "recover", "--yes"])
+    lab.kopsrun(&["recover", "--from", "node1", "--yes"])
         .says(5, &["has quorum: 3 of 3"]);
     lab.run(&["kill", "node3"]);
     // The last that was acknowledged by a majority, never in any backup.
     lab.etcdctl("node1", &["put", "key5", "kept"]);
     wanted.push("key5".to_owned());
     lose(&lab, "node2");
-    lab.kopsrun(&["etcd", "recover", "--yes"]).says(
+    lab.kopsrun(&["recover", "--from", "node1", "--yes"]).says(
         5,
         &[
             "node3 is unreachable",
@@ -96,7 +98,7 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
             "--fenced node3",
         ],
     );
-    let fenced = ["etcd", "recover", "--fenced", "node3"];
+    let fenced = ["recover", "--from", "node1", "--fenced", "node3"];
     lab.kopsrun(&[&fenced[..], &["--plan"]].concat())
         .says(0, &["node1: raft log ends at entry", "nothing was changed"])
         // The restore asks no second question, so its warnings are in this plan.
@@ -107,8 +109,9 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
     );
     let yes = [&fenced[..], &["--yes"]].concat();
     let done = lab.kopsrun(&yes);
+    // The exit code is 2 as long as node3 is missing.
     done.says(
-        0,
+        2,
         &[
             "the data on node1 has 6 keys",
             "VERIFIED",
@@ -140,12 +143,12 @@ fn a_lost_quorum_is_recovered_from_the_data_of_a_survivor() {
         wanted.push(key);
         lose(&lab, "node2");
         kills += usize::from(lab.kill_at(&yes, moment));
-        let again = match n % 2 {
-            0 => lab.kopsrun(&yes),
-            _ => lab.kopsrun(&["resume", "last", "--yes"]),
+        let (again, code) = match n % 2 {
+            0 => (lab.kopsrun(&yes), 2),
+            _ => (lab.kopsrun(&["resume", "last", "--yes"]), 0),
         };
         println!("{when}: then {:?}", again.took);
-        assert_eq!(again.code, 0, "{when}: {again}");
+        assert_eq!(again.code, code, "{when}: {again}");
         is_recovered(&lab, &wanted, &when);
     }
     assert!(
@@ -174,7 +177,7 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
     lab.run(&["sh", "node2", "systemctl", "stop", "etcd"]);
     lose(&lab, "node3");
     lab.sh("node2", "sed -i /BATCH_INTERVAL/d /etc/etcd.env");
-    let done = lab.kopsrun(&["etcd", "recover", "--yes"]);
+    let done = lab.kopsrun(&["recover", "--yes"]);
     done.says(
         0,
         &[
@@ -186,6 +189,6 @@ fn data_of_a_killed_member_of_3_4_are_enough() {
     for host in NODES {
         assert_eq!(keys(&lab, host), wanted, "{host}");
     }
-    lab.kopsrun(&["etcd", "recover", "--yes"])
+    lab.kopsrun(&["recover", "--from", "node2", "--yes"])
         .says(5, &["has quorum: 3 of 3"]);
 }

@@ -130,11 +130,11 @@ fn every_operation(version: &str, newer: Option<&str>) {
     for host in NODES {
         lab.sh(host, "systemctl stop etcd");
     }
-    change("etcd coldstart");
+    change("recover");
     for host in ["node1", "node3"] {
         lab.sh(host, LOSE);
     }
-    change("etcd recover");
+    change("recover");
 }
 
 /// A flag without a class would make operations refuse a cluster that uses it.

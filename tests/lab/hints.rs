@@ -9,13 +9,11 @@ use std::collections::BTreeMap;
 const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
 /// Commands that change nothing before they have asked.
-const RECOVERY: [&str; 7] = [
+const RECOVERY: [&str; 5] = [
     "recover",
     "replace-node",
     "restore etcd",
-    "etcd coldstart",
     "etcd reclaim",
-    "etcd recover",
     "etcd remove",
 ];
 
@@ -129,11 +127,14 @@ fn a_voter_is_lost_in_the_middle_of_a_replacement() {
     for host in ["node1", "node3"] {
         lab.sh(host, "systemctl stop etcd");
     }
-    lab.kopsrun(&["etcd", "coldstart"])
-        .says(5, &["1 of 2 voters"]);
-    lab.kopsrun(&["etcd", "recover", "--plan"])
-        .says(0, &["the surviving data is at revision"]);
-    walk_hints(&lab, &["etcd coldstart", "etcd recover"]);
+    lab.kopsrun(&["recover", "--plan"]).says(
+        0,
+        &[
+            "best recovery source: the data on node1",
+            "the surviving data is at revision",
+        ],
+    );
+    walk_hints(&lab, &["recover", "recover --from node1"]);
 }
 
 #[test]
@@ -143,10 +144,7 @@ fn stopped_members_a_learner_of_nobody_and_lost_disks() {
     for host in NODES {
         lab.sh(host, "systemctl stop etcd");
     }
-    walk_hints(
-        &lab,
-        &["etcd recover", "replace-node node2", "etcd reclaim"],
-    );
+    walk_hints(&lab, &["recover", "replace-node node2", "etcd reclaim"]);
     lab.succeed(&["etcd", "add", "https://10.99.0.14:2380", "--yes"]);
     walk_hints(&lab, &["recover", "replace-node node2 --in-place"]);
     lab.succeed(&["etcd", "add", "https://10.99.0.14:2380", "--yes"]);
@@ -158,7 +156,7 @@ fn stopped_members_a_learner_of_nobody_and_lost_disks() {
     walk_hints(
         &lab,
         &[
-            "etcd coldstart",
+            "recover",
             "replace-node node2",
             "etcd status",
             "etcd remove etcd2",
@@ -172,10 +170,7 @@ fn the_only_member_stops_and_then_loses_its_disk() {
     let lab = start_etcd("single", &NODES[..1]);
     crate::disasters::proven_set(&lab);
     lab.sh("node1", "systemctl stop etcd");
-    walk_hints(&lab, &["etcd recover", "replace-node node1"]);
+    walk_hints(&lab, &["recover", "replace-node node1"]);
     lab.sh("node1", LOSE);
-    walk_hints(
-        &lab,
-        &["etcd coldstart", "etcd recover", "replace-node node1"],
-    );
+    walk_hints(&lab, &["recover", "replace-node node1"]);
 }

@@ -47,8 +47,8 @@ const LOOKING: &[&[&str]] = &[
     &["etcd", "snapshot"],
     &["replace-node", "node2", "--in-place", "--plan"],
     &["certs", "renew", "--plan"],
-    &["etcd", "recover", "--plan"],
-    &["etcd", "coldstart", "--plan"],
+    &["recover", "--from", "node1", "--plan"],
+    &["recover", "--plan"],
 ];
 
 /// They change hosts, the attacker's too.
@@ -102,8 +102,8 @@ fn an_agent_that_lies_in_a_disaster_runs_nothing_elsewhere() {
     for seed in 1..3 {
         for words in [
             &["backup", "drill", &set][..],
-            &["etcd", "coldstart", "--yes"],
-            &["etcd", "recover", "--yes"],
+            &["recover", "--yes"],
+            &["recover", "--from", "node1", "--yes"],
             &["restore", "etcd", &set, "--yes"],
             &["restore", "certs", "node1"],
         ] {

@@ -41,7 +41,7 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
     for host in ["node2", "node3"] {
         lab.sh(host, "systemctl stop etcd");
     }
-    let mut first = lab.start(&["etcd", "coldstart", "--yes"]);
+    let mut first = lab.start(&["recover", "--yes"]);
     while !lab.recorded("step_started", "start") {
         assert!(first.try_wait().expect("a child").is_none(), "it has ended");
         std::thread::sleep(std::time::Duration::from_millis(20));
@@ -56,7 +56,7 @@ fn one_run_at_a_time_through_any_inventory(lab: &TestLab) -> String {
         .args(["-STOP", &first.id().to_string()])
         .status();
     assert!(stop.expect("kill").success());
-    let second = lab.bare(&["etcd", "coldstart", "--yes", "-i", "other.yml"]);
+    let second = lab.bare(&["recover", "--from", "node1", "--yes", "-i", "other.yml"]);
     let restore = lab.bare(&["restore", "certs", "node1", "--yes", "-i", "other.yml"]);
     first.kill().expect("SIGKILL");
     first.wait().expect("it ends");

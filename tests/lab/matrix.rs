@@ -313,7 +313,8 @@ fn coldstart(cell: MatrixCell) {
             _ => lab.sh(host, stop),
         };
     }
-    cell.carry_out("etcd coldstart", 0);
+    // The exit code is 2 as long as a node is missing.
+    cell.carry_out("recover", if cell.condition == OneDead { 2 } else { 0 });
     if cell.condition == OneDead {
         cell.power_on("node3");
     }

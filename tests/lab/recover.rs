@@ -36,7 +36,7 @@ fn the_data_of_members_that_sync_beat_an_older_backup() {
         "node1",
         "[ $(stat -c %s /var/lib/etcd/member/snap/db) -gt 16000000 ]",
     );
-    lab.kopsrun(&RECOVER).says(0, &["To do: etcd coldstart"]);
+    lab.kopsrun(&RECOVER).says(0, &["To do: start etcd"]);
     has_keys(&lab, &["a", "b"]);
 }
 
@@ -102,7 +102,7 @@ fn the_newer_of_survivor_and_backup_is_taken() {
     members_are_counted_in_the_data(&lab);
     lab.follow_hint(&plan, "recover").says(
         0,
-        &["etcd recover, then replace-node node2, then replace-node node3"],
+        &["from a surviving member, then replace-node node2, then replace-node node3"],
     );
     has_keys(&lab, &["a", "b"]);
     lab.has_nothing_to_do(&RECOVER, &[]);
@@ -116,8 +116,13 @@ fn members_are_counted_in_the_data(lab: &TestLab) {
         &all.replace("        node2:\n", "")
             .replace("        node3:\n", ""),
     );
-    lab.bare(&["etcd", "coldstart", "--yes", "-i", "alone.yml"])
-        .says(5, &["1 of 3", "2 are needed"]);
+    // Counted in the inventory, node1 would be a quorum that only has to be started.
+    let ran = lab.bare(&["recover", "--plan", "-i", "alone.yml"]);
+    assert!(
+        ran.text()
+            .contains("To do: recover etcd from a surviving member"),
+        "{ran}"
+    );
 }
 
 /// Each of the two is "another dead member" for the replacement of the other.
@@ -201,7 +206,10 @@ fn wrong_data_without_an_alarm_reach_no_backup_and_no_new_member() {
         let refused = lab.kopsrun(&Vec::from_iter(line.split(' ')));
         refused.says(
             code,
-            &["(etcd1 against etcd2), in the key a", "etcd recover --from"],
+            &[
+                "(etcd1 against etcd2), in the key a",
+                "kopsrun recover --from",
+            ],
         );
         assert!(!refused.text().contains("-value"), "{refused}");
     }
@@ -209,8 +217,7 @@ fn wrong_data_without_an_alarm_reach_no_backup_and_no_new_member() {
     for host in &NODES[..2] {
         lab.sh(host, STOP);
     }
-    lab.succeed(&["etcd", "recover", "--from", "node1", "--yes"]);
-    lab.succeed(&RECOVER);
+    lab.succeed(&["recover", "--from", "node1", "--yes"]);
     has_keys(&lab, &["a"]);
     assert!(lab.etcdctl("node2", &["get", "a"]).contains("right"));
 }

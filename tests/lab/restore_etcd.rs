@@ -279,8 +279,11 @@ fn a_restore_is_undone_and_then_gets_machines_at_new_addresses() {
         .says(5, &moved);
     restore(&lab, &set, &fenced).says(5, &moved);
     change_address(&lab, "node2", 82, 92);
-    lab.kopsrun(&[&["etcd", "coldstart", "--yes"], &keys[..]].concat())
-        .says(0, &["2 of 3 voters are healthy"]);
+    lab.kopsrun(&[&["recover", "--yes"], &keys[..]].concat())
+        .says(
+            0,
+            &["2 of 3 voters are healthy", "3 of 3 voters are healthy"],
+        );
 }
 
 const MOMENTS: [KillMoment<'_>; 9] = [

@@ -146,7 +146,7 @@ fn a_survivor_is_enough(lab: &TestLab) {
     lose(lab, "node3");
     killed(
         lab,
-        &["etcd", "recover", "--yes"],
+        &["recover", "--from", "node2", "--yes"],
         ("step_started", "rescue", 1200),
     );
     is_whole(lab, &["one", "three", "two"], "recovered");
@@ -158,11 +158,7 @@ fn after_a_full_stop_all_start_together(lab: &TestLab) {
     for host in NODES {
         lab.run(&["sh", host, "sh", "-c", off]);
     }
-    killed(
-        lab,
-        &["etcd", "coldstart", "--yes"],
-        ("step_started", "start", 100),
-    );
+    killed(lab, &["recover", "--yes"], ("step_started", "start", 100));
     is_whole(lab, &["one", "three", "two"], "started");
     assert_eq!(lab.sh("node2", "systemctl is-enabled kubelet"), "enabled");
 }

@@ -1,7 +1,6 @@
-//! `kopsrun etcd`: looks at etcd, takes snapshots, changes its members, keeps it small, brings it back.
+//! `kopsrun etcd`: looks at etcd, takes snapshots, changes its members and keeps it small.
 
 pub(super) mod members;
-mod recover;
 mod snapshot;
 mod status;
 mod tolerance;
@@ -11,7 +10,9 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use clap::{Args, Subcommand};
 
-/// Inspect, maintain and recover etcd
+/// Inspect and maintain etcd
+///
+/// If etcd is down or has lost its quorum, use `kopsrun recover`.
 #[derive(Debug, Args)]
 pub(crate) struct EtcdArgs {
     #[command(subcommand)]
@@ -45,8 +46,6 @@ enum EtcdCommand {
     Reclaim(members::MemberChangeArgs),
     Disarm(members::DisarmArgs),
     Upgrade(upgrade::EtcdUpgradeArgs),
-    Recover(recover::RecoverArgs),
-    Coldstart(recover::ColdstartArgs),
 }
 
 pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -62,7 +61,5 @@ pub(super) fn run(args: &EtcdArgs, context: &CommandContext) -> Result<u8, CliFa
         EtcdCommand::Reclaim(args) => members::reclaim(args, context),
         EtcdCommand::Disarm(args) => members::disarm(args, context),
         EtcdCommand::Upgrade(args) => upgrade::run(args, context),
-        EtcdCommand::Recover(args) => recover::recover(args, context),
-        EtcdCommand::Coldstart(args) => recover::coldstart(args, context),
     }
 }

@@ -117,7 +117,7 @@ fn names_setting(text: &str, name: &str) -> bool {
 
 /// For commands that have met a cluster with a quorum.
 fn check_hints(ran: &FinishedCommand) -> CellResult {
-    let hints = ["recover", "etcd recover", "restore etcd", "etcd coldstart"];
+    let hints = ["recover", "restore etcd"];
     let is_given = |hint: &&str| ran.text().contains(&format!("kopsrun {hint}"));
     require(!hints.iter().any(is_given), || {
         format!("etcd runs, and the hint is for a disaster: {ran}")

@@ -57,7 +57,7 @@ pub(super) fn refuse_without_majority(difference: &str, view: &ClusterView) -> S
     }
     failure
         .hint("to see which member is right, read a key from each with etcdctl get")
-        .hint("stop etcd on all members, then keep the data of that one: kopsrun etcd recover --from NODE")
+        .hint("stop etcd on all members, then keep the data of that one: kopsrun recover --from NODE")
         .hint("or stop all members, then restore a backup from before the damage: kopsrun restore etcd SET")
 }
 

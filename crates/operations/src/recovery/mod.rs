@@ -21,7 +21,7 @@ use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use std::fmt;
 
-/// One operation on the way back. Shown as the command that does the same.
+/// One operation on the way back. Shown as the command that does the same, where there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RecoveryAction {
     Coldstart,
@@ -41,9 +41,9 @@ pub enum RecoveryAction {
 impl fmt::Display for RecoveryAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Coldstart => write!(f, "etcd coldstart"),
-            Self::FromSurvivor(None) => write!(f, "etcd recover"),
-            Self::FromSurvivor(Some(host)) => write!(f, "etcd recover --from {host}"),
+            Self::Coldstart => write!(f, "start etcd and the control plane"),
+            Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
+            Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
             Self::RemoveCorrupt {

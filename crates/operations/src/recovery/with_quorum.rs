@@ -24,7 +24,7 @@ impl DisasterFacts<'_> {
                 ))
                 .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
                 .hint(format!(
-                    "to keep the newer data, stop the running etcd, then: kopsrun etcd recover --from {name}"
+                    "to keep the newer data, stop the running etcd, then: kopsrun recover --from {name}"
                 )),
                 Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
             };
@@ -68,7 +68,7 @@ impl DisasterFacts<'_> {
                 self.advise_discarding(view, host)
             ))
             .hint(format!(
-                "to keep the data on {host} instead, stop the running members, then: kopsrun etcd recover --from {host}"
+                "to keep the data on {host} instead, stop the running members, then: kopsrun recover --from {host}"
             )));
         }
         Ok(())

@@ -60,9 +60,8 @@ impl DisasterFacts<'_> {
                 .any(|two| two[0].1.cluster != two[1].1.cluster)
             {
                 return Err(
-                    StepFailure::new("the hosts have data of different etcd clusters").hint(
-                        "choose the host whose data to keep: kopsrun etcd recover --from NODE",
-                    ),
+                    StepFailure::new("the hosts have data of different etcd clusters")
+                        .hint("choose the host whose data to keep: kopsrun recover --from NODE"),
                 );
             }
             // Acknowledged writes are in the log before they are in the database.
@@ -101,9 +100,9 @@ impl DisasterFacts<'_> {
             return Ok(None);
         };
         let name = &set.manifest.set;
-        // Without a voter's data, `etcd recover` would only lead back here.
+        // Without a voter's data, `--from` would only lead back here.
         let offer_disks = |why: StepFailure| match on_disk {
-            Some(_) => why.hint("or keep the data on the disks: kopsrun etcd recover --plan"),
+            Some(_) => why.hint("or keep the data on a disk: kopsrun recover --from NODE --plan"),
             None => why,
         };
         if set.mark().is_none() {

@@ -37,10 +37,7 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
         .unsupervised_obstacles(&ComponentKind::CONTROL_PLANE);
     for (kinds, more) in [
         (&[ComponentKind::Kubelet][..], ""),
-        (
-            &ComponentKind::CONTROL_PLANE,
-            "restore etcd, etcd recover, ",
-        ),
+        (&ComponentKind::CONTROL_PLANE, "restore etcd, recover, "),
     ] {
         findings.extend(
             instances
@@ -95,7 +92,10 @@ let text = format!("{}; refused because of it: {renewal}{more}to upgrade, remove
                     (false, true) => "replace-node of this host, ",
                     (false, false) => "",
                 };
-                let text = format!("{}; refused because of it: {refused}restore etcd, etcd recover, etcd coldstart, etcd upgrade", obstacle.reason);
+                let text = format!(
+                    "{}; refused because of it: {refused}restore etcd, recover, etcd upgrade",
+                    obstacle.reason
+                );
                 finding(FindingState::Bad, text).advise(obstacle.hint)
             }));
         }

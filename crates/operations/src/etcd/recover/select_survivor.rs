@@ -113,7 +113,7 @@ pub(super) async fn select_survivor(
             "enough members for quorum still have their data ({}): starting them together loses nothing",
             names.join(", ")
         ))
-        .hint("start them: kopsrun etcd coldstart")
+        .hint("start them: kopsrun recover")
         .hint(format!(
             "if that fails, recover from the member with the newest log: --from {}",
             all[index].0

@@ -84,7 +84,7 @@ pub async fn run(
              needs a new run",
             begun.set
         ))
-        .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun etcd recover --plan")
+        .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
         .hint(format!(
             "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
             begun.set

@@ -103,7 +103,7 @@ fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
     Err(StepFailure::new(format!(
         "{a} has data of etcd cluster {ours:x}, but {b} has data of cluster {theirs:x}: they can't form one cluster"
     ))
-    .hint("choose the host whose data to keep: kopsrun etcd recover --from NODE"))
+    .hint("choose the host whose data to keep: kopsrun recover --from NODE"))
 }
 
 fn check_majority(

@@ -82,7 +82,7 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
                 FORMING.as_secs()
             ))
             .hint(work.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
-            .hint("if some members can't start from their data, recover from one that can: kopsrun etcd recover --from NODE")
+            .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
     };
     poll_until(look, (PAUSE, FORMING), &work.stop, late).await
 }
