@@ -78,55 +78,73 @@ fn commands_of_the_documentation_are_understood() {
     assert!(count > 200, "only {count} commands were found");
 }
 
+/// The folders and files whose messages, comments and scripts name commands.
+const SOURCES: &str = "src crates playbooks roles lab benches packaging examples docs/monitoring .ci .github Makefile SECURITY.md";
+
+/// Words behind `: kopsrun` that make it the subject of a sentence.
+const PROSE: [&str; 6] = ["and", "can't", "is", "needs", "offers", "prepares"];
+
+/// The commands that a line advises or quotes, without `kopsrun`.
+fn find_hints(line: &str) -> impl Iterator<Item = &str> {
+    let starts = [": kopsrun ", "`kopsrun ", "<code>kopsrun "];
+    let hints = starts
+        .into_iter()
+        .flat_map(|start| line.split(start).skip(1));
+    hints
+        .filter(|hint| {
+            !PROSE
+                .iter()
+                .any(|word| hint.split(' ').next() == Some(word))
+        })
+        .filter_map(|hint| {
+            hint.split(['"', ';', ',', '.', '\'', ')', '\\', '`', '<', '|', '{', '…'])
+                .next()
+        })
+}
+
+/// The first word that is neither a command nor an option of its command.
+fn find_unknown_word<'a>(root: &clap::Command, hint: &'a str) -> Option<&'a str> {
+    let mut command = root;
+    let mut words = hint
+        .split_whitespace()
+        .take_while(|word| !["--", "COMMAND", "ansible-playbook"].contains(word));
+    words.find(|word| {
+        if let Some(option) = word.strip_prefix("--") {
+            let name = option.split('=').next();
+            return !command
+                .get_arguments()
+                .any(|known| known.get_long() == name);
+        }
+        let below = command.find_subcommand(word);
+        command = below.unwrap_or(command);
+        below.is_none() && command.is_subcommand_required_set()
+    })
+}
+
 /// Scenarios carry the important ones out (`follow_hint`). Here all are held against the commands and options that there are.
 #[test]
 fn commands_in_hints_exist() {
     let mut root = grammar();
     root.build();
     let (mut wrong, mut count) = (Vec::new(), 0);
-    let sources = [
-        "crates/operations",
-        "crates/healing",
-        "crates/backup",
-        "crates/cluster",
-        "src/commands",
-    ];
-    let mut paths = sources
-        .map(|name| Path::new(env!("CARGO_MANIFEST_DIR")).join(name))
-        .to_vec();
+    let top = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths = Vec::from_iter(SOURCES.split(' ').map(|name| top.join(name)));
     while let Some(path) = paths.pop() {
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
         paths.extend(
-            fs::read_dir(&path)
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path()),
+            entries
+                .map(|entry| entry.path())
+                .filter(|path| !path.ends_with(file!())),
         );
         let text = fs::read_to_string(&path).unwrap_or_default();
-        let code = text
-            .lines()
-            .filter(|line| line.contains('"') && !line.trim_start().starts_with("//"));
-        for hint in code.flat_map(|line| line.split(": kopsrun ").skip(1)) {
-            let hint = hint
-                .split(['"', ';', ',', '.', '\'', ')', '\\'])
-                .next()
-                .unwrap_or_default();
-            let mut command = &root;
+        for hint in text.lines().flat_map(find_hints) {
             count += 1;
-            for word in hint.split(' ').filter(|word| !word.starts_with('{')) {
-                let exists = match (word.strip_prefix("--"), command.find_subcommand(word)) {
-                    (Some(option), _) => command
-                        .get_arguments()
-                        .any(|known| known.get_long() == Some(option)),
-                    (None, Some(below)) => {
-                        command = below;
-                        true
-                    }
-                    (None, None) => !command.is_subcommand_required_set(),
-                };
-                wrong.extend((!exists).then(|| format!("{}: {word} in {hint}", path.display())));
-            }
+            let word = find_unknown_word(&root, hint);
+            wrong.extend(word.map(|word| format!("{}: {word} in {hint}", path.display())));
         }
     }
-    assert!(wrong.is_empty() && count > 80, "of {count}: {wrong:#?}");
+    assert!(wrong.is_empty() && count > 300, "of {count}: {wrong:#?}");
+    for stale in ["etcd coldstart", "drain node4", "etcd status --crashes 2"] {
+        assert!(find_unknown_word(&root, stale).is_some(), "{stale}");
+    }
 }

@@ -19,7 +19,7 @@ Examples:
   kopsrun recover -i inventory.yml --plan
   kopsrun recover -i inventory.yml --accept-new-host-key node2  # node2 is a new, empty machine
   kopsrun recover -i inventory.yml --fenced node3  # node3 is confirmed to be powered off
-  kopsrun recover -i inventory.yml --from node1  # keep the data on node1, whatever else is left
+  kopsrun recover -i inventory.yml --from node1  # keep only the data on node1
 
 This command reads the etcd data on every reachable host and chooses the method
 that loses the least data. It starts the members, recovers from a surviving

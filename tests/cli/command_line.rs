@@ -71,7 +71,7 @@ fn an_administrators_key_is_not_shown() {
 #[test]
 fn status_is_watched_on_a_terminal_until_ctrl_c() {
     let case = case(&[]);
-    run(&case, "status --watch").says(64, &["needs a terminal"]);
+    run(&case, "status --watch").says(5, &["needs a terminal"]);
     let words = ["kopsrun", "status", "--watch", "1"];
     let shown = case.on_terminal(&[("updated[\\s\\S]*updated", "\x03")], &words);
     assert_shows(&shown, 0, "press Ctrl-C to stop");
