@@ -145,7 +145,7 @@ fn a_stranger_installs_the_package_and_follows_the_tutorial() {
             _ => {
                 let mut shell = Command::new("env");
                 if inside {
-                    shell.args(["kopsrun", "lab", "in"]);
+                    shell.args(["kopsrun", "util", "lab", "in"]);
                 }
                 shell
                     .arg("bash")
