@@ -119,6 +119,7 @@ runbook: build  ## regenerate docs/disaster-recovery.md: two of three real machi
 lint: setup  ## formatting, clippy, licences, workflows
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --quiet -- -D warnings
+	cargo clippy --no-default-features --package kopsrun --package kopsrun-workspace-hack --quiet -- -D warnings
 	./.ci/deny
 	actionlint
 

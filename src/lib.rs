@@ -18,6 +18,7 @@ mod commands;
 pub use kopsrun_cluster as cluster;
 pub use kopsrun_connection as connection;
 pub mod embedded_agent;
+#[cfg(feature = "daemons")]
 pub use kopsrun_healing as healing;
 pub use kopsrun_journal as journal;
 pub use kopsrun_language as language;
@@ -25,4 +26,5 @@ pub use kopsrun_operations as operations;
 pub use kopsrun_safe_types::{foreign, secret};
 pub mod output;
 pub use kopsrun_runner as runner;
+#[cfg(feature = "daemons")]
 pub use kopsrun_server as server;

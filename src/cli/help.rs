@@ -52,11 +52,14 @@ fn list_commands(root: &Command) -> String {
     );
     let mut lines = Vec::new();
     for (group, names) in GROUPS {
-        lines.push(format!("\n{header}{group}:{header:#}\n"));
-        for command in names
+        let commands = names
             .split(' ')
-            .filter_map(|name| root.find_subcommand(name))
-        {
+            .filter_map(|name| root.find_subcommand(name));
+        for (index, command) in commands.enumerate() {
+            // A build without the daemons has no heading for them.
+            if index == 0 {
+                lines.push(format!("\n{header}{group}:{header:#}\n"));
+            }
             let (name, summary) = (
                 command.get_name(),
                 command.get_about().cloned().unwrap_or_default(),

@@ -36,7 +36,8 @@ pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;
 pub(crate) mod run_programs;
 pub(crate) mod run_record;
-mod runtime;
+pub(crate) mod runtime;
+#[cfg(feature = "daemons")]
 pub(crate) mod self_exec;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
@@ -78,11 +79,11 @@ pub(crate) struct Cli {
 
 /// All verbs with their options.
 pub(crate) fn grammar() -> clap::Command {
-    let daemons = ["heal", "serve"].into_iter();
     let cli =
         Cli::command().mut_subcommands(|command| shared_args::refuse_unused_limit(command, ""));
-    help::arrange(daemons.fold(cli, |cli, name| {
-        cli.mut_subcommand(name, shared_args::settings_by_c)
+    help::arrange(cli.mut_subcommands(|command| match command.get_name() {
+        "heal" | "serve" => shared_args::settings_by_c(command),
+        _ => command,
     }))
 }
 

@@ -3,11 +3,10 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::live_output;
-use super::self_exec;
+use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
 use crate::journal::{EventObserver, RecordedRun, RunError, RunMeta};
 use crate::output::text::TextRenderer;
-use crate::server::BY;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -63,8 +62,10 @@ pub(crate) fn login(context: &CommandContext) -> String {
 
 /// The person for whom this is done: the user, or who has asked the daemon for it that has started this process.
 pub(crate) fn user(context: &CommandContext) -> String {
-    let supervised = self_exec::is_supervised(context);
-    let by = context.variable(BY).filter(|_| supervised);
+    let supervised = runtime::is_supervised(context);
+    let by = context
+        .variable(RunMeta::USER_VARIABLE)
+        .filter(|_| supervised);
     by.map_or_else(|| login(context), str::to_owned)
 }
 

@@ -2,13 +2,17 @@
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
-use super::{resource_limits, self_exec};
-use std::io::{self, Write};
+use super::resource_limits;
+use std::io::{self, Read, Write};
 use std::sync::OnceLock;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+
+/// The process that closes the standard input of its children when they have to end. It names itself, since what a child
+/// starts inherits the variable, and may read its own input.
+pub(crate) const SUPERVISED: &str = "KOPSRUN_SUPERVISED";
 
 /// Started by the first [`block_on`] and kept for the next: a connection works only while the runtime that opened it runs.
 #[derive(Default)]
@@ -45,14 +49,28 @@ pub(crate) fn block_on<T>(
     runtime.block_on(async {
         let signals = watch_signals(context.cancel.clone())
             .map_err(|error| broken("signal handlers can't be installed", error))?;
-        if self_exec::is_supervised(context) {
-            self_exec::end_with_input(context.cancel.clone());
+        if is_supervised(context) {
+            end_with_input(context.cancel.clone());
         }
         let result = work.await;
         // The next part, or a command that this one starts, watches for itself.
         signals.abort();
         result
     })
+}
+
+pub(super) fn is_supervised(context: &CommandContext) -> bool {
+    let by = context.variable(SUPERVISED);
+    by.is_some_and(|by| by.parse() == Ok(std::os::unix::process::parent_id()))
+}
+
+/// End as after Ctrl-C when standard input does: whoever has started this process wants it, or is gone.
+fn end_with_input(cancel: CancellationToken) {
+    std::thread::spawn(move || {
+        let mut input = io::stdin();
+        while matches!(input.read(&mut [0; 64]), Ok(1..)) {}
+        cancel.cancel();
+    });
 }
 
 /// Cancels on Ctrl-C and SIGTERM; a second Ctrl-C ends the process at once.

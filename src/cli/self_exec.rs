@@ -4,14 +4,8 @@ use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::operation_args::OperationArgs;
 use crate::server::SpawnKopsrun;
-use std::io::{self, Read};
 use std::sync::Arc;
 use tokio::process::Command;
-use tokio_util::sync::CancellationToken;
-
-/// The process that closes the standard input of its children when they have to end. It names itself, since what a child
-/// starts inherits the variable, and may read its own input.
-pub(crate) const SUPERVISED: &str = "KOPSRUN_SUPERVISED";
 
 /// From words of a command line to the process that carries them out, with the inventory and the settings of this one.
 pub(crate) fn commands(
@@ -45,18 +39,4 @@ pub(crate) fn commands(
             .current_dir(&directory);
         command
     }))
-}
-
-pub(crate) fn is_supervised(context: &CommandContext) -> bool {
-    let by = context.variable(SUPERVISED);
-    by.is_some_and(|by| by.parse() == Ok(std::os::unix::process::parent_id()))
-}
-
-/// End as after Ctrl-C when standard input does: whoever has started this process wants it, or is gone.
-pub(crate) fn end_with_input(cancel: CancellationToken) {
-    std::thread::spawn(move || {
-        let mut input = io::stdin();
-        while matches!(input.read(&mut [0; 64]), Ok(1..)) {}
-        cancel.cancel();
-    });
 }

@@ -16,6 +16,7 @@ mod etcd;
 mod exec;
 mod explain;
 mod facts;
+#[cfg(feature = "daemons")]
 mod heal;
 mod init;
 mod inventory;
@@ -30,6 +31,7 @@ mod replace_node;
 mod restore;
 mod resume;
 mod runs;
+#[cfg(feature = "daemons")]
 mod serve;
 mod status;
 mod upgrade;
@@ -68,7 +70,9 @@ pub(crate) enum CliCommand {
     Vault(vault::VaultArgs),
     Config(config::ConfigArgs),
     Facts(facts::FactsArgs),
+    #[cfg(feature = "daemons")]
     Heal(Box<heal::HealArgs>),
+    #[cfg(feature = "daemons")]
     Serve(Box<serve::ServeArgs>),
     Runs(runs::RunsArgs),
     Resume(resume::ResumeArgs),
@@ -115,7 +119,9 @@ pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8
         CliCommand::Certs(args) => certs::run(args, context),
         CliCommand::Facts(args) => facts::run(args, context),
         CliCommand::Resume(args) => resume::run(args, context),
+        #[cfg(feature = "daemons")]
         CliCommand::Heal(args) => heal::run(args, context),
+        #[cfg(feature = "daemons")]
         CliCommand::Serve(args) => serve::run(args, context),
         CliCommand::Runs(args) => runs::run(args, context),
         CliCommand::Explain(args) => explain::run(args, context),

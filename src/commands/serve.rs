@@ -6,7 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::cli::self_exec;
+use crate::cli::{runtime, self_exec};
 use crate::journal::{LockHolder, RunMeta};
 use crate::server::{self, LocalHealing, ServerDependencies, ServerSettings};
 use clap::{Args, Subcommand, ValueEnum};
@@ -83,7 +83,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
         site: site.clone(),
         spawn: Arc::new(move |words| {
             let mut command = commands(words);
-            command.env(self_exec::SUPERVISED, std::process::id().to_string());
+            command.env(runtime::SUPERVISED, std::process::id().to_string());
             command
         }),
         holder: LockHolder::from_run(&meta),

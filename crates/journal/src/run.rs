@@ -58,6 +58,9 @@ impl RunMeta {
 }
 
 impl RunMeta {
+    /// The environment variable in which a daemon names the person who asked for a run.
+    pub const USER_VARIABLE: &str = "KOPSRUN_BY";
+
     /// Returns whether the run was started only to show its plan.
     pub fn only_plans(&self) -> bool {
         self.options.get("plan_only").and_then(Value::as_bool) == Some(true)

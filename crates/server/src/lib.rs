@@ -35,7 +35,7 @@ mod viewer;
 
 pub use http::users::new_token;
 pub use pages::{WrittenReport, report};
-pub use run_processes::{BY, SpawnKopsrun};
+pub use run_processes::SpawnKopsrun;
 pub use service::LocalHealing;
 pub use settings::{ServerSettings, read};
 pub use startup::{RunningServer, ServerDependencies, start};

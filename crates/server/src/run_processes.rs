@@ -4,7 +4,7 @@
 //! gone, however it went, the child finishes the step that it is in and ends.
 
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_journal::RunSummary;
+use kopsrun_journal::{RunMeta, RunSummary};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,8 +17,6 @@ use tokio_util::task::TaskTracker;
 /// From words of kopsrun's command line to the process that carries them out.
 pub type SpawnKopsrun = dyn Fn(&[String]) -> Command + Send + Sync;
 
-/// Who wants what a child does, where that isn't the daemon's user: its record names him.
-pub const BY: &str = "KOPSRUN_BY";
 /// How much of what a child says is kept: its end.
 const KEPT: usize = 16 << 10;
 
@@ -92,9 +90,9 @@ impl RunProcesses {
     /// Why no process could be started.
     pub fn begin(&self, words: &[String], by: Option<&str>) -> Result<RunProcess, String> {
         let mut command = (self.spawn)(words);
-        command.env_remove(BY);
+        command.env_remove(RunMeta::USER_VARIABLE);
         if let Some(by) = by {
-            command.env(BY, by);
+            command.env(RunMeta::USER_VARIABLE, by);
         }
         command
             .stdin(Stdio::piped())

@@ -3,6 +3,7 @@
 mod diff;
 mod dismiss;
 mod prune;
+#[cfg(feature = "daemons")]
 mod report;
 
 use crate::cli::context::CommandContext;
@@ -51,6 +52,7 @@ enum RunsCommand {
         #[command(flatten)]
         records: RecordArgs,
     },
+    #[cfg(feature = "daemons")]
     Report(report::ReportArgs),
     Diff(diff::DiffRunsArgs),
     Dismiss(dismiss::DismissRunArgs),
@@ -61,6 +63,7 @@ pub(super) fn run(args: &RunsArgs, context: &CommandContext) -> Result<u8, CliFa
     match &args.verb {
         None => list(&args.records, context),
         Some(RunsCommand::Show { id, records }) => show(id, records, context),
+        #[cfg(feature = "daemons")]
         Some(RunsCommand::Report(args)) => report::run(args, context),
         Some(RunsCommand::Diff(args)) => diff::run(args, context),
         Some(RunsCommand::Dismiss(args)) => dismiss::run(args, context),

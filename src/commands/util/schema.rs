@@ -3,10 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::language::playbook;
-use crate::{healing, server};
 use clap::{Args, ValueEnum};
-use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
@@ -30,8 +27,10 @@ enum SchemaKind {
     /// YAML inventories
     Inventory,
     /// heal.yml, the settings of `kopsrun heal`
+    #[cfg(feature = "daemons")]
     Heal,
     /// serve.yml, the settings of `kopsrun serve`
+    #[cfg(feature = "daemons")]
     Serve,
 }
 
@@ -44,15 +43,18 @@ fn schema(of: SchemaKind) -> Value {
     match of {
         SchemaKind::Playbook => playbook::schema(),
         SchemaKind::Inventory => inventory(),
-        SchemaKind::Heal => settings::<healing::settings::HealSettings>("heal"),
-        SchemaKind::Serve => settings::<server::ServerSettings>("serve"),
+        #[cfg(feature = "daemons")]
+        SchemaKind::Heal => settings::<crate::healing::settings::HealSettings>("heal"),
+        #[cfg(feature = "daemons")]
+        SchemaKind::Serve => settings::<crate::server::ServerSettings>("serve"),
     }
 }
 
 /// Settings may stand in a file of their own, or below their name in a larger one.
-fn settings<T: JsonSchema>(name: &str) -> Value {
-    let mut generator = SchemaSettings::draft07().into_generator();
-    let own: Schema = generator.subschema_for::<T>();
+#[cfg(feature = "daemons")]
+fn settings<T: schemars::JsonSchema>(name: &str) -> Value {
+    let mut generator = schemars::generate::SchemaSettings::draft07().into_generator();
+    let own = generator.subschema_for::<T>();
     let definitions = generator.take_definitions(true);
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
