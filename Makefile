@@ -112,7 +112,7 @@ cast: root $(DEMO_BUILD)  ## record the demo: docs/demo.cast for asciinema, docs
 	cp $(TARGET)/demo.cast docs/demo.cast
 	termtosvg render docs/demo.cast docs/demo.svg --template window_frame --min-frame-duration 200 --max-frame-duration 3000 --loop-delay 6000
 
-runbook: build  ## regenerate docs/disaster-recovery.md: two of three real machines are destroyed and restored (as root, some minutes)
+runbook: build  ## regenerate the example in docs/disaster-recovery.md: two of three real machines are destroyed and restored (as root, some minutes)
 	./lab/disaster >docs/disaster-recovery.md.new
 	mv docs/disaster-recovery.md.new docs/disaster-recovery.md
 
