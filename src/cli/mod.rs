@@ -42,6 +42,7 @@ pub(crate) mod self_exec;
 pub(crate) mod shard_args;
 pub(crate) mod shared_args;
 pub(crate) mod slow_hosts;
+mod span_log;
 pub(crate) mod stderr_progress;
 pub(crate) mod vault_secrets;
 pub(crate) mod warnings;

@@ -19,16 +19,14 @@ use crate::operations::engine::cluster_site::{
     ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation, PendingHosts,
 };
 use crate::operations::engine::playbook_path::{self, StepFiles};
-use crate::operations::engine::report::{OperationReport, OperationStop};
-use crate::operations::{self, engine};
+use crate::operations::engine::{RunContext, RunMode};
+use crate::operations::{self, OperationRequest, engine};
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
 use clap::Args;
-use serde::Serialize;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use tokio_util::sync::CancellationToken;
 
 /// What every operation takes.
 #[derive(Debug, Clone, Args)]
@@ -149,48 +147,27 @@ impl OperationArgs {
         Ok(keys)
     }
 
-    /// Carries out an operation of this verb, with a record from which `kopsrun resume` can go on.
-    pub(crate) fn carry_out<O: Serialize>(
+    /// Runs an operation, with a record from which `kopsrun resume` can go on. Returns the exit code.
+    pub(crate) fn execute(
         &self,
-        (verb, operation): (
-            &str,
-            impl AsyncFnOnce(
-                &ClusterSite,
-                &O,
-                &Arc<RecordedRun>,
-                &CancellationToken,
-            ) -> Result<OperationReport, OperationStop>,
-        ),
-        options: &O,
+        request: impl Into<OperationRequest>,
+        mode: RunMode,
         site: &ClusterSite,
         context: &CommandContext,
     ) -> Result<u8, CliFailure> {
-        let run = self.begin(verb, options, site, context)?;
-        block_on(context, async {
-            let report = operations::run(operation, site, options, &run, &context.cancel);
-            Ok(report.await.map_err(run_record::unwritable)?.exit_code)
-        })
-    }
-
-    /// Opens the record of a run, with the options that `kopsrun resume` needs.
-    fn begin(
-        &self,
-        command: &str,
-        options: &impl Serialize,
-        site: &ClusterSite,
-        context: &CommandContext,
-    ) -> Result<Arc<RecordedRun>, CliFailure> {
+        let request = request.into();
         let sources = context.sources(&self.hosts)?;
-        let mut meta = RunMeta::new(command, &context.typed, run_record::absolute(&sources));
+        let mut meta = RunMeta::new(
+            request.command(),
+            &context.typed,
+            run_record::absolute(&sources),
+        );
         meta.user = run_record::user(context);
         meta.steps = playbook_path::find_directory(site)?;
-        meta.options = serde_json::to_value(options).map_err(CliFailure::internal)?;
+        meta.options = request.to_record(mode);
         let observer = run_record::observer(&meta, context)?;
-        Ok(Arc::new(RecordedRun::create(
-            &site.runs,
-            meta,
-            Some(observer),
-        )?))
+        let run = RecordedRun::create(&site.runs, meta, Some(observer))?;
+        run_request(&request, mode, site, run, context)
     }
 
     /// Everything that an operation needs, from what was typed and what the inventory says.
@@ -299,6 +276,22 @@ impl OperationArgs {
             &context.sources(&self.hosts)?,
         ))
     }
+}
+
+/// The same in a record that is open already.
+pub(crate) fn run_request(
+    request: &OperationRequest,
+    mode: RunMode,
+    site: &ClusterSite,
+    run: RecordedRun,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
+    super::span_log::start(context);
+    let cx = RunContext::new(site.clone(), Arc::new(run), mode, context.cancel.clone());
+    block_on(context, async {
+        let report = request.run(&cx).await;
+        Ok(report.map_err(run_record::unwritable)?.exit_code)
+    })
 }
 
 fn secret_file(path: &Path) -> Result<Secret<String>, CliFailure> {

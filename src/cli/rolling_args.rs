@@ -6,6 +6,7 @@ use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs, duration};
 use crate::cli::operation_args::OperationArgs;
 use crate::language::inventory::UnknownNamePolicy;
+use crate::operations::engine::RunMode;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::node::disruption_budget::{BudgetShare, DisruptionLimit};
 use crate::operations::node::rolling::RollingOptions;
@@ -63,6 +64,13 @@ pub(crate) struct RollingArgs {
 }
 
 impl RollingArgs {
+    pub(crate) fn mode(&self) -> RunMode {
+        RunMode {
+            plan_only: self.plan,
+            yes: self.yes,
+        }
+    }
+
     pub(crate) fn options(
         &self,
         site: &ClusterSite,
@@ -88,8 +96,6 @@ impl RollingArgs {
             ready_timeout: self.patience.limit(),
             confirm_each: self.confirm_each,
             despite_others: self.draining.despite_others,
-            plan_only: self.plan,
-            yes: self.yes,
         })
     }
 }

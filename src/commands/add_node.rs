@@ -4,7 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::node::add::{self, AddOptions};
+use crate::operations::engine::RunMode;
+use crate::operations::node::add::AddOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -48,9 +49,10 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
+    };
+    let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation
-        .carry_out((add::COMMAND, add::run), &options, &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

@@ -78,5 +78,5 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         // A later run then counts as another try of this one, also with a changed inventory.
         false => options.rolling.hosts.clear(),
     }
-    operation.carry_out((apply::COMMAND, apply::run), &options, &site, context)
+    operation.execute(options, args.rolling.mode(), &site, context)
 }

@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
-use crate::operations::node::patch::{self, PatchOptions, RebootPolicy};
+use crate::operations::node::patch::{PatchOptions, RebootPolicy};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -57,5 +57,5 @@ pub(super) fn run(args: &PatchArgs, context: &CommandContext) -> Result<u8, CliF
         advisory: args.advisory.as_deref().map(|file| context.path(file)),
         rolling: args.rolling.options(&site, context)?,
     };
-    operation.carry_out((patch::COMMAND, patch::run), &options, &site, context)
+    operation.execute(options, args.rolling.mode(), &site, context)
 }

@@ -4,7 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::cluster::rebuild::{self, RebuildOptions};
+use crate::operations::cluster::rebuild::RebuildOptions;
+use crate::operations::engine::RunMode;
 use crate::operations::node::readiness::ReadyTimeout;
 use clap::Args;
 use std::time::Duration;
@@ -55,9 +56,10 @@ pub(super) fn run(args: &RebuildArgs, context: &CommandContext) -> Result<u8, Cl
         set: args.set.clone(),
         isolated: args.isolated,
         workload_timeout: ReadyTimeout(args.workload_timeout),
+    };
+    let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation
-        .carry_out((rebuild::COMMAND, rebuild::run), &options, &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

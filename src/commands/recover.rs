@@ -1,15 +1,18 @@
 //! `kopsrun recover`: one command for a cluster that is down. It runs the operations that fit, one after the other.
 
-use super::etcd::members::{self, MemberChangeArgs};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
+use crate::operations::OperationRequest;
+use crate::operations::engine::RunMode;
 use crate::operations::etcd::members::MemberChange;
-use crate::operations::etcd::{recover, restore_etcd, start_all};
-use crate::operations::node::replace;
+use crate::operations::etcd::recover::RecoverOptions;
+use crate::operations::etcd::restore_etcd::{RestoreEtcdOptions, RestoreOverrides};
+use crate::operations::etcd::start_all::ColdstartOptions;
+use crate::operations::node::replace::ReplaceOptions;
 use crate::operations::recovery::{self, RecoveryAction, RecoveryPlan};
 use clap::Args;
 use std::path::PathBuf;
@@ -131,76 +134,46 @@ fn carry_out(
     args: &RecoverClusterArgs,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let (operation, plan_only, yes) = (&args.operation, args.plan, args.yes);
-    let site = &operation.site(context)?;
     let programs = args.programs.as_deref().map(|dir| context.path(dir));
     let path = context
         .variable("PATH")
         .map_or_else(Vec::new, |path| std::env::split_paths(path).collect());
     let fenced = args.fenced.clone();
-    let change = MemberChangeArgs {
-        check: plan_only,
-        yes,
-        operation: operation.clone(),
-    };
-    match action.clone() {
-        RecoveryAction::Coldstart => operation.carry_out(
-            (start_all::COMMAND, start_all::run),
-            &start_all::ColdstartOptions { plan_only, yes },
-            site,
-            context,
-        ),
-        RecoveryAction::FromSurvivor(from) => {
-            let options = recover::RecoverOptions {
-                fenced,
-                from,
-                programs,
-                path,
-                plan_only,
-                yes,
-            };
-            operation.carry_out((recover::COMMAND, recover::run), &options, site, context)
+    let request: OperationRequest = match action.clone() {
+        RecoveryAction::Coldstart => ColdstartOptions {}.into(),
+        RecoveryAction::FromSurvivor(from) => RecoverOptions {
+            fenced,
+            from,
+            programs,
+            path,
         }
+        .into(),
         RecoveryAction::Restore(set) => {
-            let overrides = restore_etcd::RestoreOverrides {
+            let overrides = RestoreOverrides {
                 fenced,
                 ..Default::default()
             };
-            let options = restore_etcd::RestoreEtcdOptions {
+            RestoreEtcdOptions {
                 set,
                 overrides,
                 programs,
                 path,
-                plan_only,
-                yes,
-            };
-            operation.carry_out(
-                (restore_etcd::COMMAND, restore_etcd::run),
-                &options,
-                site,
-                context,
-            )
+            }
+            .into()
         }
-        RecoveryAction::Reclaim => {
-            members::change("etcd reclaim", MemberChange::Reclaim, &change, context)
+        RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
+        RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
+        RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),
+        RecoveryAction::ReplaceNode(node) => ReplaceOptions {
+            node,
+            ..Default::default()
         }
-        RecoveryAction::RemoveCorrupt { ids, .. } => members::change(
-            "etcd remove",
-            MemberChange::RemoveCorrupt(ids),
-            &change,
-            context,
-        ),
-        RecoveryAction::RemoveMember(id) => {
-            members::change("etcd remove", MemberChange::Remove(id), &change, context)
-        }
-        RecoveryAction::ReplaceNode(node) => {
-            let options = replace::ReplaceOptions {
-                node,
-                plan_only,
-                yes,
-                ..Default::default()
-            };
-            operation.carry_out((replace::COMMAND, replace::run), &options, site, context)
-        }
-    }
+        .into(),
+    };
+    let mode = RunMode {
+        plan_only: args.plan,
+        yes: args.yes,
+    };
+    let site = args.operation.site(context)?;
+    args.operation.execute(request, mode, &site, context)
 }

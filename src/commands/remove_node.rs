@@ -5,7 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::node::remove::{self, RemoveGoal, RemoveOptions};
+use crate::operations::engine::RunMode;
+use crate::operations::node::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -53,10 +54,11 @@ pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, Cli
         despite_others: args.draining.despite_others,
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
-        plan_only: args.plan,
-        yes: args.yes,
         ..RemoveOptions::default()
     };
-    args.operation
-        .carry_out((remove::REMOVE, remove::run), &options, &site, context)
+    let mode = RunMode {
+        plan_only: args.plan,
+        yes: args.yes,
+    };
+    args.operation.execute(options, mode, &site, context)
 }

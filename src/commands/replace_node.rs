@@ -5,7 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::node::replace::{self, ReplaceOptions};
+use crate::operations::engine::RunMode;
+use crate::operations::node::replace::ReplaceOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -92,10 +93,11 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
+    };
+    let site = operation.site(context)?;
+    let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
-    let site = operation.site(context)?;
-    args.operation
-        .carry_out((replace::COMMAND, replace::run), &options, &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

@@ -2,14 +2,15 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::cli::operation_args::OperationArgs;
+use crate::cli::operation_args::{OperationArgs, run_request};
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
-use crate::operations::{self, checks::cluster_identity::inventory_key, cluster::apply};
+use crate::operations::{
+    OperationRequest, checks::cluster_identity::inventory_key, cluster::apply,
+};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 /// Resume an interrupted run
 ///
@@ -66,19 +67,12 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     }
     let mut site = operation.site(context)?;
     site.steps = site.steps.for_resume(&meta)?;
-    let (run, _) = RecordedRun::reopen(
-        &root,
-        &id,
-        &run_record::user(context),
-        Some(run_record::observer(&meta, context)?),
-    )?;
-    let run = Arc::new(run);
-    crate::cli::block_on(context, async {
-        let report = operations::resume(&site, &run, args.yes, &context.cancel)
-            .await
-            .map_err(run_record::unwritable)??;
-        Ok(report.exit_code)
-    })
+    let (request, mut mode) = OperationRequest::from_record(&meta)?;
+    // What was confirmed once needn't be confirmed again.
+    mode.yes |= args.yes;
+    let observer = Some(run_record::observer(&meta, context)?);
+    let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
+    run_request(&request, mode, &site, run, context)
 }
 
 /// The run that is meant when none is named. None: nothing is unfinished.
@@ -139,7 +133,7 @@ fn list_unfinished(mut runs: Vec<RunSummary>, inventory: &str) -> Vec<RunMeta> {
     };
     let unfinished = runs.iter().enumerate().filter(|(index, run)| {
         let is_resumable =
-            run.meta.is_repeated() || operations::RESUMABLE.contains(&&*run.meta.command);
+            run.meta.is_repeated() || OperationRequest::from_record(&run.meta).is_ok();
         run.is_unfinished()
             && is_resumable
             && !is_replaced(*index, &run.meta)

@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
-use crate::operations::node::upgrade::{self, UpgradeOptions};
+use crate::operations::node::upgrade::UpgradeOptions;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -76,5 +76,5 @@ pub(super) fn run(args: &UpgradeArgs, context: &CommandContext) -> Result<u8, Cl
         discard_edits: args.discard_edits,
         rolling: args.rolling.options(&site, context)?,
     };
-    operation.carry_out((upgrade::COMMAND, upgrade::run), &options, &site, context)
+    operation.execute(options, args.rolling.mode(), &site, context)
 }

@@ -4,8 +4,8 @@
 use kopsrun::backup::manifest::SetManifest;
 use kopsrun::healing::policy::{FleetState, NodeIncident};
 use kopsrun::journal::{EventRecord, RunMeta};
+use kopsrun::operations::OperationRequest;
 use kopsrun::operations::etcd::restore_etcd::RestoreEtcdOptions;
-use kopsrun::operations::node::upgrade::UpgradeOptions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -28,7 +28,8 @@ fn stays<T: Serialize + DeserializeOwned>(text: &str) -> T {
 #[test]
 fn records_of_runs() {
     let meta: RunMeta = stays(&stored("run/meta.json"));
-    stays::<UpgradeOptions>(&meta.options.to_string());
+    let (request, mode) = OperationRequest::from_record(&meta).expect("an upgrade");
+    assert_eq!(request.to_record(mode), meta.options);
     let events = stored("run/events.jsonl");
     for line in events.lines() {
         stays::<EventRecord>(line);

@@ -79,7 +79,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
         "etcd2"
     };
     lab.kopsrun(&["etcd", "move-leader", other])
-        .says(5, &["Plan for etcd move-leader\n  - ", "not confirmed"]);
+        .says(5, &[" the etcd leader\n  - ", "not confirmed"]);
     lab.succeed(&["etcd", "move-leader", other, "--yes"])
         .says(0, &["is now the leader"]);
     assert_eq!(leader(&lab), other);
@@ -106,7 +106,7 @@ fn members_are_changed_where_the_quorum_bears_it() {
         .says(2, &["2 of 3 voters healthy", "its hash can't be compared"]);
     lab.kopsrun(&["etcd", "defrag", "--yes"])
         .says(5, &["etcd3 is unhealthy"]);
-    lab.succeed(&["etcd", "remove", "etcd3", "--check"])
+    lab.succeed(&["etcd", "remove", "etcd3", "--plan"])
         .says(0, &["plan only", "2 voters, 2 healthy"]);
     lab.succeed(&["etcd", "remove", "etcd3", "--yes"])
         .says(0, &["is removed"]);

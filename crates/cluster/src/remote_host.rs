@@ -14,6 +14,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
+use tracing::Instrument;
 
 /// A request to a host failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -98,7 +99,9 @@ impl RemoteHost {
         blobs: IndexMap<String, BlobContent>,
     ) -> Result<host::ModuleOutcome, RemoteHostError> {
         let what = task.module.clone();
-        let outcome = self.link.run(task, blobs).await?;
+        // Without the arguments, which may hold secrets.
+        let span = tracing::debug_span!("call", host = self.name, module = what);
+        let outcome = self.link.run(task, blobs).instrument(span).await?;
         if outcome.failed {
             return Err(self.module_error(&what, &outcome));
         }

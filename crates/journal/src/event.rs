@@ -393,6 +393,28 @@ pub trait EventSink: Send + Sync {
 
     /// Append the event and return when it is on the disk. Called before and after every effect that matters.
     fn emit_synced(&self, event: RunEvent) -> io::Result<()>;
+
+    /// A line for the operator. `host`: the one that it is about.
+    fn inform(&self, host: Option<&str>, text: String) {
+        let (level, host) = (MessageLevel::Info, host.map(str::to_owned));
+        self.emit(RunEvent::Note { level, text, host });
+    }
+
+    /// The same as a warning.
+    fn warn(&self, host: Option<&str>, text: String) {
+        let (level, host) = (MessageLevel::Warning, host.map(str::to_owned));
+        self.emit(RunEvent::Note { level, text, host });
+    }
+
+    /// Replaces the text of the live line. An empty text clears it.
+    fn progress(&self, text: String) {
+        self.emit(RunEvent::Progress {
+            step: None,
+            text,
+            done: None,
+            total: None,
+        });
+    }
 }
 
 /// A sink for tests and for callers that don't care.

@@ -251,7 +251,8 @@ impl RunDetails {
                 self.progress = Some(match share {
                     Some((done, total)) => format!("{text} ({} %)", done * 100 / total),
                     None => text.clone(),
-                });
+                })
+                .filter(|text| !text.is_empty());
             }
             RunEvent::RunResumed { .. } => {
                 self.exit_code = None;

@@ -4,7 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::certs::renew::{self, CertificateUse, RenewOptions};
+use crate::operations::certs::renew::{CertificateUse, RenewOptions};
+use crate::operations::engine::RunMode;
 use clap::{Args, ValueEnum};
 
 const EXAMPLES: &str = "\
@@ -74,9 +75,11 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
         }),
         within: args.within,
         days: args.days,
+        is_best_effort: false,
+    };
+    let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation
-        .carry_out((renew::COMMAND, renew::run), &options, &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

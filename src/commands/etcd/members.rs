@@ -1,25 +1,23 @@
 //! `kopsrun etcd add|remove|promote|move-leader|defrag|compact|reclaim|disarm`.
 
-use crate::cli::block_on;
 use crate::cli::context::CommandContext;
-use crate::cli::failure::{CliFailure, ExitKind};
+use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::run_record;
-use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::etcd::members::{self, MemberChange};
+use crate::operations::engine::RunMode;
+use crate::operations::etcd::members::MemberChange;
 use clap::Args;
 
 /// What every change takes.
 #[derive(Debug, Args)]
 pub(crate) struct MemberChangeArgs {
-    /// Show what would be done without changing anything
-    #[arg(short = 'C', long, visible_alias = "dry-run")]
-    pub(crate) check: bool,
+    /// Show the plan without changing anything
+    #[arg(long)]
+    plan: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    pub(crate) yes: bool,
+    yes: bool,
     #[command(flatten)]
-    pub(crate) operation: OperationArgs,
+    operation: OperationArgs,
 }
 
 /// Add a learner by its peer URL
@@ -83,27 +81,23 @@ pub(super) struct DisarmArgs {
 }
 
 pub(super) fn add(args: &AddMemberArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    change(
-        "etcd add",
-        MemberChange::Add(args.url.clone()),
-        &args.common,
-        context,
-    )
+    args.common
+        .execute(MemberChange::Add(args.url.clone()), context)
 }
 
 pub(super) fn remove(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::Remove(args.member.clone());
-    change("etcd remove", member_change, &args.common, context)
+    args.common.execute(member_change, context)
 }
 
 pub(super) fn promote(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::Promote(args.member.clone());
-    change("etcd promote", member_change, &args.common, context)
+    args.common.execute(member_change, context)
 }
 
 pub(super) fn move_leader(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::MoveLeader(args.member.clone());
-    change("etcd move-leader", member_change, &args.common, context)
+    args.common.execute(member_change, context)
 }
 
 pub(super) fn defrag(args: &DefragArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -111,83 +105,31 @@ pub(super) fn defrag(args: &DefragArgs, context: &CommandContext) -> Result<u8, 
         member: args.member.clone(),
         free: args.free,
     };
-    change("etcd defrag", member_change, &args.common, context)
+    args.common.execute(member_change, context)
 }
 
 pub(super) fn compact(args: &CompactArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::Compact { keep: args.keep };
-    change("etcd compact", member_change, &args.common, context)
+    args.common.execute(member_change, context)
 }
 
 pub(super) fn reclaim(args: &MemberChangeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    change("etcd reclaim", MemberChange::Reclaim, args, context)
+    args.execute(MemberChange::Reclaim {}, context)
 }
 
 pub(super) fn disarm(args: &DisarmArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let member_change = MemberChange::Disarm {
-        corrupt: args.corrupt,
-    };
-    change("etcd disarm", member_change, &args.common, context)
+    let corrupt = args.corrupt;
+    args.common
+        .execute(MemberChange::Disarm { corrupt }, context)
 }
 
-/// Judge, show, ask, do.
-pub(crate) fn change(
-    verb: &str,
-    member_change: MemberChange,
-    common: &MemberChangeArgs,
-    context: &CommandContext,
-) -> Result<u8, CliFailure> {
-    let operation = &common.operation;
-    let site = operation.site(context)?;
-    let sources = context.sources(&operation.hosts)?;
-    let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
-    block_on(context, async {
-        let prepared = members::prepare(&site, member_change, &run).await;
-        if let Some(prepared) = prepared.as_ref().ok().filter(|one| !one.plan.is_empty()) {
-            let plan = RunEvent::Plan {
-                title: format!("Plan for {verb}"),
-                notes: prepared.plan.clone(),
-                steps: Vec::new(),
-            };
-            run.emit_synced(plan).map_err(run_record::unwritable)?;
-        }
-        let (end, exit_code, message, next) = match prepared {
-            Err(why) => (RunEnd::Refused, 5, why.message, why.hints),
-            Ok(prepared) if prepared.plan.is_empty() => {
-                (RunEnd::Done, 0, "nothing to do".to_owned(), Vec::new())
-            }
-            Ok(_) if common.check => {
-                let text = "plan only; nothing was changed".to_owned();
-                (RunEnd::Done, 0, text, Vec::new())
-            }
-            Ok(prepared) => {
-                let plan = prepared.plan.clone();
-                if common.yes || site.confirm("Apply this change?".to_owned(), plan).await {
-                    match prepared
-                        .run(&site, &LockHolder::from_run(run.meta()), &run)
-                        .await
-                    {
-                        Ok(done) => (RunEnd::Done, 0, done, Vec::new()),
-                        Err(why) => (
-                            RunEnd::Failed,
-                            ExitKind::Failed.code(),
-                            why.message,
-                            why.hints,
-                        ),
-                    }
-                } else {
-                    let text = "not confirmed (--yes skips the confirmation)".to_owned();
-                    (RunEnd::Refused, 5, text, Vec::new())
-                }
-            }
+impl MemberChangeArgs {
+    fn execute(&self, change: MemberChange, context: &CommandContext) -> Result<u8, CliFailure> {
+        let mode = RunMode {
+            plan_only: self.plan,
+            yes: self.yes,
         };
-        run.emit_synced(RunEvent::RunFinished {
-            end,
-            exit_code,
-            message: Some(message),
-            next,
-        })
-        .map_err(run_record::unwritable)?;
-        Ok(exit_code)
-    })
+        let site = self.operation.site(context)?;
+        self.operation.execute(change, mode, &site, context)
+    }
 }

@@ -4,7 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::etcd::upgrade::{self, EtcdUpgradeOptions};
+use crate::operations::engine::RunMode;
+use crate::operations::etcd::upgrade::EtcdUpgradeOptions;
 use crate::operations::node::readiness::ReadyTimeout;
 use clap::Args;
 use std::path::PathBuf;
@@ -61,10 +62,11 @@ pub(super) fn run(args: &EtcdUpgradeArgs, context: &CommandContext) -> Result<u8
         programs: args.programs.iter().map(|dir| context.path(dir)).collect(),
         images: args.images.clone(),
         ready_timeout: ReadyTimeout(args.ready_timeout),
+    };
+    let site = args.operation.site(context)?;
+    let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
     };
-    let site = args.operation.site(context)?;
-    args.operation
-        .carry_out((upgrade::COMMAND, upgrade::run), &options, &site, context)
+    args.operation.execute(options, mode, &site, context)
 }

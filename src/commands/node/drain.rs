@@ -4,7 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::node::remove::{self, RemoveGoal, RemoveOptions};
+use crate::operations::engine::RunMode;
+use crate::operations::node::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
 
 const EXAMPLES: &str = "\
@@ -43,10 +44,11 @@ pub(crate) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliF
         goal: RemoveGoal::Drain,
         drain: args.draining.settings(),
         despite_others: args.draining.despite_others,
-        plan_only: args.plan,
-        yes: args.yes,
         ..RemoveOptions::default()
     };
-    args.operation
-        .carry_out((remove::DRAIN, remove::run), &options, &site, context)
+    let mode = RunMode {
+        plan_only: args.plan,
+        yes: args.yes,
+    };
+    args.operation.execute(options, mode, &site, context)
 }

@@ -8,6 +8,7 @@ use crate::cli::run_record;
 use crate::cli::stderr_progress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::backup::backup_locations;
+use crate::operations::engine::RunMode;
 use crate::operations::etcd::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
 use clap::Args;
 use std::path::PathBuf;
@@ -82,8 +83,6 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
         path: context
             .variable("PATH")
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
-        plan_only: args.plan,
-        yes: args.yes,
     };
     let site = args.operation.site(context)?;
     block_on(context, async {
@@ -92,12 +91,11 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
                 .await?,
         )
     })?;
-    args.operation.carry_out(
-        (restore_etcd::COMMAND, restore_etcd::run),
-        &options,
-        &site,
-        context,
-    )
+    let mode = RunMode {
+        plan_only: args.plan,
+        yes: args.yes,
+    };
+    args.operation.execute(options, mode, &site, context)
 }
 
 pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, CliFailure> {

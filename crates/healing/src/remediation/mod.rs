@@ -14,8 +14,8 @@ use jiff::SignedDuration;
 use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, machine_id};
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
-use kopsrun_operations::engine::StepFailure;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::engine::{StepFailure, WaitControl};
 use kopsrun_operations::node::{self, parse_labels as written};
 use kopsrun_operations::{etcd::members, etcd::status, node::drain};
 use replace_machine::retry_until_stored;
@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 /// Runs a verb of kopsrun's own as a process of its own, with the connection settings of this one. An error: why it failed.
 pub type SpawnCommand = dyn Fn(Vec<String>) -> BoxFuture<'static, Result<(), String>> + Send + Sync;
@@ -145,9 +144,12 @@ impl Remediator {
             timeout: wanted.deadline.as_secs().max(1).unsigned_abs(),
             ..drain::DrainSettings::default()
         };
-        let never = CancellationToken::new();
+        let wait = WaitControl {
+            sink: &NullSink,
+            stop: None,
+        };
         let drained = tokio::select! {
-            drained = drain::drain(kube, sick_node.name, &settings, &NullSink, &never) => drained,
+            drained = drain::drain(kube, sick_node.name, &settings, wait) => drained,
             () = self.wait_for_uncordon(sick_node.name), if isolate.cordon => return Ok(ActionResult::Vetoed),
         };
         let Err(why) = drained else {

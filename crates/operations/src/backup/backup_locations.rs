@@ -7,7 +7,7 @@ use crate::etcd::snapshot::SnapshotVerdict;
 use futures::future::join_all;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
 use kopsrun_backup::{BackupError, BackupSet, SetDirectory, SetListing, UnpackDirectory};
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_journal::EventSink;
 use std::sync::Arc;
 
 /// Where sets lie.
@@ -85,22 +85,14 @@ pub async fn copy(
                 .map(|store| refuse(store.name()))
                 .collect();
         }
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: risk.to_owned(),
-            host: None,
-        });
+        sink.warn(None, risk.to_owned());
     }
     if !places.stores.is_empty()
         && let Some(key) = places.here.signer.fingerprint_to_announce()
     {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Info,
-            text: format!(
+        sink.inform(None, format!(
                 "backup sets in stores are signed with the key {key}: write it down, a new controller needs it for `kopsrun backup trust`"
-            ),
-            host: None,
-        });
+            ));
     }
     join_all(places.stores.iter().map(|store| async move {
         let copied = store::copy(set, store.as_ref(), sink).await;
@@ -207,14 +199,10 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
         .iter()
         .map(|store| store::sync_verification(set, store.as_ref()));
     for why in join_all(told).await.into_iter().filter_map(Result::err) {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!(
+        sink.warn(None, format!(
                 "the verification status could not be written to a store: {why}; when the store works again: kopsrun backup copy {}",
                 set.manifest.set
-            ),
-            host: None,
-        });
+            ));
     }
 }
 

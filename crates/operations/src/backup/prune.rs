@@ -3,9 +3,9 @@
 
 use crate::backup::backup_locations::{self, LocationListing};
 use crate::checks::cluster_identity;
-use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::lock_machines;
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
 use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
 use kopsrun_journal::LockHolder;

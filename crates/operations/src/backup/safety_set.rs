@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_backup::{KeyDirectory, SetEncryption};
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_journal::EventSink;
 
 /// With the key that the operation was given, or else with the controller's own. It never asks.
 pub(crate) fn choose_encryption(
@@ -40,14 +40,10 @@ pub fn create_identity(
     sink: &dyn EventSink,
 ) -> Result<SetEncryption, StepFailure> {
     let identities = own.create_identity()?;
-    sink.emit(RunEvent::Note {
-        level: MessageLevel::Warning,
-        text: format!(
+    sink.warn(None, format!(
             "NEW BACKUP KEY in {}: copy it now to a place outside the controller and the cluster, such as a password manager. \
              Without it, no backup set can be restored",
             own.identity_file().display()
-        ),
-        host: None,
-    });
+        ));
     Ok(SetEncryption::for_identities(identities, Vec::new()))
 }

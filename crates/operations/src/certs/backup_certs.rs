@@ -2,16 +2,16 @@
 
 use crate::certs::etcd_files;
 use crate::checks::cluster_identity;
-use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::engine::run_identity::lock_machines;
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions, SetEncryption};
 use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_journal::{EventSink, LockError, LockHolder, MessageLevel, NullSink, RunEvent};
+use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -217,14 +217,13 @@ fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &d
     });
     let paths: BTreeSet<&str> = left_out.iter().map(|named| named.file.as_str()).collect();
     if !paths.is_empty() && chosen.iter().any(|named| named.flag.is_empty()) {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!(
+        sink.warn(
+            Some(node),
+            format!(
                 "the API server also needs files that --only does not select: {}",
                 Vec::from_iter(paths).join(", ")
             ),
-            host: Some(node.to_owned()),
-        });
+        );
     }
 }
 

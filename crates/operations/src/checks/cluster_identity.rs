@@ -1,21 +1,22 @@
 //! Which cluster it is: its fingerprint now, and when it was seen last.
 
-use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::RunIdentity;
 use crate::etcd::{status, stored_data};
 use futures::future::join_all;
 use jiff::Timestamp;
+use kopsrun_backup;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::{self, AUTHORITIES};
 use kopsrun_backup::snapshot::SnapshotMember;
 use kopsrun_backup::{
-    self, BackupSet, ClusterFingerprint, FingerprintMatch, KnownCluster, KnownClusters,
+    BackupSet, ClusterFingerprint, FingerprintMatch, KnownCluster, KnownClusters,
 };
-use kopsrun_cluster::{ClusterView, RemoteHost, host_access::HostAccess};
-use kopsrun_cluster::{EtcdCluster, etcd::kube_object};
-use kopsrun_journal::RunSummary;
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_cluster::etcd::kube_object;
+use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_cluster::{ClusterView, EtcdCluster, RemoteHost};
+use kopsrun_journal::{EventSink, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -69,13 +70,12 @@ pub(crate) async fn note_seen(
         known.write(&site.backups)
     });
     if let Err(error) = written {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!(
+        sink.warn(
+            None,
+            format!(
                 "the cluster's identity and revision can't be saved on the controller: {error}"
             ),
-            host: None,
-        });
+        );
     }
 }
 

@@ -5,11 +5,10 @@ use crate::backup::schedule::JobOverview;
 use crate::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
-use crate::checks::cluster_identity;
-use crate::checks::recent_backup;
-use crate::checks::run_identity::RunIdentity;
+use crate::checks::{cluster_identity, recent_backup};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::RunIdentity;
 use crate::etcd::GROUP;
 use crate::etcd::status::{self, EtcdStatus};
 use crate::node;

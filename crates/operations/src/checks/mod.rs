@@ -5,7 +5,4 @@ pub mod cluster_status;
 pub mod concurrent_maintenance;
 pub mod discover;
 pub mod doctor;
-pub mod first_answers;
 pub mod recent_backup;
-pub(crate) mod run_identity;
-pub(crate) mod shown_plan;

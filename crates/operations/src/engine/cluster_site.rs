@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tokio::sync::OnceCell;
+use tracing::Instrument;
 
 /// From a host's name to the way to it.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
@@ -161,7 +162,9 @@ impl ClusterSite {
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         let target = (self.target)(name).map_err(LinkFailure::Config)?;
         let _pending = self.pending.add(name);
-        let link = self.pool.link(&target).await.map_err(LinkFailure::Link)?;
+        let span = tracing::debug_span!("connect", host = name);
+        let link = self.pool.link(&target).instrument(span).await;
+        let link = link.map_err(LinkFailure::Link)?;
         Ok(RemoteHost {
             name: name.to_owned(),
             link,

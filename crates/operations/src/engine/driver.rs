@@ -1,195 +1,94 @@
-//! The course that operations take: one plan of all parts, one question, one run of steps, one end.
+//! The course that every operation takes: lock, observe, plan, show, ask, run, report.
 
-use crate::checks::shown_plan;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::locks;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{self, OperationStep, StepFailure, StepsEnd, step};
-use crate::etcd::status;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{
+    self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, shown_plan,
+};
 use crate::node::api_route;
-use kopsrun_cluster::ClusterLock;
-use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEnd, RunEvent};
-use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
+use kopsrun_journal::{EventSink, RunEnd, RunEvent};
+use tracing::Instrument;
 
-/// Steps that belong together, ready to be run.
-#[derive(Default)]
-pub(crate) struct PlanPart {
-    /// Sentences for the person who decides.
-    pub(crate) notes: Vec<String>,
-    pub(crate) planned: Vec<PlannedStep>,
-    pub(crate) steps: Vec<Box<dyn OperationStep>>,
-    /// Files of the run that are written before the first change: name and content.
-    pub(crate) keeps: Vec<(&'static str, Vec<u8>)>,
+/// Carries out the operation as far as `cx.mode` and the operator allow. All locks are released when it returns.
+pub(crate) async fn execute<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let _locks = operation.lock_controller(cx)?;
+    let result = Box::pin(execute_locked(operation, cx)).await;
+    cx.unlock_cluster().await;
+    result
 }
 
-impl PlanPart {
-    pub(crate) fn new(notes: Vec<String>, steps: Vec<Box<dyn OperationStep>>) -> Self {
-        let planned = steps
-            .iter()
-            .map(|s| engine::planned_step(s.as_ref(), false));
-        Self {
-            planned: planned.collect(),
-            notes,
-            steps,
-            keeps: Vec::new(),
+/// The same under the locks that the run has: for an operation that can only be planned when another is done.
+pub(crate) async fn execute_locked<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let observe = Box::pin(operation.observe(cx));
+    let facts = observe.instrument(tracing::debug_span!("observe")).await?;
+    let plan = operation.plan(&facts)?;
+    show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
+    if !plan.part.planned.is_empty() {
+        if cx.mode.plan_only {
+            return Ok(operation.report_plan());
+        }
+        confirm_plan(cx, &plan).await?;
+        for (name, content) in &plan.part.intents {
+            cx.run.write_file(name, content)?;
         }
     }
-
-    /// With a file of the run, from which a later one learns what this one set out to do.
-    pub(crate) fn with_intent_file(
-        mut self,
-        name: &'static str,
-        intent: &impl serde::Serialize,
-    ) -> Self {
-        self.keeps
-            .push((name, serde_json::to_vec_pretty(intent).unwrap_or_default()));
-        self
-    }
-
-    /// One more step at its end, if there is one.
-    pub(crate) fn ends_with(self, step: Option<Box<dyn OperationStep>>) -> Self {
-        self.followed_by(Self::new(Vec::new(), step.into_iter().collect()))
-    }
-
-    /// For steps on which a point of no return rests that an earlier run has passed: when one fails now, none is undone.
-    pub(crate) fn without_undo(mut self) -> Self {
-        self.steps = self.steps.into_iter().map(step::make_final).collect();
-        self
-    }
-
-    /// This part, and then the other.
-    pub(crate) fn followed_by(mut self, other: Self) -> Self {
-        self.notes.extend(other.notes);
-        self.planned.extend(other.planned);
-        self.steps.extend(other.steps);
-        self.keeps.extend(other.keeps);
-        self
-    }
+    let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
+    Box::pin(operation.report(cx, &facts, ended)).await
 }
 
-/// How the person wants it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct RunManner {
-    pub(crate) plan_only: bool,
-    pub(crate) yes: bool,
+/// The notes of the plan that the operation would have now, or its refusal. Takes no lock, shows nothing and changes nothing.
+pub(crate) async fn preview<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<Vec<String>, OperationStop> {
+    let cx = cx.for_preview();
+    let facts = Box::pin(operation.observe(&cx)).await?;
+    let plan = operation.plan(&facts)?;
+    if plan.part.planned.is_empty() {
+        let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
+        if report.end != RunEnd::Done {
+            return Err(report.into());
+        }
+    }
+    Ok(plan.part.notes)
 }
 
-/// Returns only where more than the plan is wanted, and the person agrees to it.
-pub(crate) async fn show_and_confirm(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    title: String,
-    part: &PlanPart,
-    manner: RunManner,
+async fn show_plan(
+    cx: &RunContext,
+    plan: &OperationPlan,
+    changes_hosts: bool,
 ) -> Result<(), OperationStop> {
-    let question = format!("{title}?");
-    let step_files = engine::playbook_path::plan_notes(site, run)?;
-    run.emit_synced(RunEvent::Plan {
-        title,
-        notes: [
-            part.notes.clone(),
-            step_files,
-            api_route::plan_notes(site).await,
-        ]
-        .concat(),
-        steps: part.planned.clone(),
-    })?;
-    if manner.plan_only {
-        let text = "plan only; nothing was changed";
-        return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
+    if plan.title.is_empty() {
+        return Ok(());
     }
+    let mut notes = plan.part.notes.clone();
+    if changes_hosts && !plan.part.planned.is_empty() {
+        notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
+        notes.extend(api_route::plan_notes(&cx.site).await);
+    }
+    Ok(cx.emit_synced(RunEvent::Plan {
+        title: plan.title.clone(),
+        notes,
+        steps: plan.part.planned.clone(),
+    })?)
+}
+
+async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), StepFailure> {
+    let (site, part) = (&cx.site, &plan.part);
     if let Some(shown) = &site.shown_plan {
         shown_plan::require_same_steps(&site.runs, shown, &part.planned)?;
     }
     // What would be lost stands right above the question, however long the plan is.
-    if !manner.yes && !site.confirm(question, part.notes.clone()).await {
-        let text = "not confirmed; nothing was changed (--yes skips the confirmation)";
-        return Err(OperationStop::Nothing(text, RunEnd::Refused, 5));
+    let question = format!("{}?", plan.title);
+    if cx.mode.yes || site.confirm(question, part.notes.clone()).await {
+        return Ok(());
     }
-    Ok(())
-}
-
-/// Show the plan, ask, do it.
-pub(crate) async fn plan_confirm_run(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    title: String,
-    part: PlanPart,
-    manner: RunManner,
-    stop: &CancellationToken,
-) -> Result<StepsEnd, OperationStop> {
-    show_and_confirm(site, run, title, &part, manner).await?;
-    for (name, content) in &part.keeps {
-        run.write_file(name, content)?;
-    }
-    Ok(engine::run(&part.steps, run, stop).await?)
-}
-
-/// Do `work` with the cluster's lock in etcd, where the inventory says how that is reached. A plan changes nothing, and needs none.
-pub(crate) async fn with_cluster_lock<T>(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
-    plan_only: bool,
-    work: impl Future<Output = Result<T, OperationStop>>,
-) -> Result<T, OperationStop> {
-    let lease = match plan_only {
-        true => None,
-        false => lock(site, run).await?,
-    };
-    let result = work.await;
-    locks::release(lease).await;
-    result
-}
-
-async fn lock(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
-) -> Result<Option<ClusterLock>, OperationStop> {
-    match status::open(site).await {
-        Ok((etcd, _)) => locks::lock_cluster(site, run, &Arc::new(etcd), &locks::lock_value(run))
-            .await
-            .map(Some),
-        Err(why) => {
-            run.emit(RunEvent::Note {
-                level: MessageLevel::Warning,
-                text: format!("the cluster lock can't be taken, so don't run kopsrun from another controller until this run ends: {}", why.message),
-                host: None,
-            });
-            Ok(None)
-        }
-    }
-}
-
-/// What is true now, for the person who goes on. `done`: what is said when all is, and what can follow; `undone`: what is true when
-/// everything was taken back.
-pub(crate) fn report(
-    run: &RecordedRun,
-    ended_as: StepsEnd,
-    (done, after): (String, Vec<String>),
-    undone: &str,
-) -> OperationReport {
-    let why = |(step, failure): &(String, StepFailure)| format!("{step}: {}", failure.message);
-    let why = ended_as.failure.as_ref().map(why);
-    let mut next = ended_as.failure.map(|(_, f)| f.hints).unwrap_or_default();
-    let resume = format!("kopsrun resume {}", run.id());
-    match ended_as.end {
-        RunEnd::Done => {
-            next.extend(after);
-            from_end(RunEnd::Done, 0, Some(done), next)
-        }
-        RunEnd::Interrupted => {
-            next.push(format!("to resume: {resume}"));
-            from_end(RunEnd::Interrupted, 99, why, next)
-        }
-        RunEnd::Unwound => {
-            next.push(format!("{undone}; fix the cause, then: {resume}"));
-            from_end(RunEnd::Unwound, 2, why, next)
-        }
-        end => {
-            next.push(format!("fix the cause, then: {resume}"));
-            next.push("check the cluster: kopsrun status".to_owned());
-            from_end(end, 3, why, next)
-        }
-    }
+    Err(StepFailure::new(
+        "not confirmed; nothing was changed (--yes skips the confirmation)",
+    ))
 }

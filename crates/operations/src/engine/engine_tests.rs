@@ -57,7 +57,7 @@ impl OperationStep for FakeStep {
         self.last
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
         let check = match self.world().facts.contains(self.id) {
             true => StepCheck::Done("it is so".into()),
             false if self.fault == InjectedFault::Blocked => {
@@ -68,7 +68,7 @@ impl OperationStep for FakeStep {
         Box::pin(async move { Ok(check) })
     }
 
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
         let mut world = self.world();
         world.ran.push(self.id.to_owned());
         if !matches!(self.fault, InjectedFault::Before | InjectedFault::Lies) {
@@ -83,7 +83,7 @@ impl OperationStep for FakeStep {
         Box::pin(async move { result })
     }
 
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         let result = match self.fault {
             InjectedFault::Undo => Err(StepFailure::new("it stays")),
             _ => {
@@ -100,23 +100,20 @@ impl OperationStep for FakeStep {
 const IDS: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Four steps; c is the point of no return.
-fn steps(
-    world: &Arc<Mutex<TestWorld>>,
-    fault: impl Fn(&str) -> InjectedFault,
-) -> Vec<Box<dyn OperationStep>> {
+fn steps(world: &Arc<Mutex<TestWorld>>, fault: impl Fn(&str) -> InjectedFault) -> Vec<SharedStep> {
     IDS.iter()
         .map(|id| {
-            Box::new(FakeStep {
+            std::sync::Arc::new(FakeStep {
                 id,
                 world: Arc::clone(world),
                 last: *id == "c",
                 fault: fault(id),
-            }) as Box<dyn OperationStep>
+            }) as SharedStep
         })
         .collect()
 }
 
-async fn play(root: &Path, steps: &[Box<dyn OperationStep>]) -> StepsEnd {
+async fn play(root: &Path, steps: &[SharedStep]) -> StepsEnd {
     let run =
         RecordedRun::create(root, RunMeta::new("test", &[], Vec::new()), None).expect("a run");
     let ended = super::run(steps, &run, &CancellationToken::new())

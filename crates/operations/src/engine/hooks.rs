@@ -1,10 +1,8 @@
 //! Task files of the operator that run on each node before and after it is worked on: to tell a load balancer, to look at an
 //! application, to install what the system has new.
 
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{RunContext, SharedStep, StepFailure, tagged_playbook};
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
 use kopsrun_safe_types::foreign::JoinName;
@@ -49,14 +47,9 @@ impl HookFiles {
     }
 
     /// Find what is wrong with them while nothing has been changed yet.
-    pub fn check(
-        &self,
-        site: &ClusterSite,
-        run: &Arc<RecordedRun>,
-        of: HookVariables<'_>,
-    ) -> Result<(), StepFailure> {
+    pub fn check(&self, cx: &RunContext, of: HookVariables<'_>) -> Result<(), StepFailure> {
         for moment in [HookMoment::Before, HookMoment::After] {
-            if let Some(request) = self.request(moment, site, run, of)? {
+            if let Some(request) = self.request(moment, cx, of)? {
                 tagged_playbook::check(&request)?;
             }
         }
@@ -67,11 +60,10 @@ impl HookFiles {
     pub async fn run(
         &self,
         moment: HookMoment,
-        site: &ClusterSite,
-        run: &Arc<RecordedRun>,
+        cx: &RunContext,
         of: HookVariables<'_>,
     ) -> Result<(), StepFailure> {
-        let Some(request) = self.request(moment, site, run, of)? else {
+        let Some(request) = self.request(moment, cx, of)? else {
             return Ok(());
         };
         let what = format!("--{}-node", moment.word());
@@ -79,20 +71,19 @@ impl HookFiles {
             true => tagged_playbook::UnreachedDelegate::Fails,
             false => tagged_playbook::UnreachedDelegate::AsThePlaySays,
         };
-        tagged_playbook::play(site, run, &request, of.host, &what, unreached).await
+        tagged_playbook::play(&cx.site, &cx.run, &request, of.host, &what, unreached).await
     }
 
     fn request(
         &self,
         moment: HookMoment,
-        site: &ClusterSite,
-        run: &RecordedRun,
+        cx: &RunContext,
         of: HookVariables<'_>,
     ) -> Result<Option<PlaybookRequest>, StepFailure> {
         let Some(file) = self.file(moment) else {
             return Ok(None);
         };
-        let playbook = play_of(file, moment, self.machine_is_off, run).map_err(|error| {
+        let playbook = play_of(file, moment, self.machine_is_off, &cx.run).map_err(|error| {
             StepFailure::new(format!(
                 "the playbook for the hook can't be written: {error}"
             ))
@@ -102,7 +93,7 @@ impl HookFiles {
             ("kopsrun_node", json!(of.host)),
             ("kopsrun_step", json!(of.step)),
         ]);
-        let mut request = tagged_playbook::request(site, playbook, of.host, told);
+        let mut request = tagged_playbook::request(&cx.site, playbook, of.host, told);
         request.host_is_off = self.machine_is_off;
         Ok(Some(request))
     }
@@ -112,8 +103,7 @@ impl HookFiles {
 struct HookStep {
     hooks: HookFiles,
     moment: HookMoment,
-    site: ClusterSite,
-    run: Arc<RecordedRun>,
+    cx: RunContext,
     operation: &'static str,
     host: String,
 }
@@ -122,22 +112,20 @@ struct HookStep {
 pub fn step(
     hooks: &HookFiles,
     moment: HookMoment,
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
+    cx: &RunContext,
     (operation, host): (&'static str, &str),
-) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
+) -> Result<Option<SharedStep>, StepFailure> {
     if hooks.file(moment).is_none() {
         return Ok(None);
     }
     let hook = HookStep {
         hooks: hooks.clone(),
         moment,
-        site: site.clone(),
-        run: Arc::clone(run),
+        cx: cx.clone(),
         operation,
         host: host.to_owned(),
     };
-    hook.hooks.check(site, run, hook.hook_variables())?;
+    hook.hooks.check(cx, hook.hook_variables())?;
     let word = moment.word();
     let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
         .title(format!("Run the --{word}-node tasks on {host}"))
@@ -159,9 +147,7 @@ impl HookStep {
 
     async fn run_tasks(&self) -> Result<String, StepFailure> {
         let of = self.hook_variables();
-        self.hooks
-            .run(self.moment, &self.site, &self.run, of)
-            .await?;
+        self.hooks.run(self.moment, &self.cx, of).await?;
         Ok("tasks completed".to_owned())
     }
 }

@@ -1,36 +1,73 @@
-//! The two locks of an operation: a file here, which the kernel frees with the process, and a leased key in the cluster.
+//! The two locks of an operation: files on the controller, which the kernel frees with the process, and a leased key in the cluster.
+//!
+//! A run with `--plan` changes nothing, so it takes neither and waits for nobody.
 
-use crate::checks::run_identity::RunIdentity;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
+use crate::engine::run_identity::RunIdentity;
+use crate::engine::{RunContext, StepFailure};
 use kopsrun_cluster::{ClusterLock, EtcdCluster, LeaseError};
-use kopsrun_journal::{
-    EventSink, FileLock, LockError, LockHolder, MessageLevel, RecordedRun, RunEvent, is_dead,
-};
+use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, is_dead};
 use std::sync::Arc;
 
-/// The locks on this controller: of the inventory, and of each machine, to which another inventory may lead. None for a plan, which
-/// changes nothing and so waits for nobody.
-pub(crate) fn lock_controller(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    plan_only: bool,
-) -> Result<Vec<FileLock>, OperationStop> {
-    if plan_only {
-        return Ok(Vec::new());
+impl RunContext {
+    /// The locks of the inventory, and of each machine, to which another inventory may lead.
+    pub(crate) fn lock_controller(&self) -> Result<Vec<FileLock>, OperationStop> {
+        if self.mode.plan_only {
+            return Ok(Vec::new());
+        }
+        let holder = LockHolder::from_run(self.run.meta());
+        let locks = RunIdentity::from_record(self.run.dir()).lock(&self.site, &holder);
+        let locks = locks.map_err(describe_lock_error)?;
+        if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
+            let text = format!("took over a stale lock: {dead} ended without releasing it");
+            self.warn(None, text);
+        }
+        Ok(locks)
     }
-    let holder = LockHolder::from_run(run.meta());
-    let identity = RunIdentity::from_record(run.dir());
-    let locks = identity.lock(site, &holder).map_err(describe_lock_error)?;
-    if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
-        run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("took over a stale lock: {dead} ended without releasing it"),
-            host: None,
-        });
+
+    /// Takes the lock in this etcd. The driver releases it. Returns what its key holds meanwhile.
+    pub(crate) async fn lock_etcd(&self, etcd: &Arc<EtcdCluster>) -> Result<String, OperationStop> {
+        let value = serde_json::to_string(&LockHolder::from_run(self.run.meta()));
+        let value = value.unwrap_or_default();
+        if self.mode.plan_only {
+            return Ok(value);
+        }
+        // Left behind by this run before it was resumed, or by another that was recorded here and whose process is gone.
+        let is_stale = |held: &str| {
+            serde_json::from_str::<LockHolder>(held).is_ok_and(|holder| {
+                holder.run == self.run.id() || is_dead(&self.site.runs, &holder.run)
+            })
+        };
+        match ClusterLock::take(Arc::clone(etcd), value.clone(), is_stale).await {
+            Ok(lease) => {
+                *self.lease.lock().await = Some(lease);
+                Ok(value)
+            }
+            Err(LeaseError::Held(held)) => Err(OperationStop::Locked(
+                StepFailure::new(LockHolder::describe_holder(&held))
+                    .hint("if that run has died, its lock expires after 30 s"),
+            )),
+            Err(LeaseError::Etcd(error)) => Err(StepFailure::from(error).into()),
+        }
     }
-    Ok(locks)
+
+    /// Before anything that can't be taken back: nobody else works on this cluster.
+    pub(crate) async fn verify_cluster_lock(&self) -> Result<(), StepFailure> {
+        match self.lease.lock().await.as_mut() {
+            Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {
+                StepFailure::new(format!("the cluster lock was lost: {error}")).hint(
+                    "another run may be changing the cluster; before you resume, check on each controller: kopsrun runs",
+                )
+            }),
+            None => Err(StepFailure::new("this run does not hold the cluster lock")),
+        }
+    }
+
+    pub(crate) async fn unlock_cluster(&self) {
+        if let Some(lease) = self.lease.lock().await.take() {
+            lease.release().await;
+        }
+    }
 }
 
 pub(crate) fn describe_lock_error(error: LockError) -> OperationStop {
@@ -41,37 +78,4 @@ pub(crate) fn describe_lock_error(error: LockError) -> OperationStop {
         ),
         LockError::Io { .. } => failure,
     })
-}
-
-/// What the key in the cluster holds while this run has it. Made once a run: it says since when.
-pub(crate) fn lock_value(run: &RecordedRun) -> String {
-    serde_json::to_string(&LockHolder::from_run(run.meta())).unwrap_or_default()
-}
-
-/// The lock in the cluster, which holds `mark` while it is ours.
-pub(crate) async fn lock_cluster(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    etcd: &Arc<EtcdCluster>,
-    mark: &str,
-) -> Result<ClusterLock, OperationStop> {
-    // Left behind by this run before it was resumed, or by another that was recorded here and whose process is gone.
-    let dead = |held: &str| {
-        serde_json::from_str::<LockHolder>(held)
-            .is_ok_and(|h| h.run == run.id() || is_dead(&site.runs, &h.run))
-    };
-    match ClusterLock::take(Arc::clone(etcd), mark.to_owned(), dead).await {
-        Ok(lease) => Ok(lease),
-        Err(LeaseError::Held(held)) => Err(OperationStop::Locked(
-            StepFailure::new(LockHolder::describe_holder(&held))
-                .hint("if that run has died, its lock expires after 30 s"),
-        )),
-        Err(LeaseError::Etcd(error)) => Err(StepFailure::from(error).into()),
-    }
-}
-
-pub(crate) async fn release(lease: Option<ClusterLock>) {
-    if let Some(lease) = lease {
-        lease.release().await;
-    }
 }

@@ -5,22 +5,36 @@
 
 pub mod cluster_site;
 pub(crate) mod driver;
+pub mod first_answers;
 pub mod hooks;
+pub(crate) mod intents;
 pub(crate) mod locks;
 mod no_access;
+mod operation;
+mod plan;
 pub mod playbook_path;
-pub(crate) mod poll;
 pub mod report;
+mod run_context;
+pub(crate) mod run_identity;
+pub(crate) mod shown_plan;
 pub(crate) mod step;
 pub mod step_directory;
 pub(crate) mod tagged_playbook;
+mod wait;
 
-use futures::future::BoxFuture;
+pub(crate) use operation::Operation;
+pub(crate) use plan::{OperationPlan, PlanPart};
+pub use run_context::{RunContext, RunMode};
+pub use wait::WaitControl;
+
+use futures::future::LocalBoxFuture;
 use kopsrun_journal::{EventSink, PlannedStep, QuorumTolerance, RunEnd, RunEvent, StepOutcome};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 /// How often it is looked once more whether a step has reached its goal, and how long after each other.
 const LOOKS: u32 = 30;
@@ -83,14 +97,6 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
     }
 }
 
-/// An error once the operator has stopped the run; for places where nothing is half changed.
-pub(crate) fn check_cancelled(stop: &CancellationToken) -> Result<(), StepFailure> {
-    match stop.is_cancelled() {
-        true => Err(StepFailure::stopped_by_operator()),
-        false => Ok(()),
-    }
-}
-
 /// What a step finds when it looks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepCheck {
@@ -130,16 +136,19 @@ pub trait OperationStep: Send + Sync {
         false
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>>;
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>>;
 
     /// Reach the goal. Its success is believed only when `check` confirms it.
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>>;
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>>;
 
     /// Take back what `run` did, or find that there is nothing. None: it leaves nothing behind that matters.
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         None
     }
 }
+
+/// A step that a plan holds.
+pub type SharedStep = Arc<dyn OperationStep>;
 
 /// A step as the plan shows it.
 pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
@@ -161,12 +170,23 @@ pub struct StepsEnd {
     pub failure: Option<(String, StepFailure)>,
 }
 
+impl StepsEnd {
+    pub(crate) const DONE: Self = Self {
+        end: RunEnd::Done,
+        failure: None,
+    };
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.end == RunEnd::Done
+    }
+}
+
 /// Runs the steps in order. On failure, or when `stop` is cancelled, what was done since the last point of no return is
 /// undone in reverse.
 ///
 /// An error is one of the record: what can't be recorded isn't done.
 pub async fn run(
-    steps: &[Box<dyn OperationStep>],
+    steps: &[SharedStep],
     sink: &dyn EventSink,
     stop: &CancellationToken,
 ) -> io::Result<StepsEnd> {
@@ -184,10 +204,7 @@ pub async fn run(
         };
         return unwind(&steps[..begun], step.as_ref(), failure, unwound, sink).await;
     }
-    Ok(StepsEnd {
-        end: RunEnd::Done,
-        failure: None,
-    })
+    Ok(StepsEnd::DONE)
 }
 
 async fn run_recorded(
@@ -200,7 +217,8 @@ async fn run_recorded(
         step: id.clone(),
         title: step.title(),
     })?;
-    let result = run_step(step).await;
+    let span = tracing::debug_span!("step", id);
+    let result = run_step(step).instrument(span).await;
     let duration = begin.elapsed().as_secs_f64();
     match result {
         Ok((outcome, message)) => sink
@@ -255,7 +273,7 @@ async fn run_step(step: &dyn OperationStep) -> Result<(StepOutcome, String), Ste
 /// Undo `started` in reverse down to the last point of no return that was really passed. What failed first is why it ended;
 /// what then couldn't be undone is told with it.
 async fn unwind(
-    started: &[Box<dyn OperationStep>],
+    started: &[SharedStep],
     failed: &dyn OperationStep,
     mut failure: StepFailure,
     unwound: RunEnd,
@@ -293,7 +311,7 @@ async fn undo(
         step: id.clone(),
         title: step.title(),
     })?;
-    match undoing.await {
+    match undoing.instrument(tracing::debug_span!("undo", id)).await {
         Ok(message) => sink
             .emit_synced(RunEvent::UndoFinished {
                 step: id,

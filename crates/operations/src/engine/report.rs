@@ -1,31 +1,109 @@
-//! How an operation ended, for the record and for the person.
+//! How an operation ended, for the record and for the operator.
 
-use crate::engine::StepFailure;
-use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
+use crate::engine::{RunContext, StepFailure, StepsEnd};
+use kopsrun_journal::RunEnd;
 
 /// How it ended; everything is in the record too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationReport {
     pub end: RunEnd,
-    /// 0 done, 2 undone, 3 stuck, 5 refused, 6 locked, 99 interrupted.
+    /// 0 done, 2 undone or failed, 3 stuck, 5 refused, 6 locked, 99 interrupted.
     pub exit_code: u8,
     pub message: Option<String>,
+    /// What can follow: a sentence or a command each.
     pub next: Vec<String>,
 }
 
-/// Why it came to no end of its own.
+impl OperationReport {
+    pub(crate) fn done(message: impl Into<String>) -> Self {
+        Self::with_end(RunEnd::Done, 0, StepFailure::new(message))
+    }
+
+    /// The goal is not reached, and there is nothing to undo or to resume.
+    pub(crate) fn failed(why: StepFailure) -> Self {
+        Self::with_end(RunEnd::Failed, 2, why)
+    }
+
+    fn with_end(end: RunEnd, exit_code: u8, text: StepFailure) -> Self {
+        Self {
+            end,
+            exit_code,
+            message: Some(text.message),
+            next: text.hints,
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+        self.next.push(hint.into());
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn hints(mut self, hints: impl IntoIterator<Item = String>) -> Self {
+        self.next.extend(hints);
+        self
+    }
+
+    /// As the failure of the step that this operation was.
+    pub(crate) fn to_failure(&self) -> StepFailure {
+        StepFailure {
+            message: self.message.clone().unwrap_or_default(),
+            hints: self.next.clone(),
+        }
+    }
+}
+
+/// Why an operation ends before its steps do.
 pub enum OperationStop {
     Refused(StepFailure),
     Locked(StepFailure),
-    /// The person said no, or the plan was all that was asked for: what is said, the end and the exit code.
-    Nothing(&'static str, RunEnd, u8),
+    /// There is nothing to do.
+    Ended(OperationReport),
     /// The record can't be written.
     Record(std::io::Error),
+}
+
+impl OperationStop {
+    /// # Errors
+    /// The record can't be written, so the end can't be either.
+    pub(crate) fn into_report(self) -> std::io::Result<OperationReport> {
+        match self {
+            Self::Refused(why) => Ok(OperationReport::with_end(RunEnd::Refused, 5, why)),
+            Self::Locked(why) => Ok(OperationReport::with_end(RunEnd::Refused, 6, why)),
+            Self::Ended(report) => Ok(report),
+            Self::Record(error) => Err(error),
+        }
+    }
+
+    /// Adds the hint to a refusal.
+    #[must_use]
+    pub(crate) fn hint_refusal(self, hint: impl FnOnce() -> Option<String>) -> Self {
+        match self {
+            Self::Refused(mut why) => {
+                why.hints.extend(hint());
+                Self::Refused(why)
+            }
+            other => other,
+        }
+    }
 }
 
 impl From<StepFailure> for OperationStop {
     fn from(failure: StepFailure) -> Self {
         Self::Refused(failure)
+    }
+}
+
+impl From<kopsrun_cluster::kube::KubeError> for OperationStop {
+    fn from(error: kopsrun_cluster::kube::KubeError) -> Self {
+        Self::Refused(error.into())
+    }
+}
+
+impl From<OperationReport> for OperationStop {
+    fn from(report: OperationReport) -> Self {
+        Self::Ended(report)
     }
 }
 
@@ -35,43 +113,31 @@ impl From<std::io::Error> for OperationStop {
     }
 }
 
-pub(crate) fn from_end(
-    end: RunEnd,
-    exit_code: u8,
-    message: Option<String>,
-    next: Vec<String>,
-) -> OperationReport {
-    OperationReport {
-        end,
-        exit_code,
-        message,
-        next,
+impl StepsEnd {
+    /// `done` where all steps are. Otherwise the failure, and how to go on. `undone` says what is true when everything was taken back.
+    pub(crate) fn into_report(
+        self,
+        cx: &RunContext,
+        done: OperationReport,
+        undone: &str,
+    ) -> OperationReport {
+        let Some((step, mut why)) = self.failure else {
+            return done;
+        };
+        why.message = format!("{step}: {}", why.message);
+        let resume = format!("kopsrun resume {}", cx.run.id());
+        let (exit_code, why) = match self.end {
+            RunEnd::Interrupted => (99, why.hint(format!("to resume: {resume}"))),
+            RunEnd::Unwound => (
+                2,
+                why.hint(format!("{undone}; fix the cause, then: {resume}")),
+            ),
+            _ => (
+                3,
+                why.hint(format!("fix the cause, then: {resume}"))
+                    .hint("check the cluster: kopsrun status"),
+            ),
+        };
+        OperationReport::with_end(self.end, exit_code, why)
     }
-}
-
-/// Records the end as `run_finished`. The error is one of the record itself.
-pub(crate) fn record(
-    attempt: Result<OperationReport, OperationStop>,
-    run: &RecordedRun,
-) -> std::io::Result<OperationReport> {
-    let report = match attempt {
-        Ok(report) => report,
-        Err(OperationStop::Refused(why)) => {
-            from_end(RunEnd::Refused, 5, Some(why.message), why.hints)
-        }
-        Err(OperationStop::Locked(why)) => {
-            from_end(RunEnd::Refused, 6, Some(why.message), why.hints)
-        }
-        Err(OperationStop::Nothing(message, end, code)) => {
-            from_end(end, code, Some(message.to_owned()), Vec::new())
-        }
-        Err(OperationStop::Record(error)) => return Err(error),
-    };
-    run.emit_synced(RunEvent::RunFinished {
-        end: report.end,
-        exit_code: report.exit_code,
-        message: report.message.clone(),
-        next: report.next.clone(),
-    })?;
-    Ok(report)
 }

@@ -1,21 +1,21 @@
 //! A step, written down in one place: what it is called, and the functions that check, run and undo it.
 
-use super::{OperationStep, StepCheck, StepFailure};
-use futures::future::BoxFuture;
+use super::{OperationStep, SharedStep, StepCheck, StepFailure};
+use futures::future::LocalBoxFuture;
 use kopsrun_journal::PlannedStep;
 use std::sync::{Arc, OnceLock};
 
 /// An `async fn(&C) -> Result<T, StepFailure>`. `C` is what all steps of an operation share.
 pub(crate) trait StepFunction<'a, C, T>: Send + Sync {
-    fn call(&self, context: &'a C) -> BoxFuture<'a, Result<T, StepFailure>>;
+    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, StepFailure>>;
 }
 
 impl<'a, C: 'a, T, F, R> StepFunction<'a, C, T> for F
 where
     F: Fn(&'a C) -> R + Send + Sync,
-    R: Future<Output = Result<T, StepFailure>> + Send + 'a,
+    R: Future<Output = Result<T, StepFailure>> + 'a,
 {
-    fn call(&self, context: &'a C) -> BoxFuture<'a, Result<T, StepFailure>> {
+    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, StepFailure>> {
         Box::pin(self(context))
     }
 }
@@ -96,8 +96,8 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
     }
 
     /// The step, ready for the engine.
-    pub(crate) fn bind_context(self, context: &Arc<C>) -> Box<dyn OperationStep> {
-        Box::new(BoundStep(self, Arc::clone(context)))
+    pub(crate) fn bind_context(self, context: &Arc<C>) -> SharedStep {
+        Arc::new(BoundStep(self, Arc::clone(context)))
     }
 }
 
@@ -120,7 +120,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         self.0.planned.point_of_no_return
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
         match &self.0.work {
             StepWork::Checked(check, _) => check.call(&self.1),
             StepWork::Once(_, result) => Box::pin(async {
@@ -132,7 +132,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         }
     }
 
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
         match &self.0.work {
             StepWork::Checked(_, run) => run.call(&self.1),
             StepWork::Once(run, result) => Box::pin(async {
@@ -143,7 +143,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         }
     }
 
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         let undo = self
             .0
             .undo
@@ -154,12 +154,11 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
 }
 
 /// The same step as a point of no return, without its undo.
-pub(super) fn make_final(step: Box<dyn OperationStep>) -> Box<dyn OperationStep> {
-    type InnerStep = Box<dyn OperationStep>;
-    async fn check(step: &InnerStep) -> Result<StepCheck, StepFailure> {
+pub(super) fn make_final(step: SharedStep) -> SharedStep {
+    async fn check(step: &SharedStep) -> Result<StepCheck, StepFailure> {
         step.check().await
     }
-    async fn run(step: &InnerStep) -> Result<(), StepFailure> {
+    async fn run(step: &SharedStep) -> Result<(), StepFailure> {
         step.run().await
     }
     StepDefinition::new(step.id(), check, run)

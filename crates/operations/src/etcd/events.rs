@@ -3,11 +3,10 @@
 //! Events expire after an hour, so its data are in no backup, and its troubles never keep a main member from being replaced.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{OperationStep, PlanPart, SharedStep, StepCheck, StepFailure};
 use crate::etcd::etcd_service::read_instances;
 use crate::etcd::status;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{LocalBoxFuture, join_all};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
 
@@ -79,9 +78,9 @@ pub(crate) fn label_part(mut part: PlanPart) -> PlanPart {
         step.sentence = label_sentence(&step.sentence);
         step.tolerance = None;
     }
-    let label = |step: Box<dyn OperationStep>| -> Box<dyn OperationStep> {
+    let label = |step: SharedStep| -> SharedStep {
         let id = label_step_id(step.id());
-        Box::new(EventsStep { id, step })
+        std::sync::Arc::new(EventsStep { id, step })
     };
     part.steps = part.steps.into_iter().map(label).collect();
     part
@@ -89,7 +88,7 @@ pub(crate) fn label_part(mut part: PlanPart) -> PlanPart {
 
 struct EventsStep {
     id: String,
-    step: Box<dyn OperationStep>,
+    step: SharedStep,
 }
 
 impl OperationStep for EventsStep {
@@ -109,15 +108,15 @@ impl OperationStep for EventsStep {
         self.step.point_of_no_return()
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
         self.step.check()
     }
 
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
         self.step.run()
     }
 
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         self.step.undo()
     }
 }

@@ -1,17 +1,17 @@
 //! What `etcd status` shows.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::OperationStop;
+use crate::engine::{RunContext, StepFailure};
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError, ObservedMember, RemoteHost, holder};
-use kopsrun_journal::{EventSink, LockHolder, MessageLevel, RunEvent};
+use kopsrun_journal::{EventSink, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The cluster now, and what kept it from being seen better.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,6 +38,18 @@ pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailu
     split.map_or(Ok(()), |split| {
         Err(StepFailure::new(split).hint(SPLIT_ADVICE))
     })
+}
+
+/// Takes the cluster lock, where the inventory says how etcd is reached. Elsewhere the run goes on with a warning.
+pub(crate) async fn lock_cluster(cx: &RunContext) -> Result<(), OperationStop> {
+    if cx.mode.plan_only {
+        return Ok(());
+    }
+    match open(&cx.site).await {
+        Ok((etcd, _)) => drop(cx.lock_etcd(&Arc::new(etcd)).await?),
+        Err(why) => cx.warn(None, format!("the cluster lock can't be taken, so don't run kopsrun from another controller until this run ends: {}", why.message)),
+    }
+    Ok(())
 }
 
 /// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
@@ -139,11 +151,7 @@ pub async fn open(site: &ClusterSite) -> Result<(EtcdCluster, Vec<(String, Strin
 /// One warning for each cause, however many hosts have it.
 pub(crate) fn warn_of_closed_hosts(closed: &[(String, String)], sink: &dyn EventSink) {
     for cause in describe_causes(closed) {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("no access to etcd through {cause}"),
-            host: None,
-        });
+        sink.warn(None, format!("no access to etcd through {cause}"));
     }
 }
 

@@ -2,24 +2,19 @@
 //! would be an outage (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
 
 use crate::certs::list_certs;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::machine::read_machine;
-use crate::node::api_route;
-use crate::node::{self, api};
+use crate::node::{self, api, api_route};
 use crate::wording::count_of;
 use indexmap::IndexMap;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::EtcdCluster;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::{EtcdCluster, RemoteHost};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const FLAG: &str = "--etcd-servers=";
 /// In `--etcd-servers-overrides`, where semicolons part the servers of one resource.
@@ -28,14 +23,13 @@ const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
 pub(crate) struct UpdateApiServers {
-    pub(crate) site: ClusterSite,
+    pub(crate) cx: RunContext,
     pub(crate) etcd: Arc<EtcdCluster>,
     /// Where its members change too.
     pub(crate) events: Option<Arc<EtcdCluster>>,
     /// A host that is none of the control plane when it is over, and one that has become one.
     pub(crate) without: Option<String>,
     pub(crate) with: Option<String>,
-    pub(crate) stop: CancellationToken,
 }
 
 /// Client URLs of the voters. An empty list is left as the API servers have it.
@@ -112,7 +106,7 @@ fn is_behind(running: &str, members: &EtcdServers) -> bool {
 }
 
 impl UpdateApiServers {
-    pub(crate) fn step(self) -> Box<dyn OperationStep> {
+    pub(crate) fn step(self) -> SharedStep {
         StepDefinition::new("etcd-servers", Self::check_servers, Self::point)
             .title("Update --etcd-servers on the API servers")
             .sentence("set --etcd-servers to the current members and restart one API server at a time, waiting until each is ready")
@@ -120,7 +114,7 @@ impl UpdateApiServers {
     }
 
     fn planes(&self) -> Vec<String> {
-        let mut all = node::planes(&self.site);
+        let mut all = node::planes(&self.cx.site);
         if let Some(with) = self.with.as_ref().filter(|host| !all.contains(host)) {
             all.push(with.clone());
         }
@@ -144,7 +138,7 @@ impl UpdateApiServers {
         host: &str,
         members: &EtcdServers,
     ) -> Result<Option<ApiServerEdit>, StepFailure> {
-        let remote = self.site.host(host).await?;
+        let remote = self.cx.site.host(host).await?;
         let machine = read_machine(&remote).await?;
         let Some(server) = machine
             .component(ComponentKind::ApiServer)
@@ -210,7 +204,7 @@ impl UpdateApiServers {
                     .await?;
             }
             self.wait_for_restart(&remote, &members).await?;
-            api::wait_for_apiserver(&self.site, &host, SERVES, &self.stop).await?;
+            api::wait_for_apiserver(&self.cx.site, &host, SERVES, self.cx.wait()).await?;
         }
         Ok(())
     }
@@ -224,7 +218,7 @@ impl UpdateApiServers {
         let look = async || {
             let running = list_arguments(&read_machine(remote).await?);
             let new = !running.trim().is_empty() && !is_behind(&running, members);
-            Ok(new.then_some(()).ok_or(running))
+            Ok(new.then_some(()).ok_or_else(String::new))
         };
         let late = |_| {
             StepFailure::new(format!(
@@ -234,7 +228,15 @@ impl UpdateApiServers {
             ))
             .hint("read the logs on that host: journalctl -u kubelet -u kube-apiserver")
         };
-        poll_until(look, (PAUSE, SERVES), &self.stop, late).await
+        self.cx
+            .wait()
+            .until(
+                &format!("the API server on {} to restart", remote.name),
+                (PAUSE, SERVES),
+                look,
+                late,
+            )
+            .await
     }
 }
 

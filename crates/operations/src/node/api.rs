@@ -1,13 +1,11 @@
 //! The API server of one host: not any that answers, but this one.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
+use crate::engine::{StepFailure, WaitControl};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -45,11 +43,11 @@ fn unready(told: &str) -> String {
 }
 
 /// Returns when the API server of the host says that it is ready.
-pub async fn wait_for_apiserver(
+pub(crate) async fn wait_for_apiserver(
     site: &ClusterSite,
     host: &str,
     limit: Duration,
-    stop: &CancellationToken,
+    wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     let look = async || Ok(readiness(site, host).await);
     let late = |why| {
@@ -59,7 +57,13 @@ pub async fn wait_for_apiserver(
         ))
         .hint("check its log on the node: journalctl -u kube-apiserver (for a static pod: crictl logs)")
     };
-    poll_until(look, (PAUSE, limit), stop, late).await
+    wait.until(
+        &format!("the API server on {host}"),
+        (PAUSE, limit),
+        look,
+        late,
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -1,18 +1,17 @@
 //! The control plane of one host, whoever runs it: systemd by units of their own, or the kubelet as static pods.
 
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
+use crate::engine::{StepFailure, WaitControl};
 use crate::machine::{read_machine, refuse_obstacles};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_cluster::machine::{
     ComponentConfig, ComponentKind, ComponentState, MachineModel, ProcessSignal,
 };
+use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_cluster::{RemoteHost, pki::port_certificate};
 use kopsrun_health::api_server;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
@@ -142,7 +141,7 @@ pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> O
 pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
     limit: Duration,
-    stop: &CancellationToken,
+    wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     start_units(remote).await?;
     let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
@@ -154,7 +153,13 @@ pub(crate) async fn start_and_wait(
         ))
         .hint("check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet")
     };
-    poll_until(look, (PAUSE, limit), stop, late).await
+    wait.until(
+        &format!("the control plane of {}", remote.name),
+        (PAUSE, limit),
+        look,
+        late,
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -1,13 +1,10 @@
 //! Programs of a healthy node, brought to this controller: what gets them then is the same to the byte.
 
-use crate::checks::run_identity;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure, run_identity};
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::{EtcdBinaries, EtcdVersion};
 use kopsrun_cluster::machine::programs::{UNPACKED_PROGRAMS, find_programs_script};
-use kopsrun_cluster::quote;
+use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::{RecordedRun, RunState};
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value, json};
@@ -27,15 +24,15 @@ pub(crate) fn binary_cache_dir(run: &RecordedRun) -> PathBuf {
 }
 
 /// Removes the programs of a run that is done, and those of the tries before it: nobody will go on with them.
-pub(crate) fn clear(site: &ClusterSite, run: &RecordedRun) {
+pub(crate) fn clear(cx: &RunContext) {
     let lately = Timestamp::now() - SignedDuration::from_hours(24);
-    let this = run.meta();
-    let tries = kopsrun_journal::list_since(&site.runs, lately).unwrap_or_default();
+    let this = cx.run.meta();
+    let tries = kopsrun_journal::list_since(&cx.site.runs, lately).unwrap_or_default();
     let tries = tries.iter().filter(|one| {
-        one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], run)
+        one.state != RunState::Running && run_identity::is_try(&one.meta, &[&this.command], &cx.run)
     });
-    let tries = tries.map(|one| site.runs.entry(&one.meta.id).join(PROGRAMS));
-    for cache_dir in tries.chain([binary_cache_dir(run)]) {
+    let tries = tries.map(|one| cx.site.runs.entry(&one.meta.id).join(PROGRAMS));
+    for cache_dir in tries.chain([binary_cache_dir(&cx.run)]) {
         // Most runs had none.
         fs::remove_dir_all(cache_dir).ok();
     }

@@ -1,11 +1,10 @@
 //! The host key of a machine that is new at its address. It is stored once an option, the inventory or the operator confirms it.
 
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::{ClusterSite, LinkFailure};
-use crate::engine::driver::PlanPart;
+use crate::engine::cluster_site::LinkFailure;
+use crate::engine::{PlanPart, RunContext, StepFailure};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_connection::{HostKeyVerdict, LinkError};
-use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RecordedRun, RunEvent};
+use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -100,23 +99,22 @@ impl UnconfirmedKey {
 /// # Errors
 /// Its key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
 pub(crate) async fn enter(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     host: &str,
     consent: &KeyConsent,
 ) -> Result<(Result<RemoteHost, LinkFailure>, Option<UnconfirmedKey>), StepFailure> {
-    let listed = (site.variable)(host, VARIABLE).map(KeyConsent::Fingerprint);
+    let listed = (cx.site.variable)(host, VARIABLE).map(KeyConsent::Fingerprint);
     let consent = match (consent, &listed) {
         (KeyConsent::None, Some(listed)) => listed,
         _ => consent,
     };
     // Neither a key that is known nor a lax policy may let another machine in, now or when a connection is made again.
     if let KeyConsent::Fingerprint(fingerprint) = consent {
-        confirm(site, run, host, consent).await?;
-        let target = (site.target)(host)?;
-        site.pool.pin_host_key(&target, fingerprint).await;
+        confirm(cx, host, consent).await?;
+        let target = (cx.site.target)(host)?;
+        cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
-    let entered = site.host(host).await;
+    let entered = cx.site.host(host).await;
     let is_about_key = |error: &LinkError| {
         matches!(
             error,
@@ -126,20 +124,19 @@ pub(crate) async fn enter(
     if !matches!(&entered, Err(LinkFailure::Link(error)) if is_about_key(error)) {
         return Ok((entered, None));
     }
-    Ok(match confirm(site, run, host, consent).await? {
-        None => (site.host(host).await, None),
+    Ok(match confirm(cx, host, consent).await? {
+        None => (cx.site.host(host).await, None),
         unconfirmed => (entered, unconfirmed),
     })
 }
 
 async fn confirm(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     host: &str,
     consent: &KeyConsent,
 ) -> Result<Option<UnconfirmedKey>, StepFailure> {
-    let target = (site.target)(host)?;
-    let scanned = kopsrun_connection::scan_host_key(&target, &site.pool).await?;
+    let target = (cx.site.target)(host)?;
+    let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?;
     if let KeyConsent::Fingerprint(confirmed) = consent
         && *confirmed != scanned.fingerprint
     {
@@ -169,23 +166,26 @@ async fn confirm(
         presented: format!("{} {}", scanned.fingerprint, scanned.algorithm),
         known,
     };
-    let by = if (site.variable)(host, VARIABLE).as_ref() == Some(&scanned.fingerprint) {
+    let by = if (cx.site.variable)(host, VARIABLE).as_ref() == Some(&scanned.fingerprint) {
         "the inventory (kopsrun_host_key)"
     } else if let KeyConsent::Fingerprint(_) = consent {
         "--host-key"
     } else if let KeyConsent::AnyKey = consent {
         "--accept-new-host-key"
-    } else if run.meta().only_plans() {
+    } else if cx.mode.plan_only {
+        if cx.is_preview() {
+            return Ok(Some(key));
+        }
         // For the web page, which must not pick a fingerprint out of sentences.
         let text = serde_json::to_vec(&key).unwrap_or_default();
-        run.write_file(FILE, &text).map_err(|error| {
+        cx.run.write_file(FILE, &text).map_err(|error| {
             StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
         })?;
         return Ok(Some(key));
     } else {
         let question = format!("Is the machine at {} the new {host}?", scanned.name);
         let details = [key.fingerprints(), vec![COMPARE.to_owned()]].concat();
-        if !site.confirm(question, details).await {
+        if !cx.site.confirm(question, details).await {
             return Err(key.refusal());
         }
         "the operator"
@@ -196,7 +196,7 @@ async fn confirm(
         (key.known.iter()).map(|old| (MessageLevel::Debug, format!("previous key: {old}")));
     for (level, text) in std::iter::once((MessageLevel::Info, confirmed)).chain(replaced) {
         let host = Some(host.to_owned());
-        run.emit(RunEvent::Note { level, text, host });
+        cx.emit(RunEvent::Note { level, text, host });
     }
     Ok(None)
 }

@@ -1,10 +1,8 @@
 //! The operator's checkout of kubespray (`kubespray_dir`), unmodified, run by our engine.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::tagged_playbook;
+use crate::engine::{RunContext, StepFailure, tagged_playbook};
 use indexmap::IndexMap;
-use kopsrun_journal::RecordedRun;
 use kopsrun_language::value::Value;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,20 +36,20 @@ impl KubesprayCheckout {
         names: &[&str],
         hosts: Option<&str>,
         vars: IndexMap<String, Value>,
-        (site, run): (&ClusterSite, &Arc<RecordedRun>),
+        cx: &RunContext,
     ) -> Result<(), StepFailure> {
         let Some(file) = playbook(&self.0, names) else {
             return Ok(());
         };
         let told = hosts.unwrap_or("all");
-        let mut request = tagged_playbook::request(site, file, told, vars);
+        let mut request = tagged_playbook::request(&cx.site, file, told, vars);
         request.limit = hosts.map(str::to_owned);
         // What its ansible.cfg says.
         request.roles_path.insert(0, self.0.join("roles"));
         request.library.insert(0, self.0.join("library"));
         request.escalate.enabled = true;
         let unreached = tagged_playbook::UnreachedDelegate::AsThePlaySays;
-        tagged_playbook::play(site, run, &request, told, "kubespray", unreached).await
+        tagged_playbook::play(&cx.site, &cx.run, &request, told, "kubespray", unreached).await
     }
 }
 

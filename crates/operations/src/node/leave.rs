@@ -1,15 +1,13 @@
 //! Stops Kubernetes on a machine: for a removal, and to undo a join.
 
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{RunContext, StepFailure};
 use crate::machine::read_machine;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector, ProcessSignal};
 use serde_json::json;
 use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
 
 pub(super) const STEP_FILE: &str = "remove-node.yml";
 /// Kubernetes' default `terminationGracePeriodSeconds`.
@@ -19,18 +17,19 @@ const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from
 
 /// Stops these static pods, and then these services. A kubelet that is stopped too early would leave its pods running.
 pub(super) async fn stop_components(
-    file: StepFileRun<'_>,
+    cx: &RunContext,
     remote: &RemoteHost,
     pods: &[&str],
     services: &[&str],
 ) -> Result<(), StepFailure> {
+    let file = cx.step_file(STEP_FILE);
     let vars = vars([
         ("node_leaves", json!(services)),
         ("node_leaves_pods", json!(pods)),
     ]);
     if !pods.is_empty() {
         file.run(&remote.name, "stop-pods", vars.clone()).await?;
-        wait_for_exit(remote, || list_static_pods(remote, pods)).await?;
+        wait_for_exit(cx, remote, || list_static_pods(remote, pods)).await?;
     }
     file.run(&remote.name, "stop", vars).await
 }
@@ -48,17 +47,18 @@ async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>
 }
 
 /// Ends all pods. A stopped kubelet leaves their containers running.
-pub(super) async fn end_pods(remote: &RemoteHost) -> Result<(), StepFailure> {
+pub(super) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
     let select = |signal| {
         remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), signal)
     };
     select(Some(ProcessSignal::Term)).await?;
     let list = || async { Ok(select(None).await?.iter().map(|one| one.pid).collect()) };
-    wait_for_exit(remote, list).await
+    wait_for_exit(cx, remote, list).await
 }
 
 /// Kills them after the grace period. A kubelet that has not reached an API server since its start doesn't (see the role `etcd_service`).
 async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
+    cx: &RunContext,
     remote: &RemoteHost,
     list: impl Fn() -> F,
 ) -> Result<(), StepFailure> {
@@ -73,12 +73,17 @@ async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
             )
             .await?;
         }
-        Ok(pids.first().map_or(Ok(()), |pid| Err(pid.to_string())))
+        Ok(pids
+            .first()
+            .map_or(Ok(()), |pid| Err(format!("process {pid}"))))
     };
-    let late = |pid| {
-        StepFailure::new(format!("{}: process {pid} of a pod is still running after SIGKILL", remote.name))
+    let late = |process| {
+        StepFailure::new(format!("{}: {process} of a pod is still running after SIGKILL", remote.name))
             .hint("it may wait for a disk or a network mount: reboot the machine, then run this command again")
     };
     // This is also how a join is undone, so Ctrl-C doesn't end the wait.
-    poll_until(have_ended, ENDING, &CancellationToken::new(), late).await
+    cx.wait()
+        .uninterruptible()
+        .until("the pods to end", ENDING, have_ended, late)
+        .await
 }

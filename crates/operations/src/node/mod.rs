@@ -10,6 +10,7 @@ pub mod host_key;
 pub mod kubelet;
 pub(crate) mod kubespray;
 mod leave;
+pub(crate) mod order;
 pub(crate) mod provisioner;
 pub mod remove;
 pub mod replace;
@@ -27,15 +28,15 @@ mod taints;
 
 pub use taints::retaint;
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use constcat::concat;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Node, is_on};
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::EventSink;
 use kopsrun_runner::facts::FactCache;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -253,15 +254,32 @@ pub fn internal_addresses(node: &Node) -> impl Iterator<Item = &str> {
 }
 
 /// Facts of the machine that is gone would mislead the next play.
-pub(crate) fn forget_facts(site: &ClusterSite, host: &str, run: &RecordedRun) {
-    let Some(cache) = FactCache::from_settings(&site.request.facts) else {
+pub(crate) fn forget_facts(cx: &RunContext, host: &str) {
+    let Some(cache) = FactCache::from_settings(&cx.site.request.facts) else {
         return;
     };
     if let Err(error) = cache.clear(host) {
-        run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("the old machine's cached facts can't be cleared: {error}"),
-            host: Some(host.to_owned()),
-        });
+        cx.warn(
+            Some(host),
+            format!("the old machine's cached facts can't be cleared: {error}"),
+        );
     }
+}
+
+/// The host should be a node and isn't, as after a restore of etcd onto a new machine.
+pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
+    let look = async {
+        let Some(kube) = open_if_there(site).await? else {
+            return Ok::<_, StepFailure>(false);
+        };
+        let (all, planes) = (kube.nodes().await?, self::planes(site));
+        Ok(match find(site, &all, host) {
+            Some(node) => !runs_on_machine(node, &site.host(host).await?).await?,
+            None => {
+                planes.iter().any(|plane| plane == host)
+                    && planes.iter().any(|plane| find(site, &all, plane).is_some())
+            }
+        })
+    };
+    look.await.unwrap_or(false)
 }

@@ -3,22 +3,18 @@
 //! The pod runs the sandbox image, which every node has, so no registry is needed. That image has no tools: the host's are run in
 //! the pod's network.
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
-use crate::node;
-use crate::node::maintenance_cordon;
+use crate::engine::{StepFailure, WaitControl};
+use crate::node::{self, maintenance_cordon};
 use jiff::Timestamp;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints,
 };
 use kopsrun_cluster::machine::{ProcessSelector, process_root};
-use kopsrun_cluster::quote;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_journal::{MessageLevel, RunEvent};
 use serde_json::json;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// Variable of the inventory: another image, or `none`.
 const IMAGE: &str = "kopsrun_probe_image";
@@ -45,9 +41,8 @@ exit 0"#;
 
 pub(crate) struct PodProbe<'a> {
     pub(crate) site: &'a ClusterSite,
-    pub(crate) run: &'a RecordedRun,
+    pub(crate) wait: WaitControl<'a>,
     pub(crate) kube: &'a KubeClient,
-    pub(crate) stop: &'a CancellationToken,
 }
 
 /// Where the pod is to run.
@@ -98,11 +93,10 @@ impl PodProbe<'_> {
             Ok(shown) => (MessageLevel::Info, shown),
             // That is no fault of this node.
             Err(why) if why.message.ends_with(NO_SCHEDULER) => {
-                self.run.emit(RunEvent::Note {
-                    level: MessageLevel::Warning,
-                    text: format!("{NO_SCHEDULER}: check kube-scheduler"),
-                    host: Some(target.host.to_owned()),
-                });
+                self.wait.sink.warn(
+                    Some(target.host),
+                    format!("{NO_SCHEDULER}: check kube-scheduler"),
+                );
                 let bound = ProbeTarget::without_scheduler(target.host, target.node);
                 return Box::pin(self.verify_target(bound, limit, worked_before)).await;
             }
@@ -110,15 +104,12 @@ impl PodProbe<'_> {
                 if worked_before == Some(true)
                     || worked_before.is_none() && self.works_on_other_nodes().await =>
             {
-                self.run.emit(RunEvent::Progress {
-                    step: None,
-                    text: format!("{why}; retrying for up to {} s", limit.as_secs()),
-                    done: None,
-                    total: None,
-                });
+                self.wait
+                    .sink
+                    .progress(format!("{why}; retrying for up to {} s", limit.as_secs()));
                 (MessageLevel::Info, self.probe(target, limit).await?)
             }
-            Err(_) if self.stop.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
+            Err(_) if self.wait.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
             Err(why) => (
                 MessageLevel::Warning,
                 format!(
@@ -126,7 +117,7 @@ impl PodProbe<'_> {
                 ),
             ),
         };
-        self.run.emit(RunEvent::Note {
+        self.wait.sink.emit(RunEvent::Note {
             level,
             text,
             host: Some(target.host.to_owned()),
@@ -190,7 +181,15 @@ impl PodProbe<'_> {
             };
             StepFailure::new(format!("{host} is Ready, but {why}")).hint(hint)
         };
-        let shown = poll_until(look, (PAUSE, limit), self.stop, late).await;
+        let shown = self
+            .wait
+            .until(
+                &format!("the test pod on {host}"),
+                (PAUSE, limit),
+                look,
+                late,
+            )
+            .await;
         self.kube.forget(&pod).await?;
         shown
     }

@@ -1,13 +1,11 @@
 //! Waits until a node is fit for work. "Ready" alone isn't: it flaps after a start, and the network and storage of the node come
 //! back later than its kubelet.
 
-use crate::engine::StepFailure;
+use crate::engine::{StepFailure, WaitControl};
 use crate::node::drain::label;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller, is_ready, kubelet_version, pod_is_ready};
-use kopsrun_journal::{EventSink, RunEvent};
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
 
 /// So many looks in a row have to find the node fit…
 const SAMPLES: u32 = 4;
@@ -83,29 +81,26 @@ fn critical(pod: &Pod) -> bool {
     class == Some(CRITICAL) && controller(pod).is_some_and(|(kind, _)| kind == "DaemonSet")
 }
 
-/// Returns when the node was found fit several times in a row. `step` names the progress that is told meanwhile.
-pub async fn wait(
+/// Returns when the node was found fit several times in a row.
+pub(crate) async fn wait(
     kube: &KubeClient,
     name: &str,
     wanted: &ReadinessConditions,
     limit: Duration,
-    (step, sink): (&str, &dyn EventSink),
-    stop: &CancellationToken,
+    wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let (begin, mut in_a_row, mut said) = (Instant::now(), 0, String::new());
+    let (mut wait, mut in_a_row) = (wait.begin(name), 0);
     loop {
-        if stop.is_cancelled() {
-            return Err(StepFailure::stopped_by_operator());
-        }
         // An API server may start anew meanwhile: that is no fault of the node.
-        let why = match unmet_condition(kube, name, wanted).await {
-            Ok(why) => why,
-            Err(error) => Some(error.message),
-        };
-        match why {
+        let unmet = unmet_condition(kube, name, wanted).await;
+        match unmet.unwrap_or_else(|error| Some(error.message)) {
             None if in_a_row + 1 == SAMPLES => return Ok(()),
-            None => in_a_row += 1,
-            Some(why) if begin.elapsed() > limit => {
+            None => {
+                in_a_row += 1;
+                wait.pause(BETWEEN, "it is Ready, and has to stay so")
+                    .await?;
+            }
+            Some(why) if wait.elapsed() > limit => {
                 return Err(StepFailure::new(format!(
                     "{name} isn't healthy after {} s: {why}",
                     limit.as_secs()
@@ -116,17 +111,8 @@ pub async fn wait(
             }
             Some(why) => {
                 in_a_row = 0;
-                if why != said {
-                    sink.emit(RunEvent::Progress {
-                        step: Some(step.to_owned()),
-                        text: why.clone(),
-                        done: None,
-                        total: None,
-                    });
-                    said = why;
-                }
+                wait.pause(BETWEEN / 3, &why).await?;
             }
         }
-        tokio::time::sleep(if in_a_row == 0 { BETWEEN / 3 } else { BETWEEN }).await;
     }
 }

@@ -6,9 +6,9 @@ mod with_quorum;
 mod without_quorum;
 
 use crate::checks::cluster_identity;
-use crate::checks::run_identity::RunIdentity;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::RunIdentity;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
 use crate::etcd::restore_etcd::{self, collect_facts, detect_quorum};
 use crate::etcd::{self, recover, stored_data};

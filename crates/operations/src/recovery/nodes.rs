@@ -1,8 +1,7 @@
 //! etcd is whole: what the control plane and the nodes lack.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
+use crate::engine::{StepFailure, WaitControl};
 use crate::etcd::separate_planes;
 use crate::node::{self, control_plane, kubelet};
 use futures::future::join_all;
@@ -67,9 +66,13 @@ impl DisasterFacts<'_> {
             };
             let late =
                 |_| StepFailure::new(format!("{host} is not Ready; see why: kopsrun doctor"));
-            poll_until(look, READY, &self.site.request.cancel, late)
-                .await
-                .map_err(|why| why.message)?;
+            WaitControl {
+                sink: &kopsrun_journal::NullSink,
+                stop: Some(&self.site.request.cancel),
+            }
+            .until(&format!("{host} to be Ready"), READY, look, late)
+            .await
+            .map_err(|why| why.message)?;
             Ok::<_, String>(None)
         });
         let mut ready = 0;

@@ -4,7 +4,7 @@ use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
 use crate::engine::StepFailure;
 use crate::etcd::restore_etcd::detect_quorum;
 use crate::etcd::{corruption, members, status, stored_data};
-use crate::node::{control_plane, replace};
+use crate::node::control_plane;
 use kopsrun_cluster::ClusterView;
 
 impl DisasterFacts<'_> {
@@ -133,7 +133,7 @@ impl DisasterFacts<'_> {
                 Some(seen)
                     if !seen.member.learner
                         && !self.is_being_replaced(name)
-                        && !replace::lacks_node(self.site, name).await =>
+                        && !crate::node::lacks_node(self.site, name).await =>
                 {
                     stopped |=
                         !seen.healthy() || control_plane::why_not_serving(remote).await?.is_some();

@@ -6,9 +6,8 @@ use super::facts::{
 use super::{COMMAND, INTENT};
 use crate::certs::etcd_files::{EtcdFiles, is_in_usual_directory};
 use crate::certs::{kubelet_files, list_certs};
-use crate::checks::run_identity;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::machine::read_named_files;
 use base64::Engine as _;
 use futures::future::join_all;
@@ -21,8 +20,6 @@ use kopsrun_cluster::machine::layout::{
     SUPER_ADMIN_KUBECONFIG,
 };
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeMap;
 
 /// Kubeconfigs that carry certificates.
@@ -213,34 +210,18 @@ fn replace_first_block(text: &str, new: &IssuedCertificate) -> Option<Vec<u8>> {
 }
 
 /// What this run, or the newest one before it that came to no end, set out to do.
-pub(super) fn intent(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    options: &RenewOptions,
-) -> Result<RenewIntent, StepFailure> {
+pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> RenewIntent {
     let now = Timestamp::now();
-    let same = |other: &RenewOptions| {
-        let mut other = other.clone();
-        (other.plan_only, other.yes) = (options.plan_only, options.yes);
-        other == *options
+    let options = RenewOptions {
+        is_best_effort: false,
+        ..options.clone()
     };
-    let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
-    let mine = |other: &&kopsrun_journal::RunSummary| {
-        run_identity::is_try(&other.meta, &[COMMAND], run)
-            && site.runs.entry(&other.meta.id).join(INTENT).exists()
-    };
-    if let Some(other) = runs.iter().rev().find(mine)
-        && (other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done))
-        && let Ok(text) = std::fs::read(site.runs.entry(&other.meta.id).join(INTENT))
-        && let Ok(intent) = serde_json::from_slice::<RenewIntent>(&text)
-        && same(&intent.options)
-        && now.duration_since(intent.begin) < STALE
-    {
-        return Ok(intent);
-    }
+    let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true);
+    let earlier = earlier
+        .filter(|intent| intent.options == options && now.duration_since(intent.begin) < STALE);
     let begin = now - super::facts::SKEW;
-    Ok(RenewIntent {
-        options: options.clone(),
+    earlier.unwrap_or(RenewIntent {
+        options,
         begin: Timestamp::from_second(begin.as_second()).unwrap_or(begin),
     })
 }

@@ -38,10 +38,9 @@ pub struct RenewOptions {
     pub within: Option<i64>,
     /// How many days new ones last; none: as long as the old ones.
     pub days: Option<i64>,
-    /// Show the plan and change nothing.
-    pub plan_only: bool,
-    /// Don't ask before the first change.
-    pub yes: bool,
+    /// A due certificate that can't be renewed is only a note of the plan: the later steps of `apply` don't depend on it.
+    #[serde(skip)]
+    pub is_best_effort: bool,
 }
 
 impl RenewOptions {

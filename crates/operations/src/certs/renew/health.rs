@@ -1,16 +1,14 @@
 //! Whether etcd bears it: before the first change, and after each node, no member may be worse than it was.
 
 use super::facts::{CertificateUse, RenewTarget};
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::status;
 use jiff::Timestamp;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How long a member may take to be well after it got new certificates.
 const SETTLE: Duration = Duration::from_secs(120);
@@ -21,9 +19,8 @@ pub(super) enum HealthBefore {
     /// No host of the group has something to change.
     Apart,
     /// Certificates of etcd have ended: nobody can ask it before they are new.
-    Ended(ClusterSite),
+    Ended,
     Known {
-        site: ClusterSite,
         etcd: Arc<EtcdCluster>,
         /// Members that were unwell before.
         unwell: BTreeSet<u64>,
@@ -48,13 +45,13 @@ impl HealthBefore {
         let looked = connect_etcd(site).await;
         let (etcd, view) = match looked {
             Ok(looked) => looked,
-            Err(_) if targets.iter().any(ended) => return Ok(Self::Ended(site.clone())),
+            Err(_) if targets.iter().any(ended) => return Ok(Self::Ended),
             Err(why) => return Err(why),
         };
         let voters = view.voters();
         if view.stale || !voters.has_quorum() {
             if targets.iter().any(ended) {
-                return Ok(Self::Ended(site.clone()));
+                return Ok(Self::Ended);
             }
             return Err(StepFailure::new(format!(
                 "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
@@ -63,7 +60,6 @@ impl HealthBefore {
             .hint("check the members: kopsrun etcd status"));
         }
         Ok(Self::Known {
-            site: site.clone(),
             etcd: Arc::new(etcd),
             unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
             voters: format!(
@@ -85,13 +81,13 @@ impl HealthBefore {
 
     /// etcd serves only when certificates are new on more than one node.
     pub(super) fn comes_later(&self) -> bool {
-        matches!(self, Self::Ended(_))
+        matches!(self, Self::Ended)
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
         match self {
             Self::Apart => Vec::new(),
-            Self::Ended(_) => vec![
+            Self::Ended => vec![
                 "etcd certificates have expired: etcd's health is checked only after all of them are renewed"
                     .to_owned(),
             ],
@@ -111,16 +107,16 @@ impl HealthBefore {
     /// Wait until all members that were well before are well, asked with the certificates that lie on the hosts now.
     ///
     /// `whole`: also when nobody could be asked before, because this is the end.
-    pub(super) async fn gate(&self, whole: bool) -> Result<String, StepFailure> {
+    pub(super) async fn gate(&self, cx: &RunContext, whole: bool) -> Result<String, StepFailure> {
         let none = BTreeSet::new();
-        let (site, before) = match self {
+        let before = match self {
             Self::Apart => return Ok("etcd is not affected".to_owned()),
-            Self::Ended(_) if !whole => return Ok("etcd is checked at the end".to_owned()),
-            Self::Ended(site) => (site, &none),
-            Self::Known { site, unwell, .. } => (site, unwell),
+            Self::Ended if !whole => return Ok("etcd is checked at the end".to_owned()),
+            Self::Ended => &none,
+            Self::Known { unwell, .. } => unwell,
         };
         let look = || async {
-            let view = match connect_etcd(site).await {
+            let view = match connect_etcd(&cx.site).await {
                 Ok((_, view)) => view,
                 Err(why) => return Ok(Err(why.message)),
             };
@@ -131,7 +127,11 @@ impl HealthBefore {
             StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
                 .hint("check the members: kopsrun etcd status")
         };
-        let voters = poll_until(look, (PAUSE, SETTLE), &CancellationToken::new(), late).await?;
+        let voters = cx
+            .wait()
+            .uninterruptible()
+            .until("etcd to be healthy", (PAUSE, SETTLE), look, late)
+            .await?;
         Ok(format!(
             "{} of {} voters are healthy",
             voters.healthy, voters.total

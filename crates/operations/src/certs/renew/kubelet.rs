@@ -4,7 +4,6 @@ use super::facts::RenewTarget;
 use super::renew_context::RenewContext;
 use crate::certs::kubelet_files::is_client_certificate;
 use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use crate::machine::read_machine;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
@@ -59,7 +58,7 @@ impl RenewContext {
         };
         let look = || async {
             let node = async {
-                let kube = crate::node::open(&self.site).await?;
+                let kube = crate::node::open(&self.cx.site).await?;
                 Ok::<_, StepFailure>(kube.node(name).await?)
             };
             Ok(match node.await {
@@ -77,6 +76,14 @@ impl RenewContext {
                 "check its log: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"
             ))
         };
-        poll_until(look, (PAUSE, READY), &self.stop, late).await
+        self.cx
+            .wait()
+            .until(
+                &format!("the kubelet on {host}"),
+                (PAUSE, READY),
+                look,
+                late,
+            )
+            .await
     }
 }

@@ -138,7 +138,7 @@ impl RenewContext {
                 control_plane::start_and_wait(
                     self.remote(host)?,
                     control_plane::START_LIMIT,
-                    &self.stop,
+                    self.cx.wait(),
                 )
                 .await
             }

@@ -3,19 +3,15 @@
 use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
 use crate::certs::sign_certs;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use jiff::Timestamp;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use kopsrun_journal::RecordedRun;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
-use tokio_util::sync::CancellationToken;
+use std::sync::OnceLock;
 
 pub(super) struct RenewContext {
-    pub(super) site: ClusterSite,
-    pub(super) run: Arc<RecordedRun>,
+    pub(super) cx: RunContext,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) targets: Vec<RenewTarget>,
     /// Those that have something to change, in their order.
@@ -31,7 +27,6 @@ pub(super) struct RenewContext {
     pub(super) first_remaining: Option<(Timestamp, String)>,
     /// What the last step found.
     pub(super) done: OnceLock<String>,
-    pub(super) stop: CancellationToken,
 }
 
 impl RenewContext {

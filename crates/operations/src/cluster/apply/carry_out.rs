@@ -1,34 +1,121 @@
 //! Runs the steps of a confirmed plan, and compares once more. The first failure ends it; steps that are done stay so.
 
 use super::action::ApplyAction;
-use super::child_run::ChildOperation;
-use super::compare::{self, DifferenceKind};
+use super::child_run::run_child;
+use super::compare::{self, ClusterDrift, DifferenceKind};
 use super::facts::{DriftFacts, SurplusHost};
 use super::{ApplyOptions, collect_facts, leaving_hosts, node_marks};
-use crate::certs::renew::RenewOptions;
 use crate::cluster::spec::ClusterSpec;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::report::{OperationReport, OperationStop, from_end};
-use crate::engine::{StepFailure, check_cancelled, driver, locks};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::etcd::status;
 use crate::node::add::AddOptions;
 use crate::node::remove::{RemoveGoal, RemoveOptions};
+use crate::node::rolling::RollingOptions;
 use crate::node::upgrade::UpgradeOptions;
-use crate::node::{self, rolling::RollingOptions};
+use crate::{OperationRequest, node};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, StepOutcome};
-use std::sync::Arc;
-use std::time::Instant;
-use tokio_util::sync::CancellationToken;
+use kopsrun_journal::RunEnd;
+use std::sync::{Arc, OnceLock};
 
-pub(super) struct ApplyContext<'a> {
-    pub(super) site: &'a ClusterSite,
+#[derive(Clone)]
+pub(super) struct ApplyContext {
+    pub(super) cx: RunContext,
     /// For the plan. Its API server may leave or restart with a step.
     pub(super) kube: KubeClient,
-    pub(super) spec: &'a ClusterSpec,
-    pub(super) options: &'a ApplyOptions,
-    pub(super) run: &'a Arc<RecordedRun>,
-    pub(super) stop: &'a CancellationToken,
+    pub(super) spec: ClusterSpec,
+    pub(super) options: ApplyOptions,
+}
+
+/// How a cluster differs from the inventory, and what is done about it.
+pub(crate) struct Reconciliation {
+    pub(super) context: ApplyContext,
+    pub(super) facts: DriftFacts,
+    pub(super) drift: ClusterDrift,
+    pub(super) notes: Vec<String>,
+    pub(super) actions: Vec<ApplyAction>,
+    /// Why the plan was refused, or how the action that failed has ended.
+    pub(super) failure: OnceLock<OperationReport>,
+}
+
+impl Reconciliation {
+    pub(super) fn build_plan(self: &Arc<Self>) -> OperationPlan {
+        let mut part = PlanPart::from_notes(self.notes.clone());
+        for (index, action) in self.actions.iter().enumerate() {
+            let mut planned = action.planned_step(self.facts.version);
+            let step = StepDefinition::once(&planned.id, run_action).title(&planned.title);
+            part.steps
+                .push(step.bind_context(&Arc::new((Arc::clone(self), index))));
+            // Only titles show whether this is still the plan that was agreed to.
+            if action.kind == DifferenceKind::Relabel {
+                let nodes = action
+                    .hosts
+                    .iter()
+                    .filter_map(|host| self.facts.host(host)?.node.as_ref());
+                let mut marks: Vec<String> = nodes.map(|node| node.marks.to_string()).collect();
+                marks.dedup();
+                planned.title = format!("{}: {}", planned.title, marks.join("; "));
+            }
+            part.planned.push(planned);
+        }
+        OperationPlan::new(super::show_plan::TITLE, part)
+    }
+
+    pub(super) async fn report(&self, ended: StepsEnd) -> OperationReport {
+        if let Some(failure) = self.failure.get() {
+            return failure.clone();
+        }
+        if !ended.is_done() {
+            return ended.into_report(
+                &self.context.cx,
+                OperationReport::done(""),
+                "the steps before it stay done",
+            );
+        }
+        if self.actions.is_empty() {
+            return self.report_without_steps().await;
+        }
+        let verified = self.context.verify_result().await;
+        verified.map_or_else(OperationReport::failed, OperationReport::done)
+    }
+
+    async fn report_without_steps(&self) -> OperationReport {
+        let ApplyContext { cx, options, .. } = &self.context;
+        if !cx.mode.plan_only {
+            node_marks::record_or_warn(cx, options).await;
+        }
+        if !self.drift.hosts_with(DifferenceKind::Configure).is_empty() {
+            super::report_drift(
+                "settings differ from the inventory, and apply can't change them; nothing was changed",
+            )
+        } else if self.drift.differences.is_empty() {
+            OperationReport::done("the cluster matches the inventory; nothing was changed")
+        } else if cx.mode.plan_only {
+            options.report_plan()
+        } else {
+            OperationReport::done("only --prune removes nodes; nothing was changed")
+        }
+    }
+}
+
+/// The action with this index, as a step.
+async fn run_action((all, index): &(Arc<Reconciliation>, usize)) -> Result<String, StepFailure> {
+    let context = &all.context;
+    let ended = context
+        .run_first_action(&all.facts, &all.actions[*index..])
+        .await;
+    let report = ended
+        .or_else(OperationStop::into_report)
+        .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))?;
+    if report.end == RunEnd::Done {
+        return Ok(report.message.unwrap_or_default());
+    }
+    let why = report.to_failure();
+    all.failure
+        .get_or_init(|| context.report_failure(report, *index > 0));
+    Err(why)
 }
 
 pub(super) fn list_leaving<'a>(
@@ -42,14 +129,14 @@ pub(super) fn list_leaving<'a>(
     names.filter_map(|name| facts.surplus_host(name)).collect()
 }
 
-impl ApplyContext<'_> {
-    /// The site for the first of these actions: hosts that leave are in it until they have left.
-    pub(super) fn site_for(
+impl ApplyContext {
+    /// The context for the first of these actions: hosts that leave are in it until they have left.
+    pub(super) fn context_for(
         &self,
         facts: &DriftFacts,
         actions: &[ApplyAction],
-    ) -> Result<ClusterSite, StepFailure> {
-        let mut site = leaving_hosts::include_hosts(self.site, &list_leaving(facts, actions))?;
+    ) -> Result<RunContext, StepFailure> {
+        let mut site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
         site.shown_plan = None;
         if facts.has_packages {
             let variable = Arc::clone(&site.variable);
@@ -58,34 +145,30 @@ impl ApplyContext<'_> {
                     .or_else(|| (name == "provisioner").then(|| "kubeadm".to_owned()))
             });
         }
-        Ok(site)
+        Ok(self.cx.with_site(site))
     }
 
     /// None for labels and taints. The backup is checked once for the whole plan, so a preview needs none.
-    pub(super) fn choose_operation(
+    pub(super) fn choose_request(
         &self,
         facts: &DriftFacts,
         action: &ApplyAction,
-        plan_only: bool,
-    ) -> Option<ChildOperation> {
+        is_preview: bool,
+    ) -> Option<OperationRequest> {
         let rolling = RollingOptions {
             hosts: action.hosts.clone(),
-            backup_age: self.options.rolling.backup_age.filter(|_| !plan_only),
-            plan_only,
-            yes: true,
+            backup_age: self.options.rolling.backup_age.filter(|_| !is_preview),
             ..self.options.rolling.clone()
         };
         Some(match action.kind {
             DifferenceKind::Configure | DifferenceKind::Create | DifferenceKind::Relabel => {
                 return None;
             }
-            DifferenceKind::Join => ChildOperation::Add(AddOptions {
+            DifferenceKind::Join => OperationRequest::from(AddOptions {
                 nodes: rolling.hosts,
                 hooks: rolling.hooks,
                 backup_age: rolling.backup_age,
                 ready_timeout: rolling.ready_timeout,
-                plan_only,
-                yes: true,
             }),
             DifferenceKind::Remove => {
                 let host = facts.surplus_host(action.hosts.first()?)?;
@@ -97,75 +180,24 @@ impl ApplyContext<'_> {
                     hooks: rolling.hooks,
                     backup_age: rolling.backup_age,
                     despite_others: rolling.despite_others,
-                    plan_only,
-                    yes: true,
                     ..RemoveOptions::default()
                 };
-                ChildOperation::Remove(options, serde_json::to_vec(host).unwrap_or_default())
+                options.into()
             }
-            DifferenceKind::Renew => ChildOperation::Renew(RenewOptions {
-                plan_only,
-                yes: true,
-                ..collect_facts::renew_options(facts, self.options)
-            }),
-            DifferenceKind::Upgrade => ChildOperation::Upgrade(Box::new(UpgradeOptions {
+            DifferenceKind::Renew => collect_facts::renew_options(facts, &self.options).into(),
+            DifferenceKind::Upgrade => OperationRequest::from(UpgradeOptions {
                 to: format!("v{}", facts.version?),
                 via: self.options.via.clone(),
                 discard_edits: self.options.discard_edits,
                 rolling,
                 ..UpgradeOptions::default()
-            })),
-        })
-    }
-
-    pub(super) async fn run_actions(
-        &self,
-        facts: &DriftFacts,
-        actions: &[ApplyAction],
-    ) -> Result<OperationReport, OperationStop> {
-        for (index, action) in actions.iter().enumerate() {
-            let planned = action.planned_step(facts.version);
-            let (step, begin) = (planned.id, Instant::now());
-            self.run.emit_synced(RunEvent::StepStarted {
-                step: step.clone(),
-                title: planned.title,
-            })?;
-            let report = match self.run_first_action(facts, &actions[index..]).await {
-                Ok(report) => report,
-                Err(OperationStop::Refused(why)) => {
-                    from_end(RunEnd::Refused, 5, Some(why.message), why.hints)
-                }
-                Err(OperationStop::Locked(why)) => {
-                    from_end(RunEnd::Refused, 6, Some(why.message), why.hints)
-                }
-                Err(other) => return Err(other),
-            };
-            let duration = begin.elapsed().as_secs_f64();
-            if report.end != RunEnd::Done {
-                self.run.emit_synced(RunEvent::StepFailed {
-                    step,
-                    message: report.message.clone().unwrap_or_default(),
-                    hints: report.next.clone(),
-                    duration,
-                })?;
-                return Ok(self.report_failure(report, index > 0));
-            }
-            self.run.emit_synced(RunEvent::StepSucceeded {
-                step,
-                outcome: StepOutcome::Done,
-                message: report.message,
-                duration,
-            })?;
-        }
-        Ok(match self.verify_result().await {
-            Ok(done) => from_end(RunEnd::Done, 0, Some(done.to_owned()), Vec::new()),
-            Err(why) => from_end(RunEnd::Failed, 2, Some(why.message), why.hints),
+            }),
         })
     }
 
     /// "Refused" and "rolled back" say that nothing has changed, which is true only of the first step.
     fn report_failure(&self, mut report: OperationReport, has_changed: bool) -> OperationReport {
-        if report.end == RunEnd::Refused && self.stop.is_cancelled() {
+        if report.end == RunEnd::Refused && self.cx.stop.is_cancelled() {
             (report.end, report.exit_code) = (RunEnd::Interrupted, 99);
         }
         if has_changed && matches!(report.end, RunEnd::Refused | RunEnd::Unwound) {
@@ -183,7 +215,7 @@ impl ApplyContext<'_> {
         actions: &[ApplyAction],
     ) -> Result<OperationReport, OperationStop> {
         let action = &actions[0];
-        check_cancelled(self.stop)?;
+        self.cx.check_cancelled()?;
         // `upgrade` checks it for each node, and finishes one that is half done at any time.
         if let Some(window) = &self.options.rolling.window
             && action.kind != DifferenceKind::Upgrade
@@ -207,18 +239,27 @@ impl ApplyContext<'_> {
                 .verify_leaving(facts, &actions[..1])
                 .await?;
         }
-        match self.choose_operation(facts, action, false) {
-            Some(operation) => {
-                let site = self.site_for(facts, actions)?;
-                Ok(operation.carry_out(&site, self.run, self.stop).await?)
+        match self.choose_request(facts, action, false) {
+            Some(request) => {
+                let leaving = list_leaving(facts, &actions[..1]).pop();
+                let intent = leaving.map(|host| {
+                    (
+                        leaving_hosts::INTENT,
+                        serde_json::to_vec(host).unwrap_or_default(),
+                    )
+                });
+                Ok(run_child(&self.context_for(facts, actions)?, &request, intent).await?)
             }
             None => self.relabel_nodes(facts, &action.hosts).await,
         }
     }
 
     async fn reconnect(&self) -> Result<Self, StepFailure> {
-        let kube = node::open(self.site).await?;
-        Ok(Self { kube, ..*self })
+        let kube = node::open(&self.cx.site).await?;
+        Ok(Self {
+            kube,
+            ..self.clone()
+        })
     }
 
     async fn relabel_nodes(
@@ -226,25 +267,23 @@ impl ApplyContext<'_> {
         facts: &DriftFacts,
         hosts: &[String],
     ) -> Result<OperationReport, OperationStop> {
-        let _lock = locks::lock_controller(self.site, self.run, false)?;
+        let _locks = self.cx.lock_controller()?;
+        status::lock_cluster(&self.cx).await?;
         let relabel = async {
-            let kube = node::open(self.site).await?;
+            let kube = node::open(&self.cx.site).await?;
             let nodes = kube.nodes().await?;
             for host in hosts {
-                let name = node::name(node::require_node(self.site, &nodes, host)?);
+                let name = node::name(node::require_node(&self.cx.site, &nodes, host)?);
                 if let Some(live) = facts.host(host).and_then(|host| host.node.as_ref()) {
                     live.marks.put_on(&kube, name).await?;
                 }
             }
             Ok::<_, StepFailure>(())
         };
-        let work = async {
-            Ok(match relabel.await {
-                Ok(()) => from_end(RunEnd::Done, 0, None, Vec::new()),
-                Err(why) => from_end(RunEnd::Failed, 2, Some(why.message), why.hints),
-            })
-        };
-        driver::with_cluster_lock(self.site, self.run, false, work).await
+        let result = relabel.await;
+        // The next action is a run of its own, and needs it.
+        self.cx.unlock_cluster().await;
+        Ok(result.map_or_else(OperationReport::failed, |()| OperationReport::done("")))
     }
 
     /// What is true now.
@@ -261,7 +300,7 @@ impl ApplyContext<'_> {
             let why = "all steps are done, but the cluster still differs from the inventory";
             return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
         }
-        node_marks::record_or_warn(self.site, self.options, self.run).await;
+        node_marks::record_or_warn(&self.cx, &self.options).await;
         Ok(match (has_surplus, self.options.is_limited) {
             (_, true) => "the selected hosts match the inventory",
             (true, false) => "the cluster matches the inventory, except for what --prune removes",

@@ -1,17 +1,16 @@
 //! Reads the nodes, the etcd members and the machines of the inventory. Changes nothing.
 
-use super::ApplyOptions;
 use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder,
 };
 use super::node_marks::{self, AppliedMarks, MarkChanges};
-use super::{child_run, leaving_hosts};
+use super::{ApplyOptions, child_run, leaving_hosts};
 use crate::certs::renew::{self, RenewOptions};
 use crate::checks::cluster_identity;
-use crate::checks::run_identity::RunIdentity;
 use crate::cluster::spec::ClusterSpec;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_identity::RunIdentity;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::{self, members, status};
 use crate::node::add::labels_taints::is_plane_taint;
 use crate::node::{self, add, api, maintenance_cordon, upgrade};
@@ -19,7 +18,7 @@ use futures::future::join_all;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, kubelet_version, machine_id, taints};
 use kopsrun_cluster::{ClusterView, ObservedMember};
-use kopsrun_journal::{RecordedRun, RunSummary};
+use kopsrun_journal::RunSummary;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,7 +45,7 @@ pub(super) async fn read_cluster(
     site: &ClusterSite,
     kube: &KubeClient,
     (spec, options): (&ClusterSpec, &ApplyOptions),
-    run: Option<&RecordedRun>,
+    cx: Option<&RunContext>,
 ) -> Result<DriftFacts, StepFailure> {
     let live = LiveCluster::read(site, kube, spec).await?;
     let selected: Vec<&String> = live
@@ -68,7 +67,7 @@ pub(super) async fn read_cluster(
         voters: live.view.as_ref().map(ClusterView::voters),
         has_packages: live.has_packages(spec).await,
     };
-    let expiring = renew::find_due_hosts(site, &renew_options(&facts, options), run).await?;
+    let expiring = renew::find_due_hosts(site, &renew_options(&facts, options), cx).await?;
     for host in &mut facts.hosts {
         host.has_expiring_certificates = expiring.contains(&host.name);
     }
@@ -82,6 +81,7 @@ pub(super) fn renew_options(facts: &DriftFacts, options: &ApplyOptions) -> Renew
     RenewOptions {
         hosts: reachable.map(|host| host.name.clone()).collect(),
         within: Some(options.renew_within),
+        is_best_effort: true,
         ..RenewOptions::default()
     }
 }

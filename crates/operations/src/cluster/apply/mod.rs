@@ -21,18 +21,17 @@ pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
 
 use super::create::{self, ClusterPresence};
 use super::spec::ClusterSpec;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, RunManner};
-use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::node::{self, rolling::RollingOptions};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd, locks};
+use crate::node;
+use crate::node::rolling::RollingOptions;
 use crate::wording::count_of;
-use carry_out::ApplyContext;
-use kopsrun_journal::{FileLock, LockHolder, RecordedRun, RunEnd};
+use carry_out::{ApplyContext, Reconciliation};
+use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
+use kopsrun_journal::{FileLock, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "apply";
@@ -64,13 +63,6 @@ pub struct ApplyOptions {
 }
 
 impl ApplyOptions {
-    fn manner(&self) -> RunManner {
-        RunManner {
-            plan_only: self.rolling.plan_only,
-            yes: self.rolling.yes,
-        }
-    }
-
     fn selects(&self, host: &str) -> bool {
         !self.is_limited || self.rolling.hosts.iter().any(|one| one == host)
     }
@@ -91,95 +83,126 @@ pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure>
     Ok(ClusterDrift::without_cluster(spec.hosts()))
 }
 
-/// Bring the cluster in line, or resume a run that was interrupted: both compare and do what is missing.
-pub async fn run(
-    site: &ClusterSite,
-    options: &ApplyOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let spec = ClusterSpec::read(site)?;
-    let _lock = lock_inventory(site, options, run)?;
-    let ended = match create::find_cluster(site).await? {
-        ClusterPresence::Exists { .. } => {
-            let context = ApplyContext {
-                kube: node::open(site).await?,
-                site,
-                spec: &spec,
-                options,
-                run,
-                stop,
-            };
-            Box::pin(context.reconcile()).await
+pub(crate) enum ApplyFindings {
+    Create(ClusterCreation),
+    Reconcile(Arc<Reconciliation>),
+}
+
+pub(crate) struct ClusterCreation {
+    /// Without child runs, this run holds them.
+    _locks: Vec<FileLock>,
+    part: PlanPart,
+    /// "3 nodes"
+    nodes: String,
+    version: EtcdVersion,
+}
+
+impl Operation for ApplyOptions {
+    type Facts = ApplyFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    /// Keeps a second `apply` from starting between two steps. The locks of the cluster are left to the operations.
+    fn lock_controller(&self, cx: &RunContext) -> Result<Vec<FileLock>, OperationStop> {
+        if cx.mode.plan_only {
+            return Ok(Vec::new());
         }
-        _ => Box::pin(create_cluster(site, &spec, options, run, stop)).await,
-    };
-    match ended {
-        // The driver has shown a plan, and there is one only where something differs.
-        Err(OperationStop::Nothing(_, RunEnd::Done, 0)) => {
-            let text = "the cluster differs from the inventory; nothing was changed";
-            Err(OperationStop::Nothing(text, RunEnd::Done, DRIFT_CODE))
+        let name = format!("{COMMAND}-{}", cx.site.cluster);
+        let lock = FileLock::take(&cx.site.locks, &name, &LockHolder::from_run(cx.run.meta()));
+        Ok(vec![lock.map_err(locks::describe_lock_error)?])
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let spec = ClusterSpec::read(&cx.site)?;
+        let ClusterPresence::Exists { .. } = create::find_cluster(&cx.site).await? else {
+            return self
+                .observe_machines(cx, &spec)
+                .await
+                .map(ApplyFindings::Create);
+        };
+        let context = ApplyContext {
+            kube: node::open(&cx.site).await?,
+            cx: cx.clone(),
+            spec,
+            options: self.clone(),
+        };
+        Ok(ApplyFindings::Reconcile(Arc::new(
+            context.compare_cluster().await?,
+        )))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        Ok(match facts {
+            ApplyFindings::Create(ClusterCreation {
+                part,
+                nodes,
+                version,
+                ..
+            }) => OperationPlan::new(
+                format!("Create a cluster of {nodes} with Kubernetes v{version}"),
+                part.clone(),
+            ),
+            ApplyFindings::Reconcile(reconciliation) => reconciliation.build_plan(),
+        })
+    }
+
+    fn report_plan(&self) -> OperationReport {
+        report_drift("the cluster differs from the inventory; nothing was changed")
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let ClusterCreation { nodes, version, .. } = match facts {
+            ApplyFindings::Reconcile(reconciliation) => {
+                return Ok(reconciliation.report(ended).await);
+            }
+            ApplyFindings::Create(creation) => creation,
+        };
+        if ended.is_done() {
+            node_marks::record_or_warn(cx, self).await;
         }
-        ended => ended,
+        let done = OperationReport::done(format!("the cluster runs v{version} on {nodes}"))
+            .hint("get access to it: kopsrun access kubeconfig --to FILE")
+            .hint("take the first backup: kopsrun backup create");
+        Ok(ended.into_report(cx, done, "the cluster is not complete"))
     }
 }
 
-/// Keeps a second `apply` from starting between two steps. The locks of the cluster are left to the operations.
-fn lock_inventory(
-    site: &ClusterSite,
-    options: &ApplyOptions,
-    run: &RecordedRun,
-) -> Result<Option<FileLock>, OperationStop> {
-    if options.rolling.plan_only {
-        return Ok(None);
+fn report_drift(message: &str) -> OperationReport {
+    OperationReport {
+        exit_code: DRIFT_CODE,
+        ..OperationReport::done(message)
     }
-    let name = format!("{COMMAND}-{}", site.cluster);
-    let lock = FileLock::take(&site.locks, &name, &LockHolder::from_run(run.meta()));
-    lock.map(Some).map_err(locks::describe_lock_error)
 }
 
-async fn create_cluster(
-    site: &ClusterSite,
-    spec: &ClusterSpec,
-    options: &ApplyOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let refusal = |why| {
-        StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
-            .hint("to create a new cluster: kopsrun apply")
-            .hint("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET")
-    };
-    if options.no_create {
-        return Err(refusal("--no-create is given").into());
+impl ApplyOptions {
+    async fn observe_machines(
+        &self,
+        cx: &RunContext,
+        spec: &ClusterSpec,
+    ) -> Result<ClusterCreation, OperationStop> {
+        let refusal = |why| {
+            StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
+                .hint("to create a new cluster: kopsrun apply")
+                .hint("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET")
+        };
+        if self.no_create {
+            return Err(refusal("--no-create is given").into());
+        }
+        if self.is_limited {
+            return Err(refusal("a cluster can't be created with --limit").into());
+        }
+        Ok(ClusterCreation {
+            _locks: cx.lock_controller()?,
+            part: create::build_steps(cx, spec, None, self.rolling.ready_timeout).await?,
+            nodes: count_of(spec.hosts().len(), "node"),
+            version: spec.require_version()?,
+        })
     }
-    if options.is_limited {
-        return Err(refusal("a cluster can't be created with --limit").into());
-    }
-    let _lock = locks::lock_controller(site, run, options.rolling.plan_only)?;
-    let part =
-        create::build_steps(site, spec, None, options.rolling.ready_timeout, run, stop).await?;
-    let (nodes, version) = (
-        count_of(spec.hosts().len(), "node"),
-        spec.require_version()?,
-    );
-    let title = format!("Create a cluster of {nodes} with Kubernetes v{version}");
-    let ended = driver::plan_confirm_run(site, run, title, part, options.manner(), stop).await?;
-    if ended.end == RunEnd::Done {
-        node_marks::record_or_warn(site, options, run).await;
-    }
-    let next = [
-        "get access to it: kopsrun access kubeconfig --to FILE",
-        "take the first backup: kopsrun backup create",
-    ];
-    let done = (
-        format!("the cluster runs v{version} on {nodes}"),
-        next.map(str::to_owned).to_vec(),
-    );
-    Ok(driver::report(
-        run,
-        ended,
-        done,
-        "the cluster is not complete",
-    ))
 }

@@ -4,12 +4,12 @@
 //! of its node, and have its taints removed.
 
 use super::ApplyOptions;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::node::add::labels_taints::{NodeMarks, is_temporary};
 use crate::node::{self, parse_labels};
 use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, WriteResult, taints};
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::EventSink;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -173,12 +173,11 @@ async fn record(site: &ClusterSite, options: &ApplyOptions) -> Result<(), StepFa
 }
 
 /// The next `apply` tries again.
-pub(super) async fn record_or_warn(site: &ClusterSite, options: &ApplyOptions, run: &RecordedRun) {
-    if let Err(why) = record(site, options).await {
-        run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("the ConfigMap {NAMESPACE}/{CONFIG_MAP} can't be written: {why}"),
-            host: None,
-        });
+pub(super) async fn record_or_warn(cx: &RunContext, options: &ApplyOptions) {
+    if let Err(why) = record(&cx.site, options).await {
+        cx.warn(
+            None,
+            format!("the ConfigMap {NAMESPACE}/{CONFIG_MAP} can't be written: {why}"),
+        );
     }
 }

@@ -2,14 +2,13 @@
 
 use super::image_name::ImageName;
 use super::image_store::NodeImageStore;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::node::{self, copy_binary};
 use futures::future::join_all;
 use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{Node, is_ready};
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -29,8 +28,7 @@ struct ImagePeer {
 }
 
 pub(crate) struct PeerImages<'a> {
-    pub(crate) site: &'a ClusterSite,
-    pub(crate) run: &'a RecordedRun,
+    pub(crate) cx: &'a RunContext,
     /// The cluster's nodes.
     pub(crate) nodes: &'a [Node],
     /// Of the new node.
@@ -74,7 +72,7 @@ impl PeerImages<'_> {
                     format!("it can't be copied either: {why}"),
                 ),
             };
-            self.run.emit(RunEvent::Note {
+            self.cx.emit(RunEvent::Note {
                 level,
                 text: format!("{image} can't be pulled; {outcome}"),
                 host: Some(remote.name.clone()),
@@ -105,7 +103,7 @@ impl PeerImages<'_> {
             .max_by_key(|peer| offer(peer).len())?;
         let images = Some(offer(peer)).filter(|images| !images.is_empty())?;
         let meter = ProgressMeter::new(
-            self.run,
+            self.cx,
             &format!(
                 "images from {} to {}: ",
                 peer.remote.name, target.remote.name
@@ -129,12 +127,12 @@ impl PeerImages<'_> {
 
     async fn read_peers(&self, new_host: &str) -> Vec<ImagePeer> {
         let is_usable = |host: &String| {
-            let node = node::find(self.site, self.nodes, host).filter(|node| is_ready(node));
+            let node = node::find(&self.cx.site, self.nodes, host).filter(|node| is_ready(node));
             let info = node.and_then(|node| node.status.as_ref()?.node_info.as_ref());
             host != new_host && info.is_some_and(|info| info.architecture == self.architecture)
         };
-        let planes = node::planes(self.site);
-        let mut usable = node::planes_and_workers(self.site);
+        let planes = node::planes(&self.cx.site);
+        let mut usable = node::planes_and_workers(&self.cx.site);
         usable.retain(is_usable);
         let mut read = Vec::new();
         for is_plane in [true, false] {
@@ -147,7 +145,7 @@ impl PeerImages<'_> {
     }
 
     async fn read_peer(&self, host: &str, is_plane: bool) -> Option<ImagePeer> {
-        let remote = self.site.host(host).await.ok()?;
+        let remote = self.cx.site.host(host).await.ok()?;
         let digests = self.store_of(&remote).list_images().await.ok()?;
         Some(ImagePeer {
             remote,
@@ -170,7 +168,7 @@ impl PeerImages<'_> {
         let (index, digest) = choose_source(&offers).map_err(StepFailure::new)?;
         let peer = &peers[index];
         let name = format!("image-{}-{image}.tar", peer.remote.name);
-        let file = copy_binary::binary_cache_dir(self.run).entry(name);
+        let file = copy_binary::binary_cache_dir(&self.cx.run).entry(name);
         let _one = self.exporting.lock().await;
         if !file.exists() {
             self.store_of(&peer.remote)

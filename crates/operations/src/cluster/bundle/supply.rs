@@ -4,13 +4,11 @@ use super::archive::BundleArchive;
 use super::image_name::ImageName;
 use super::image_store::NodeImageStore;
 use super::platform::MachinePlatform;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::node::{self, copy_binary};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_cluster::{RemoteHost, quote};
-use kopsrun_journal::RecordedRun;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -45,14 +43,11 @@ pub(crate) struct BundleSupply(Vec<HostBundle>);
 impl BundleSupply {
     /// Changes nothing on the hosts. Refuses a bundle that is damaged, or made for other machines.
     pub(crate) async fn find(
-        site: &ClusterSite,
-        run: &RecordedRun,
+        cx: &RunContext,
         hosts: &[String],
         version: BundleVersion<'_>,
     ) -> Result<Self, StepFailure> {
-        let found = hosts
-            .iter()
-            .map(|host| find_bundle(site, run, host, version));
+        let found = hosts.iter().map(|host| find_bundle(cx, host, version));
         let supply = Self(try_join_all(found).await?.into_iter().flatten().collect());
         for bundle in supply.distinct_bundles() {
             let (archive, dir) = (bundle.archive.clone(), bundle.unpacked.clone());
@@ -184,28 +179,27 @@ impl HostBundle {
 }
 
 async fn find_bundle(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     host: &String,
     version: BundleVersion<'_>,
 ) -> Result<Option<HostBundle>, StepFailure> {
-    let named = (site.value)(host, "kube_bundle")?.unwrap_or_default();
+    let named = (cx.site.value)(host, "kube_bundle")?.unwrap_or_default();
     if named.is_null() || named == "" {
         return Ok(None);
     }
     let named = named.as_str().ok_or_else(|| {
         StepFailure::new(format!("{host}: `kube_bundle` is {named}, but must be the path of a bundle or of a directory of bundles"))
     })?;
-    let base = (site.variable)(host, "inventory_dir").unwrap_or_default();
+    let base = (cx.site.variable)(host, "inventory_dir").unwrap_or_default();
     // Our own path, or the operator's.
     let bundles = open_bundles(&Path::new(&base).join(named))?;
-    let remote = site.host(host).await?;
+    let remote = cx.site.host(host).await?;
     let platform = MachinePlatform::read_from(&remote).await?;
     let archive = choose_bundle(&bundles, host, &platform, version)?.clone();
     let name = format!("bundle{}", archive.path.display());
     Ok(Some(HostBundle {
-        unpacked: copy_binary::binary_cache_dir(run).entry(name),
-        is_plane: node::planes(site).contains(host),
+        unpacked: copy_binary::binary_cache_dir(&cx.run).entry(name),
+        is_plane: node::planes(&cx.site).contains(host),
         archive,
         remote,
     }))

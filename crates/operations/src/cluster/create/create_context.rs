@@ -4,9 +4,8 @@ use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
 use super::machine_state::{CreationMark, CreationState, DIR};
 use super::{ClusterSeed, SeedFile};
 use crate::cluster::spec::{ApiEndpoint, ClusterSpec};
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
+use crate::engine::{RunContext, StepFailure};
 use crate::node::add::labels_taints::NodeMarks;
 use crate::node::api_route::url_host;
 use crate::node::{self, api};
@@ -14,10 +13,7 @@ use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, PORT};
-use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -29,10 +25,8 @@ pub(super) struct PlannedNode {
 }
 
 pub(super) struct CreateContext {
-    pub(super) site: ClusterSite,
+    pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
-    pub(super) run: Arc<RecordedRun>,
-    pub(super) stop: CancellationToken,
     /// For anything that has to start: its image may be pulled first.
     pub(super) patience: Duration,
     pub(super) version: EtcdVersion,
@@ -101,11 +95,11 @@ impl PlannedNode {
 
 impl CreateContext {
     pub(super) async fn new(
-        site: &ClusterSite,
+        cx: &RunContext,
         spec: &ClusterSpec,
         seed: Option<ClusterSeed>,
         (init_host, states): (&str, &[CreationState]),
-        (run, stop, patience): (&Arc<RecordedRun>, &CancellationToken, Duration),
+        patience: Duration,
     ) -> Result<Self, StepFailure> {
         let version = spec.require_version()?;
         let init = states
@@ -118,15 +112,15 @@ impl CreateContext {
         })?;
         let mut hosts = spec.hosts();
         hosts.sort_by_key(|host| host != init_host);
-        let nodes = hosts.iter().map(|host| PlannedNode::new(site, spec, host));
+        let nodes = hosts
+            .iter()
+            .map(|host| PlannedNode::new(&cx.site, spec, host));
         let origin = seed.as_ref().map(|seed| seed.origin.clone());
         let seed = seed.unwrap_or_default();
         Ok(Self {
             nodes: try_join_all(nodes).await?,
-            site: site.clone(),
+            cx: cx.clone(),
             spec: spec.clone(),
-            run: Arc::clone(run),
-            stop: stop.clone(),
             patience,
             version,
             mark: CreationMark {
@@ -197,7 +191,7 @@ impl CreateContext {
 
     pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
         let look = async || {
-            Ok(api::plane(&self.site, self.init_node().host())
+            Ok(api::plane(&self.cx.site, self.init_node().host())
                 .await
                 .map_err(|why| why.message))
         };
@@ -233,16 +227,10 @@ impl CreateContext {
             ))
             .hint("check the log on the machine: journalctl -u kubelet")
         };
-        poll_until(look, (PAUSE, self.patience), &self.stop, late).await
-    }
-
-    pub(super) fn report_progress(&self, step: &str, text: String) {
-        self.run.emit(RunEvent::Progress {
-            step: Some(step.to_owned()),
-            text,
-            done: None,
-            total: None,
-        });
+        self.cx
+            .wait()
+            .until(what, (PAUSE, self.patience), look, late)
+            .await
     }
 }
 

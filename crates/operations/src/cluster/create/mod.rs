@@ -19,17 +19,13 @@ pub use presence::{ClusterPresence, find_cluster};
 
 use super::bundle::supply::{BundleSupply, BundleVersion};
 use super::spec::ClusterSpec;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
+use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::node::readiness::ReadyTimeout;
 use create_context::CreateContext;
-use kopsrun_journal::RecordedRun;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// `kubeadm reset` leaves the pod network's configuration, interfaces and routes. New pods would get addresses of the old cluster.
 const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
@@ -74,17 +70,15 @@ pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -
 }
 
 /// All steps from empty or half-made machines to a cluster that is verified. Refuses where a cluster exists.
-/// The caller holds `locks::lock_controller`; there is no etcd for a cluster lock.
+/// The caller holds the locks on the controller; there is no etcd for a cluster lock.
 pub(crate) async fn build_steps(
-    site: &ClusterSite,
+    cx: &RunContext,
     spec: &ClusterSpec,
     mut seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
 ) -> Result<PlanPart, StepFailure> {
-    preconditions::check_inventory(site, spec, seed.is_some())?;
-    let states = presence::read_machines(site).await?;
+    preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
+    let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;
     preconditions::check_origin(&presence, seed.as_ref())?;
     let init_host = match &seed {
@@ -100,14 +94,7 @@ pub(crate) async fn build_steps(
         .map(std::mem::take)
     });
     let [before_init, after_init, after_joins] = seed_steps.unwrap_or_default();
-    let work = CreateContext::new(
-        site,
-        spec,
-        seed,
-        (&init_host, &states),
-        (run, stop, ready_timeout.0),
-    )
-    .await?;
+    let work = CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
     let work = Arc::new(work);
     let is_verified =
         |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
@@ -123,8 +110,7 @@ pub(crate) async fn build_steps(
         ));
     }
     let wanted = work.version.to_string();
-    let bundles =
-        BundleSupply::find(site, run, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
+    let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
     notes.extend(bundles.notes());
     Ok(steps::build_part(&work, bundles, notes, [before_init, after_init])?.followed_by(last))
 }

@@ -39,7 +39,7 @@ pub(super) fn describe_cluster(work: &CreateContext) -> Vec<String> {
         notes
             .push("no host is in the group 'kube_node', so no node takes ordinary pods".to_owned());
     }
-    if let Ok(variables) = work.site.inventory.vars(work.init_node().host()) {
+    if let Ok(variables) = work.cx.site.inventory.vars(work.init_node().host()) {
         notes.extend(find_misspelt(&Vec::from_iter(
             variables.keys().map(|name| &**name),
         )));

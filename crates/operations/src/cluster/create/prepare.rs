@@ -6,15 +6,13 @@ use super::machine_state::{CreationMark, CreationState, FUNCTIONS};
 use crate::cluster::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
 use crate::cluster::spec::{ApiEndpoint, ClusterSpec};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{PlanPart, RunContext, SharedStep, StepCheck, StepFailure};
 use crate::node::{self, api_route};
 use crate::wording::count_of;
 use futures::future::try_join_all;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_journal::RecordedRun;
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
@@ -30,9 +28,8 @@ const SETTINGS: [&str; 4] = [
 ];
 
 pub(super) struct MachinePreparation {
-    pub(super) site: ClusterSite,
+    pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
-    pub(super) run: Arc<RecordedRun>,
     pub(super) hosts: Vec<String>,
     pub(super) version: EtcdVersion,
     /// Workers get the local load balancer.
@@ -45,33 +42,26 @@ pub(super) struct MachinePreparation {
 /// One step that gives these machines containerd and the packages of `version` (all at once), so that `add-node` can join them.
 /// A machine that has anything of a cluster is left as it is: `add-node` decides about it.
 pub(crate) async fn prepare_machines(
-    site: &ClusterSite,
+    cx: &RunContext,
     spec: &ClusterSpec,
     hosts: &[String],
     version: EtcdVersion,
-    run: &Arc<RecordedRun>,
 ) -> Result<PlanPart, StepFailure> {
     // The inventory of a cluster that another tool made may name no endpoint, though the cluster has one.
-    let kube = node::open(site).await?;
+    let kube = node::open(&cx.site).await?;
     let has_balancers = api_route::cluster_endpoint(&kube).await?.is_none();
     let work = MachinePreparation {
-        site: site.clone(),
+        cx: cx.clone(),
         spec: spec.clone(),
-        run: Arc::clone(run),
         hosts: hosts.to_vec(),
         version,
         has_balancers,
         mark: None,
-        bundles: BundleSupply::find(
-            site,
-            run,
-            hosts,
-            BundleVersion::Required(&version.to_string()),
-        )
-        .await?,
+        bundles: BundleSupply::find(cx, hosts, BundleVersion::Required(&version.to_string()))
+            .await?,
     };
     work.check_step_file()?;
-    Ok(PlanPart::new(Vec::new(), vec![work.into_step()]))
+    Ok(PlanPart::from_steps(vec![work.into_step()]))
 }
 
 /// The inventory is one from which kopsrun creates the cluster, so its nodes have the packages that kopsrun installs.
@@ -84,7 +74,7 @@ pub(crate) fn has_own_packages(site: &ClusterSite) -> bool {
 }
 
 impl MachinePreparation {
-    pub(super) fn into_step(self) -> Box<dyn OperationStep> {
+    pub(super) fn into_step(self) -> SharedStep {
         let title = format!(
             "Install packages on {}",
             count_of(self.hosts.len(), "machine")
@@ -100,11 +90,7 @@ impl MachinePreparation {
     }
 
     fn step_file(&self) -> StepFileRun<'_> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: STEP_FILE,
-        }
+        self.cx.step_file(STEP_FILE)
     }
 
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
@@ -130,7 +116,7 @@ impl MachinePreparation {
         };
         let planes = self.spec.planes.iter();
         let mut addresses =
-            Vec::from_iter(planes.filter_map(|plane| node::address(&self.site, plane)));
+            Vec::from_iter(planes.filter_map(|plane| node::address(&self.cx.site, plane)));
         // The order of the inventory is no reason to prepare a machine again.
         addresses.sort();
         (self.has_balancers && !self.spec.is_plane(host)).then_some((image.as_str(), addresses))
@@ -138,7 +124,7 @@ impl MachinePreparation {
 
     /// Of all that decides how the machine is prepared.
     fn hash_settings(&self, host: &str) -> Result<String, StepFailure> {
-        let own = SETTINGS.iter().map(|name| (self.site.value)(host, name));
+        let own = SETTINGS.iter().map(|name| (self.cx.site.value)(host, name));
         let own = own.collect::<Result<Vec<_>, _>>()?;
         let images = self.bundles.for_host(host).map(HostBundle::list_images);
         let all = json!([own, self.list_variables(), self.balancer_of(host), images]);
@@ -146,7 +132,7 @@ impl MachinePreparation {
     }
 
     async fn needs_work(&self, host: &str) -> Result<bool, StepFailure> {
-        let state = CreationState::read(&self.site.host(host).await?).await?;
+        let state = CreationState::read(&self.cx.site.host(host).await?).await?;
         let is_in_use =
             !state.traces.is_empty() && (self.mark.is_none() || state.mark() != self.mark);
         // `kubeadm reset` removes the balancer, but not the record.
@@ -183,7 +169,7 @@ impl MachinePreparation {
         if let Some(bundle) = bundle {
             bundle.import_images().await?;
         }
-        let remote = self.site.host(host).await?;
+        let remote = self.cx.site.host(host).await?;
         if let Some((image, addresses)) = self.balancer_of(host) {
             local_balancer::write_files(&remote, image, &addresses).await?;
         }

@@ -14,22 +14,17 @@ mod steps;
 use super::create::{self, ClusterPresence, ClusterSeed};
 use super::spec::ClusterSpec;
 use crate::backup::backup_locations;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
-use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::node::readiness::ReadyTimeout;
 use crate::wording::{count_of, format_duration};
 use configuration::RebuildConfiguration;
 use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
-use kopsrun_journal::RecordedRun;
 use serde::{Deserialize, Serialize};
 use set_contents::SetContents;
 use std::sync::{Arc, OnceLock};
 use steps::RebuildContext;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "rebuild";
@@ -44,83 +39,90 @@ pub struct RebuildOptions {
     pub isolated: bool,
     /// How long pods may take to become ready.
     pub workload_timeout: ReadyTimeout,
-    pub plan_only: bool,
-    pub yes: bool,
 }
 
-/// Rebuild, or finish a rebuild from the same set.
-pub async fn run(
-    site: &ClusterSite,
-    options: &RebuildOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let declared = ClusterSpec::read(site)?;
-    let set = backup_locations::find_set(&site.places(), &options.set, run.as_ref()).await?;
-    let set = set.ok_or_else(|| {
-        StepFailure::new(format!("there is no backup set {}", options.set))
+impl Operation for RebuildOptions {
+    type Facts = (Arc<RebuildContext>, PlanPart);
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let declared = ClusterSpec::read(&cx.site)?;
+        let set = backup_locations::find_set(&cx.site.places(), &self.set, cx).await?;
+        let set = set.ok_or_else(|| {
+        StepFailure::new(format!("there is no backup set {}", self.set))
             .hint("on a new controller, name the store with --store, or with kopsrun_stores in the inventory")
             .hint("list the sets: kopsrun backup list")
     })?;
-    let contents =
-        SetContents::open(set, site.backup_keys.clone(), declared.planes.clone()).await?;
-    let presence = create::find_cluster(site).await?;
-    if let ClusterPresence::Exists { evidence } = &presence {
-        return Err(refuse_existing_cluster(evidence).into());
+        let contents =
+            SetContents::open(set, cx.site.backup_keys.clone(), declared.planes.clone()).await?;
+        let presence = create::find_cluster(&cx.site).await?;
+        if let ClusterPresence::Exists { evidence } = &presence {
+            return Err(refuse_existing_cluster(evidence).into());
+        }
+        let is_declared = |name: &str| (cx.site.variable)(&declared.planes[0], name).is_some();
+        let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
+        let spec = configuration.spec;
+        old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
+        seed_files::require_named_files(&cx.site, &spec, &contents).await?;
+        let files = seed_files::select_files(&contents);
+        let notes = [
+            describe_loss(&contents.set, &spec, Timestamp::now()),
+            configuration.notes,
+            contents.notes.clone(),
+            seed_files::describe_outside(&files),
+            differences::compare_manifests(&spec, &contents),
+        ];
+        let work = Arc::new(RebuildContext {
+            cx: cx.clone(),
+            init_host: create::choose_init_host(&spec, &presence),
+            spec,
+            contents,
+            workload_timeout: self.workload_timeout.0,
+            workloads: OnceLock::new(),
+        });
+        let seed = ClusterSeed {
+            origin: self.set.clone(),
+            init_host: work.init_host.clone(),
+            cluster_configuration: Some(configuration.cluster),
+            kubelet_configuration: configuration.kubelet,
+            proxy_configuration: work.contents.cluster.proxy.clone(),
+            files,
+            before_init: steps::before_init(&work),
+            after_init: steps::after_init(&work),
+            after_joins: steps::after_joins(&work),
+        };
+        let creation =
+            create::build_steps(cx, &work.spec, Some(seed), ReadyTimeout::default()).await?;
+        Ok((
+            work,
+            PlanPart::from_notes(notes.concat()).followed_by(creation),
+        ))
     }
-    let is_declared = |name: &str| (site.variable)(&declared.planes[0], name).is_some();
-    let configuration = RebuildConfiguration::new(&declared, &is_declared, &contents.cluster);
-    let spec = configuration.spec;
-    old_cluster::require_silence(site, &spec, &contents, &presence, options.isolated).await?;
-    seed_files::require_named_files(site, &spec, &contents).await?;
-    let files = seed_files::select_files(&contents);
-    let notes = [
-        describe_loss(&contents.set, &spec, Timestamp::now()),
-        configuration.notes,
-        contents.notes.clone(),
-        seed_files::describe_outside(&files),
-        differences::compare_manifests(&spec, &contents),
-    ];
-    let work = Arc::new(RebuildContext {
-        site: site.clone(),
-        run: Arc::clone(run),
-        init_host: create::choose_init_host(&spec, &presence),
-        spec,
-        contents,
-        workload_timeout: options.workload_timeout.0,
-        workloads: OnceLock::new(),
-        stop: stop.clone(),
-    });
-    let seed = ClusterSeed {
-        origin: options.set.clone(),
-        init_host: work.init_host.clone(),
-        cluster_configuration: Some(configuration.cluster),
-        kubelet_configuration: configuration.kubelet,
-        proxy_configuration: work.contents.cluster.proxy.clone(),
-        files,
-        before_init: steps::before_init(&work),
-        after_init: steps::after_init(&work),
-        after_joins: steps::after_joins(&work),
-    };
-    let creation = create::build_steps(
-        site,
-        &work.spec,
-        Some(seed),
-        ReadyTimeout::default(),
-        run,
-        stop,
-    )
-    .await?;
-    let part = PlanPart::new(notes.concat(), Vec::new()).followed_by(creation);
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    let title = format!("Rebuild the cluster from {}", options.set);
-    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-    let undone = "the machines keep what was installed";
-    Ok(driver::report(run, ended, describe_result(&work), undone))
+
+    fn plan(&self, (_, part): &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = format!("Rebuild the cluster from {}", self.set);
+        Ok(OperationPlan::new(title, part.clone()))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        (rebuild, _): &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = OperationReport::done(format!(
+            "the cluster is back as it was at {}: {}, {}",
+            format_time(rebuild.contents.set.manifest.taken),
+            count_of(rebuild.spec.hosts().len(), "node"),
+            rebuild.workloads.get().map_or("", String::as_str)
+        ))
+        .hint("restore the contents of volumes from their own backups")
+        .hint("back up the new machines: kopsrun backup create");
+        Ok(ended.into_report(cx, done, "the machines keep what was installed"))
+    }
 }
 
 /// A half-made cluster of another origin is refused by the creation.
@@ -160,18 +162,4 @@ fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<Str
 
 fn format_time(time: Timestamp) -> String {
     time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
-}
-
-fn describe_result(work: &RebuildContext) -> (String, Vec<String>) {
-    let done = format!(
-        "the cluster is back as it was at {}: {}, {}",
-        format_time(work.contents.set.manifest.taken),
-        count_of(work.spec.hosts().len(), "node"),
-        work.workloads.get().map_or("", String::as_str)
-    );
-    let next = [
-        "restore the contents of volumes from their own backups",
-        "back up the new machines: kopsrun backup create",
-    ];
-    (done, next.map(str::to_owned).into())
 }

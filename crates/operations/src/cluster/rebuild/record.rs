@@ -6,12 +6,13 @@ use crate::cluster::settings;
 use crate::cluster::spec::ClusterSpec;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::node::{self, copy_binary::SHA256};
+use crate::node;
+use crate::node::copy_binary::SHA256;
 use futures::future::join_all;
 use kopsrun_backup::AddedFiles;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::FileName;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -99,11 +100,7 @@ pub(crate) async fn collect_files(
     sink: &dyn EventSink,
 ) -> AddedFiles {
     let warn = |what: &str, why: &str| {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("the backup set doesn't record {what}: {why}"),
-            host: None,
-        });
+        sink.warn(None, format!("the backup set doesn't record {what}: {why}"));
     };
     let mut files = AddedFiles::new();
     let nodes = node::planes_and_workers(site);

@@ -2,14 +2,11 @@
 
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
-use crate::checks::run_identity::lock_machines;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::{corruption, status};
-use kopsrun_cluster::{ClusterLock, ClusterView, LeaseError};
-use kopsrun_journal::{EventSink, LockHolder, MessageLevel, RunEvent, is_dead};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use kopsrun_cluster::ClusterView;
+use kopsrun_journal::EventSink;
+use std::time::Duration;
 
 /// How long the members may take to be well again after one was busy.
 const SETTLE: Duration = Duration::from_secs(120);
@@ -18,60 +15,17 @@ const PAUSE: Duration = Duration::from_millis(500);
 const ROOM: f64 = 0.9;
 
 impl CheckedChange {
-    /// Do it, with the cluster locked. Returns what came of it, in words.
-    pub async fn run(
-        mut self,
-        site: &ClusterSite,
-        holder: &LockHolder,
-        sink: &dyn EventSink,
-    ) -> Result<String, StepFailure> {
-        let _here = lock_machines(site, holder)
-            .await
-            .map_err(|error| StepFailure::new(error.to_string()))?;
-        let mark = serde_json::to_string(holder).unwrap_or_default();
-        let dead = |held: &str| {
-            serde_json::from_str::<LockHolder>(held).is_ok_and(|h| is_dead(&site.runs, &h.run))
-        };
-        let lease = match ClusterLock::take(Arc::clone(&self.etcd), mark, dead).await {
-            Ok(lease) => Some(lease),
-            Err(LeaseError::Held(held)) => {
-                return Err(StepFailure::new(LockHolder::describe_holder(&held)));
-            }
-            // Under an alarm etcd takes no key.
-            Err(LeaseError::Etcd(_)) if self.leads_out_of_alarm() => None,
-            Err(LeaseError::Etcd(error)) => return Err(error.into()),
-        };
-        let done = match self.check_again().await {
-            Ok(()) => self.apply_change(sink).await,
-            Err(why) => Err(why),
-        };
-        if let Some(lease) = lease {
-            lease.release().await;
-        }
-        done
+    /// The question may have waited for a long time, so the rules are asked again.
+    pub(super) async fn run(&self) -> Result<String, StepFailure> {
+        let view = self.etcd.cluster_view().await?;
+        check_rules(&view, &self.member_change)?;
+        let result = self.apply_change(&view).await?;
+        self.result.get_or_init(|| result);
+        Ok(String::new())
     }
 
-    /// Others may have changed the cluster until the lock was held.
-    async fn check_again(&mut self) -> Result<(), StepFailure> {
-        self.view = self.etcd.cluster_view().await?;
-        check_rules(&self.view, &self.member_change).map(drop)
-    }
-
-    fn leads_out_of_alarm(&self) -> bool {
-        !self.view.alarms.is_empty()
-            && matches!(
-                self.member_change,
-                MemberChange::Compact { .. }
-                    | MemberChange::Defragment { .. }
-                    | MemberChange::Disarm { .. }
-                    | MemberChange::Reclaim
-                    | MemberChange::RemoveCorrupt(_)
-                    | MemberChange::Remove(_)
-            )
-    }
-
-    async fn apply_change(&self, sink: &dyn EventSink) -> Result<String, StepFailure> {
-        let (etcd, view) = (&self.etcd, &self.view);
+    async fn apply_change(&self, view: &ClusterView) -> Result<String, StepFailure> {
+        let etcd = &self.etcd;
         match &self.member_change {
             MemberChange::Add(url) => {
                 let id = etcd.add_learner(std::slice::from_ref(url)).await?;
@@ -95,40 +49,39 @@ impl CheckedChange {
                 Ok(format!("{} is now the leader", describe_member(member)))
             }
             MemberChange::Defragment { member, free } => {
-                self.rewrite(member.as_deref(), *free, sink).await
+                self.rewrite(view, member.as_deref(), *free).await
             }
             MemberChange::Compact { keep } => {
                 let to = compact_to(view, *keep);
                 etcd.compact(to).await?;
                 Ok(format!("compacted the history before revision {to}"))
             }
-            MemberChange::Reclaim => {
+            MemberChange::Reclaim {} => {
                 etcd.compact(compact_to(view, 0)).await?;
-                self.rewrite(None, 0, sink).await?;
-                self.take_back(false).await
+                self.rewrite(view, None, 0).await?;
+                self.take_back(view, false).await
             }
             MemberChange::RemoveCorrupt(ids) => corruption::remove_outliers(etcd, view, ids).await,
-            MemberChange::Disarm { corrupt } => self.take_back(*corrupt).await,
+            MemberChange::Disarm { corrupt } => self.take_back(view, *corrupt).await,
         }
     }
 
     /// One after the other, each only when all are well.
     async fn rewrite(
         &self,
+        view: &ClusterView,
         member: Option<&str>,
         free: u8,
-        sink: &dyn EventSink,
     ) -> Result<String, StepFailure> {
-        let chosen = defragment(&self.view, member, free)?;
+        let chosen = defragment(view, member, free)?;
         for seen in &chosen {
             self.wait_until_healthy().await?;
             self.etcd.defragment(&seen.member).await?;
             let now = self.etcd.member_health(seen.member.clone()).await;
-            sink.emit(RunEvent::Note {
-                level: MessageLevel::Info,
-                text: format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
-                host: None,
-            });
+            self.cx.inform(
+                None,
+                format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
+            );
         }
         self.wait_until_healthy().await?;
         Ok(match chosen.len() {
@@ -138,25 +91,27 @@ impl CheckedChange {
     }
 
     async fn wait_until_healthy(&self) -> Result<(), StepFailure> {
-        let begin = Instant::now();
-        loop {
+        let probe = async || {
             let view = self.etcd.cluster_view().await?;
-            let Some(sick) = view.members.iter().find(|s| !s.healthy()) else {
-                return Ok(());
-            };
-            if begin.elapsed() > SETTLE {
-                return Err(StepFailure::new(format!(
-                    "{} is still unhealthy after {} s, so no more members are defragmented",
-                    sick.member.label(),
-                    SETTLE.as_secs()
-                )));
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+            let unhealthy = view.members.iter().find(|seen| !seen.healthy());
+            Ok(unhealthy.map_or(Ok(()), |seen| {
+                Err(format!("{} is still unhealthy", seen.member.label()))
+            }))
+        };
+        let on_timeout = |why| {
+            StepFailure::new(format!(
+                "{why} after {} s, so no more members are defragmented",
+                SETTLE.as_secs()
+            ))
+        };
+        self.cx
+            .wait()
+            .until("all etcd members", (PAUSE, SETTLE), probe, on_timeout)
+            .await
     }
 
-    async fn take_back(&self, corrupt: bool) -> Result<String, StepFailure> {
-        if self.view.has_alarm("NOSPACE") {
+    async fn take_back(&self, view: &ClusterView, corrupt: bool) -> Result<String, StepFailure> {
+        if view.has_alarm("NOSPACE") {
             self.has_room(&self.etcd.cluster_view().await?)?;
         }
         // An alarm outlives the member that raised it.
@@ -187,7 +142,7 @@ impl CheckedChange {
                     100.0 * size / quota
                 ))
                 .hint(match self.member_change {
-                    MemberChange::Reclaim => {
+                    MemberChange::Reclaim {} => {
                         "the current data is too large: raise quota-backend-bytes on every member, then run this command again"
                     }
                     _ => "free space and disarm the alarm: kopsrun etcd reclaim",

@@ -4,17 +4,18 @@ mod apply;
 mod rules;
 
 use crate::certs::etcd_member_certs;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::step::StepDefinition;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::{corruption, status};
 use crate::node::api_route::host_and_port;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
-use kopsrun_journal::EventSink;
 use rules::{check_rules, describe_member};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A change of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum MemberChange {
     /// Add a learner with this peer URL.
     Add(String),
@@ -31,7 +32,7 @@ pub enum MemberChange {
         keep: i64,
     },
     /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
-    Reclaim,
+    Reclaim {},
     /// Remove these members, whose data differ from the majority's, and disarm a CORRUPT alarm.
     RemoveCorrupt(Vec<u64>),
     /// Take alarms back whose cause is gone.
@@ -40,48 +41,114 @@ pub enum MemberChange {
     },
 }
 
-/// What is going to happen, after every rule was asked.
-pub struct CheckedChange {
+/// A change that every rule allows.
+pub(crate) struct CheckedChange {
+    cx: RunContext,
     etcd: Arc<EtcdCluster>,
-    view: ClusterView,
     member_change: MemberChange,
-    /// One line each, for the person who is asked.
-    pub plan: Vec<String>,
+    /// What it means, for the operator.
+    notes: Vec<String>,
+    /// What came of it.
+    result: OnceLock<String>,
 }
 
-/// Look at the cluster and judge.
-///
-/// # Errors
-/// The change would cost the quorum or data, or there is no such member.
-pub async fn prepare(
-    site: &ClusterSite,
-    member_change: MemberChange,
-    sink: &dyn EventSink,
-) -> Result<CheckedChange, StepFailure> {
-    let (etcd, closed) = status::open(site).await?;
-    status::warn_of_closed_hosts(&closed, sink);
-    let view = status::after_election(&etcd).await?;
-    if matches!(
-        member_change,
-        MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
-    ) {
-        status::require_no_split(&etcd).await?;
+impl MemberChange {
+    fn title(&self) -> String {
+        match self {
+            Self::Add(url) => format!("Add a learner at {url}"),
+            Self::Remove(member) => format!("Remove the etcd member {member}"),
+            Self::Promote(member) => format!("Promote {member} to a voter"),
+            Self::MoveLeader(member) => format!("Make {member} the etcd leader"),
+            Self::Defragment { .. } => "Defragment etcd".to_owned(),
+            Self::Compact { .. } => "Compact etcd's history".to_owned(),
+            Self::Reclaim {} => "Reclaim space in etcd".to_owned(),
+            Self::RemoveCorrupt(_) => "Remove the members whose data differs".to_owned(),
+            Self::Disarm { .. } => "Disarm etcd's alarms".to_owned(),
+        }
     }
-    let plan = check_rules(&view, &member_change)?;
-    let changes_copies = match &member_change {
-        MemberChange::Add(_) | MemberChange::Promote(_) => true,
-        MemberChange::Remove(name) => rules::find_member(&view, name)?.healthy(),
-        _ => false,
-    };
-    if changes_copies {
-        corruption::require_equal_data(&etcd, &view).await?;
+
+    fn leads_out_of_alarm(&self) -> bool {
+        !matches!(self, Self::Add(_) | Self::Promote(_) | Self::MoveLeader(_))
     }
-    Ok(CheckedChange {
-        etcd: Arc::new(etcd),
-        view,
-        member_change,
-        plan,
-    })
+}
+
+impl Operation for MemberChange {
+    type Facts = Arc<CheckedChange>;
+
+    /// A name may mean another member later.
+    const CAN_RESUME: bool = false;
+    const CHANGES_HOSTS: bool = false;
+
+    fn command(&self) -> &'static str {
+        match self {
+            Self::Add(_) => "etcd add",
+            Self::Remove(_) | Self::RemoveCorrupt(_) => "etcd remove",
+            Self::Promote(_) => "etcd promote",
+            Self::MoveLeader(_) => "etcd move-leader",
+            Self::Defragment { .. } => "etcd defrag",
+            Self::Compact { .. } => "etcd compact",
+            Self::Reclaim {} => "etcd reclaim",
+            Self::Disarm { .. } => "etcd disarm",
+        }
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let (etcd, closed) = status::open(&cx.site).await?;
+        status::warn_of_closed_hosts(&closed, cx);
+        let view = status::after_election(&etcd).await?;
+        if matches!(
+            self,
+            MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
+        ) {
+            status::require_no_split(&etcd).await?;
+        }
+        let notes = check_rules(&view, self)?;
+        let changes_copies = match self {
+            MemberChange::Add(_) | MemberChange::Promote(_) => true,
+            MemberChange::Remove(name) => rules::find_member(&view, name)?.healthy(),
+            _ => false,
+        };
+        if changes_copies {
+            corruption::require_equal_data(&etcd, &view).await?;
+        }
+        if notes.is_empty() {
+            return Err(OperationReport::done("nothing to do").into());
+        }
+        let etcd = Arc::new(etcd);
+        match cx.lock_etcd(&etcd).await {
+            // Under an alarm etcd takes no key.
+            Err(OperationStop::Refused(_))
+                if !view.alarms.is_empty() && self.leads_out_of_alarm() => {}
+            locked => drop(locked?),
+        }
+        Ok(Arc::new(CheckedChange {
+            cx: cx.clone(),
+            etcd,
+            member_change: self.clone(),
+            notes,
+            result: OnceLock::new(),
+        }))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let step = StepDefinition::once("change-etcd", CheckedChange::run)
+            .title(self.title())
+            .sentence("check the quorum rules again, then make the change");
+        let part = PlanPart::new(facts.notes.clone(), vec![step.bind_context(facts)]);
+        Ok(OperationPlan::new(self.title(), part))
+    }
+
+    async fn report(
+        &self,
+        _: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        Ok(match ended.failure {
+            None => OperationReport::done(facts.result.get().cloned().unwrap_or_default()),
+            Some((_, why)) => OperationReport::failed(why),
+        })
+    }
 }
 
 /// The member that lives on this host: by the host's addresses, or the name that it may have.

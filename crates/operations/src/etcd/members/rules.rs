@@ -46,7 +46,7 @@ pub(super) fn check_rules(
             let to = compact_to(view, *keep);
             Ok(vec![format!("compact the history before revision {to}")])
         }
-        MemberChange::Reclaim => {
+        MemberChange::Reclaim {} => {
             let parts = [
                 MemberChange::Compact { keep: 0 },
                 MemberChange::Defragment {

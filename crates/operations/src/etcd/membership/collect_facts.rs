@@ -3,23 +3,21 @@
 use super::facts::{
     CertificateSource, HostsByMember, MachineState, MemberHost, MembershipFacts, MembershipIntent,
 };
-use super::inspect_machine;
-use super::issue_certificates;
-use super::member_urls;
 use super::membership_context::TemplateMember;
 use super::plan::quorum_lost;
 use super::steps::prepare::find_docker_packages;
+use super::{inspect_machine, issue_certificates, member_urls};
 use crate::certs::etcd_files::named_paths;
 use crate::certs::etcd_member_certs::{self, LiveAuthorities};
 use crate::checks::cluster_identity;
-use crate::checks::run_identity;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::intents;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::etcd_service::EtcdService;
 use crate::etcd::{GROUP, events, is_member, status, stored_data};
-use crate::node;
+use crate::node::add::credentials;
 use crate::node::host_key::{self, KeyConsent, UnconfirmedKey};
-use crate::node::{add, add::credentials, replace};
+use crate::node::{self};
 use futures::future::{join, join_all};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::{ArchivedHost, BackupSet};
@@ -28,11 +26,9 @@ use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBESPRAY_ETCD_CA;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
-use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long the voters may take to elect a leader; etcd's own time limit for an election is a tenth of it.
 const ELECTION: Duration = Duration::from_secs(15);
@@ -54,12 +50,11 @@ pub(super) struct ClusterAccess {
 
 /// Connect to all hosts of the group and to the new machine.
 pub(super) async fn connect(
-    site: &ClusterSite,
+    cx: &RunContext,
     (node, home): (&str, &str),
     consent: &KeyConsent,
-    run: &RecordedRun,
 ) -> Result<ClusterAccess, StepFailure> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
     if group.is_empty() {
         return Err(StepFailure::new(format!(
             "the inventory has no group '{GROUP}' with hosts in it"
@@ -67,10 +62,10 @@ pub(super) async fn connect(
         .hint("list the etcd hosts in this group, as in a kubespray inventory"));
     }
     for name in [node, home] {
-        if !site.inventory.has_host(name) {
+        if !cx.site.inventory.has_host(name) {
             let known: Vec<&str> = group.iter().map(AsRef::as_ref).collect();
             return Err(StepFailure::new(format!("{name} is not in the inventory"))
-                .suggest(name, &site.inventory.hosts())
+                .suggest(name, &cx.site.inventory.hosts())
                 .hint(format!(
                     "hosts of the group '{GROUP}' are: {}",
                     known.join(", ")
@@ -81,8 +76,8 @@ pub(super) async fn connect(
     let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
     // Side by side: a host that is down costs its timeout once.
     let others = names.iter().filter(|name| **name != home);
-    let others = join_all(others.map(async |name| ((*name).to_owned(), site.host(name).await)));
-    let (entered, others) = join(host_key::enter(site, run, home, consent), others).await;
+    let others = join_all(others.map(async |name| ((*name).to_owned(), cx.site.host(name).await)));
+    let (entered, others) = join(host_key::enter(cx, home, consent), others).await;
     let (entered, new_key) = entered?;
     for (name, result) in others.into_iter().chain([(home.to_owned(), entered)]) {
         match result {
@@ -90,26 +85,23 @@ pub(super) async fn connect(
             Err(why) => drop(closed.insert(name, why.into())),
         }
     }
-    ClusterAccess::open(site, (node, home), remotes, closed, new_key).await
+    ClusterAccess::open(&cx.site, (node, home), remotes, closed, new_key).await
 }
 
 /// Returns when a majority answers. An election is waited for: the death of the leader, which may be why we were called,
 /// is followed by one.
-pub(super) async fn majority(
-    site: &ClusterSite,
-    ground: &ClusterAccess,
-) -> Result<(), StepFailure> {
-    let until = Instant::now() + ELECTION;
+pub(super) async fn majority(cx: &RunContext, ground: &ClusterAccess) -> Result<(), StepFailure> {
+    let mut wait = cx.wait().begin("etcd to elect a leader");
     loop {
         let view = ground.etcd.cluster_view().await?;
         if !view.stale {
             return Ok(());
         }
-        if !view.quorum_is_running() || Instant::now() > until {
+        if !view.quorum_is_running() || wait.elapsed() > ELECTION {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-            return Err(quorum_lost(&view, &ground.hosts(site, &members)));
+            return Err(quorum_lost(&view, &ground.hosts(&cx.site, &members)));
         }
-        tokio::time::sleep(Duration::from_millis(250)).await;
+        wait.pause(Duration::from_millis(250), "").await?;
     }
 }
 
@@ -527,38 +519,20 @@ fn missing_certificates(
         ))
 }
 
-/// What the latest run on this node set out to do, if it didn't get to its end.
-fn find_earlier_intent(
-    site: &ClusterSite,
-    me: &RecordedRun,
-    node: &str,
-) -> Option<MembershipIntent> {
-    let (root, file) = (site.runs.as_path(), super::intent_file(site));
-    let runs = kopsrun_journal::list(root).ok()?;
-    let intents = runs
-        .iter()
-        .rev()
-        .filter(|r| run_identity::is_try(&r.meta, &[replace::COMMAND, add::COMMAND], me))
-        .filter_map(|r| {
-            let text = std::fs::read(root.entry(&r.meta.id).entry(file)).ok()?;
-            Some((r, serde_json::from_slice::<MembershipIntent>(&text).ok()?))
-        })
-        .find(|(_, intent)| intent.node == node);
-    let (run, intent) = intents?;
-    (run.meta.id == me.id() || run.state != RunState::Ended(RunEnd::Done)).then_some(intent)
-}
-
 /// All facts, with what the steps need besides.
 pub(super) async fn facts(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     ground: &ClusterAccess,
 ) -> Result<(MembershipFacts, TemplateMember, Option<BackupSet>), StepFailure> {
     let (view, term_stable) = view(&ground.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
-    let node = ground.place(site, &ground.node, &members)?;
-    let earlier = find_earlier_intent(site, run, &ground.node);
-    if !is_member(site, &ground.node) && earlier.is_none() && node.find(&members).is_none() {
+    let node = ground.place(&cx.site, &ground.node, &members)?;
+    let earlier = cx.find_intent(
+        &intents::NODE_JOINS,
+        super::intent_file(&cx.site),
+        |intent: &MembershipIntent| intent.node == ground.node,
+    );
+    if !is_member(&cx.site, &ground.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
             "{} is not an etcd member and is not in the group 'etcd'",
             node.host
@@ -569,28 +543,30 @@ pub(super) async fn facts(
         ))
         .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)"));
     }
-    let home = ground.place(site, &ground.home, &members)?;
+    let home = ground.place(&cx.site, &ground.home, &members)?;
     let (mut tried, was_begun) = (
         vec![node.host.clone(), home.host.clone()],
         earlier.is_some(),
     );
-    let mut template_member = ground.template_member(site, &view, &tried).await?;
+    let mut template_member = ground.template_member(&cx.site, &view, &tried).await?;
     let (mut certificates, mut set) = ground
-        .certificates(site, &home, &template_member, was_begun)
+        .certificates(&cx.site, &home, &template_member, was_begun)
         .await?;
     // Any one of the members may be the only one with the CA's key.
     tried.push(template_member.host.clone());
     while matches!(certificates, CertificateSource::Missing(_))
-        && let Ok(other) = ground.template_member(site, &view, &tried).await
+        && let Ok(other) = ground.template_member(&cx.site, &view, &tried).await
     {
         tried.push(other.host.clone());
-        let found = ground.certificates(site, &home, &other, was_begun).await;
+        let found = ground
+            .certificates(&cx.site, &home, &other, was_begun)
+            .await;
         if let Ok(found @ (CertificateSource::New(_), _)) = found {
             ((certificates, set), template_member) = (found, other);
         }
     }
-    let machine = ground.machine(site, &template_member).await?;
-    let hosts = ground.hosts(site, &members);
+    let machine = ground.machine(&cx.site, &template_member).await?;
+    let hosts = ground.hosts(&cx.site, &members);
     let facts = MembershipFacts {
         unit: (!template_member.service.pod).then(|| template_member.service.unit().to_owned()),
         earlier,

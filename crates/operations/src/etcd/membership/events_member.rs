@@ -3,22 +3,19 @@
 use super::collect_facts::{self, ClusterAccess};
 use super::planned_member::{PlannedMember, choose_overrides, has_healthy_member};
 use super::{MembershipRequest, plan};
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::{events, status};
-use kopsrun_journal::RecordedRun;
 
 /// None: its member is healthy and stays, or the host isn't meant to have one.
 pub(super) async fn plan(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &MembershipRequest,
-    run: &RecordedRun,
     main: &ClusterAccess,
 ) -> Result<Option<PlannedMember>, StepFailure> {
-    let site = events::select_site(site);
-    let ground = main.open_events(&site).await?;
-    collect_facts::majority(&site, &ground).await?;
-    let (facts, template_member, set) = collect_facts::facts(&site, run, &ground).await?;
+    let cx = &cx.with_site(events::select_site(&cx.site));
+    let ground = main.open_events(&cx.site).await?;
+    collect_facts::majority(cx, &ground).await?;
+    let (facts, template_member, set) = collect_facts::facts(cx, &ground).await?;
     let members = facts.view.members.iter().map(|seen| &seen.member);
     let is_wanted = facts.node.find(members).is_some()
         || facts.earlier.is_some()
@@ -33,7 +30,7 @@ pub(super) async fn plan(
     status::require_no_split(&ground.etcd).await?;
     Ok(Some(PlannedMember {
         plan: plan::plan(&facts, overrides)?,
-        site,
+        cx: cx.clone(),
         ground,
         facts,
         template_member,

@@ -3,18 +3,13 @@
 use super::facts::{DataDirState, MemberHost, MembershipOrder};
 use super::inspect_machine::{self, MachineInspection};
 use super::member_settings;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::etcd_service::EtcdService;
-use crate::etcd::events;
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
-use kopsrun_cluster::{ClusterLock, EtcdCluster, EtcdMember, RemoteHost};
-use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
+use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost};
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// How a healthy member is set up; the new one becomes the same.
 pub(super) struct TemplateMember {
@@ -50,8 +45,7 @@ impl TemplateMember {
 
 /// Everything that the steps of one run work with.
 pub(super) struct MembershipContext {
-    pub(super) site: ClusterSite,
-    pub(super) run: Arc<RecordedRun>,
+    pub(super) cx: RunContext,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) node: MemberHost,
     pub(super) home: MemberHost,
@@ -67,12 +61,9 @@ pub(super) struct MembershipContext {
     pub(super) set: Option<BackupSet>,
     /// Its certificates are signed anew.
     pub(super) issues: bool,
-    pub(super) lock: Arc<tokio::sync::Mutex<Option<ClusterLock>>>,
     /// What this run wrote into the cluster before it changed anything. None: the etcd for events holds no lock.
     pub(super) mark: Option<String>,
     pub(super) verified: std::sync::OnceLock<String>,
-    /// Cancelled by Ctrl-C. Looked at where a step only waits.
-    pub(super) stop: CancellationToken,
 }
 
 impl MembershipContext {
@@ -85,31 +76,6 @@ impl MembershipContext {
 
     pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
         inspect_machine::inspect_machine(&self.remote, &self.template_member.service).await
-    }
-
-    /// Before anything that can't be taken back: nobody else works on this cluster.
-    pub(super) async fn verify_lock(&self) -> Result<(), StepFailure> {
-        let mut lock = self.lock.lock().await;
-        match lock.as_mut() {
-            Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {
-                StepFailure::new(format!("the cluster lock was lost: {error}")).hint(
-                    "another run may be changing the cluster; before you resume, check on each controller: kopsrun runs",
-                )
-            }),
-            None => Err(StepFailure::new("this run does not hold the cluster lock")),
-        }
-    }
-
-    pub(super) fn progress(&self, step: &str, text: String, done: Option<u64>, total: Option<u64>) {
-        self.run.emit(RunEvent::Progress {
-            step: Some(match self.site.etcd_cluster {
-                EtcdClusterKind::Main => step.to_owned(),
-                EtcdClusterKind::Events => events::label_step_id(step),
-            }),
-            text,
-            done,
-            total,
-        });
     }
 
     /// The settings that the new member has to have now.

@@ -24,27 +24,23 @@ pub(crate) use plan::tolerance;
 pub(crate) use steps::remove_member;
 
 use crate::checks::recent_backup;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
-use crate::engine::locks::{self, release};
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::etcd_service::describe_other_instances;
 use crate::etcd::events;
 use crate::etcd::update_apiservers::UpdateApiServers;
-use crate::node::{self, replace};
+use crate::node;
+use crate::node::order::MemberParts;
 use facts::{MembershipFacts, MembershipOrder};
-use futures::future::BoxFuture;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_cluster::{ClusterLock, EtcdCluster};
-use kopsrun_journal::{RecordedRun, RunEnd};
+use kopsrun_journal::RunEnd;
 use membership_context::MembershipContext;
 use plan::describe_voters;
 use planned_member::{PlannedMember, choose_overrides, has_healthy_member};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The file of a run that says what it set out to do.
 fn intent_file(site: &ClusterSite) -> &'static str {
@@ -68,7 +64,6 @@ pub(crate) struct MembershipRequest {
     pub(crate) key_consent: crate::node::host_key::KeyConsent,
     /// How old a verified backup may be; none: there needn't be one.
     pub(crate) backup_age: Option<Duration>,
-    pub(crate) manner: RunManner,
 }
 
 impl MembershipRequest {
@@ -78,95 +73,35 @@ impl MembershipRequest {
     }
 }
 
-/// The steps for the Kubernetes node, around those for its member.
-#[derive(Default)]
-pub(crate) struct NodeSteps {
-    pub(crate) before: PlanPart,
-    pub(crate) after: PlanPart,
-    /// When the API servers know the new member.
-    pub(crate) last: PlanPart,
+/// The change of a member, ready to be run.
+pub(crate) struct MemberFindings {
+    pub(crate) title: String,
+    pub(crate) parts: MemberParts,
+    /// None: there is no Kubernetes, or it doesn't answer. Then only the member changes.
+    pub(crate) kube: Option<KubeClient>,
+    /// The host key of the new machine is not confirmed, so only a plan is shown.
+    pub(crate) is_unconfirmed: bool,
+    /// None for the same reason.
+    context: Option<Arc<MembershipContext>>,
+    events_context: Option<Arc<MembershipContext>>,
+    next: Vec<String>,
 }
 
-/// Plans the [`NodeSteps`], where Kubernetes answers. The flag: the host key of the new machine is not confirmed, so only a plan is shown.
-pub(crate) type NodePlanner<'a> =
-    Box<dyn FnOnce(KubeClient, bool) -> BoxFuture<'a, Result<NodeSteps, StepFailure>> + Send + 'a>;
-
-/// Makes the change, or resumes it: both look at the live cluster and do what is missing.
-pub(crate) async fn run(
-    site: &ClusterSite,
+/// Takes the cluster lock, reads etcd and the machines, and decides how the member changes.
+pub(crate) async fn observe(
+    cx: &RunContext,
     options: &MembershipRequest,
-    course: (&Arc<RecordedRun>, &CancellationToken),
-    plan_node: NodePlanner<'_>,
-) -> Result<OperationReport, OperationStop> {
-    let (run, stop) = course;
+) -> Result<MemberFindings, OperationStop> {
     let hosts = (options.node.as_str(), options.target_host());
-    let ground = collect_facts::connect(site, hosts, &options.key_consent, run).await?;
-    collect_facts::majority(site, &ground).await?;
-    let mark = locks::lock_value(run);
-    let lease = match options.manner.plan_only {
-        true => None,
-        false => Some(locks::lock_cluster(site, run, &ground.etcd, &mark).await?),
-    };
-    let lock = Arc::new(tokio::sync::Mutex::new(lease));
-    let result = run_locked(site, options, course, ground, (&lock, mark), plan_node).await;
-    release(lock.lock().await.take()).await;
-    result.map_err(|why| match (stop.is_cancelled(), why) {
-        (true, OperationStop::Refused(why)) => {
-            OperationStop::Refused(why.hint("the run was interrupted; nothing was changed"))
-        }
-        (_, why) => why,
-    })
-}
-
-/// The steps before and after those of the member. `may_move`: its address changes.
-async fn node_steps(
-    site: &ClusterSite,
-    options: &MembershipRequest,
-    (ground, stop): (&collect_facts::ClusterAccess, &CancellationToken),
-    (may_move, events): (bool, Option<Arc<EtcdCluster>>),
-    plan_node: NodePlanner<'_>,
-) -> Result<(PlanPart, PlanPart), StepFailure> {
-    let kube = match node::open_if_there(site).await {
-        Ok(Some(kube)) => kube,
-        Ok(None) => return Ok(Default::default()),
-        Err(why) => {
-            let note = format!(
-                "Kubernetes doesn't answer, so its steps are skipped ({}); when it answers again: kopsrun add-node {}",
-                why.message,
-                options.target_host()
-            );
-            return Ok((PlanPart::new(vec![note], Vec::new()), PlanPart::default()));
-        }
-    };
-    let steps = plan_node(kube, ground.new_key.is_some()).await?;
-    let servers = UpdateApiServers {
-        site: site.clone(),
-        etcd: Arc::clone(&ground.etcd),
-        events,
-        without: options.with.as_ref().map(|_| options.node.clone()),
-        with: options.with.clone(),
-        stop: stop.clone(),
-    };
-    let is_needed = may_move || options.with.is_some() || options.adds;
-    let after = steps.after.ends_with(is_needed.then(|| servers.step()));
-    Ok((steps.before, after.followed_by(steps.last)))
-}
-
-/// With the cluster's lock in hand: look, decide, ask, do.
-async fn run_locked(
-    site: &ClusterSite,
-    options: &MembershipRequest,
-    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
-    ground: collect_facts::ClusterAccess,
-    (lock, mark): (&Arc<tokio::sync::Mutex<Option<ClusterLock>>>, String),
-    plan_node: NodePlanner<'_>,
-) -> Result<OperationReport, OperationStop> {
-    let (facts, template_member, set) = collect_facts::facts(site, run, &ground).await?;
+    let ground = collect_facts::connect(cx, hosts, &options.key_consent).await?;
+    collect_facts::majority(cx, &ground).await?;
+    let mark = cx.lock_etcd(&ground.etcd).await?;
+    let (facts, template_member, set) = collect_facts::facts(cx, &ground).await?;
     let mut overrides = choose_overrides(options, &facts, &ground);
     let machine = (*template_member.service.instance.machine).clone();
     let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
     let for_events = match events::find_member(&instances) {
-        Some(_) => Box::pin(events_member::plan(site, options, run, &ground)).await,
+        Some(_) => Box::pin(events_member::plan(cx, options, &ground)).await,
         None => Ok(None),
     };
     let (for_events, left_out) = match for_events {
@@ -180,7 +115,7 @@ async fn run_locked(
     overrides.adds |= has_healthy_member(&facts)
         && options.with.is_none()
         && !options.in_place
-        && (for_events.is_some() || replace::lacks_node(site, &options.node).await);
+        && (for_events.is_some() || node::lacks_node(&cx.site, &options.node).await);
     let mut next = Vec::from_iter(
         left_out
             .iter()
@@ -212,70 +147,105 @@ async fn run_locked(
     if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
         && let Some(limit) = options.backup_age
     {
-        let set = recent_backup::require_recent_backup(site, limit).await?;
+        let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
         plan.notes
             .push(format!("backup set {set} is recent and verified"));
     }
     let main = PlannedMember {
-        site: site.clone(),
+        cx: cx.clone(),
         ground,
         facts,
         plan,
         template_member,
         set,
     };
-    let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
-    let events_etcd = for_events.as_ref().map(|one| Arc::clone(&one.ground.etcd));
-    let servers = (may_move, events_etcd);
-    let (machine, node) =
-        node_steps(site, options, (&main.ground, stop), servers, plan_node).await?;
-    let (title, manner) = (title(options), options.manner);
+    let findings = assemble_parts(cx, options, main, for_events, mark).await?;
+    Ok(MemberFindings { next, ..findings })
+}
+
+/// `mark`: what the cluster lock holds.
+async fn assemble_parts(
+    cx: &RunContext,
+    options: &MembershipRequest,
+    main: PlannedMember,
+    for_events: Option<PlannedMember>,
+    mark: String,
+) -> Result<MemberFindings, StepFailure> {
     let key = main.ground.new_key.as_ref().map(|key| key.plan_part());
-    let notes = PlanPart::new(main.plan.notes.clone(), Vec::new());
-    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
-    let is_voter = main.plan.new.as_ref().is_some_and(|new| !new.learner);
-    let (member, work) = main.build_steps(options, (run, stop), (lock, Some(mark)));
-    let (events_part, events_work) = for_events.map_or_else(Default::default, |planned| {
-        let notes = PlanPart::new(planned.plan.notes.clone(), Vec::new());
-        let (part, work) = planned.build_steps(options, (run, stop), (lock, None));
-        (events::label_part(notes.followed_by(part)), work)
-    });
-    let first = machine.followed_by(member);
-    let whole = notes
-        .followed_by(key.unwrap_or_default())
-        .followed_by(if is_voter {
-            first.without_undo()
-        } else {
-            first
-        })
-        .followed_by(events_part)
-        .followed_by(node);
-    let Some(work) = work else {
-        // A plan can be shown before the machine's key is confirmed.
-        driver::show_and_confirm(site, run, title, &whole, manner).await?;
-        return Err(StepFailure::new(format!("{} is not connected", options.target_host())).into());
+    let is_unconfirmed = key.is_some();
+    let mut parts = MemberParts {
+        opening: PlanPart::from_notes(main.plan.notes.clone()).followed_by(key.unwrap_or_default()),
+        is_voter: main.plan.new.as_ref().is_some_and(|new| !new.learner),
+        ..MemberParts::default()
     };
-    for work in std::iter::once(&work).chain(&events_work) {
-        work.check_step_file().await?;
+    let kube = node::open_if_there(&cx.site).await.unwrap_or_else(|why| {
+        parts.opening.notes.push(format!(
+            "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
+            options.target_host()
+        ));
+        None
+    });
+    let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
+    if kube.is_some() && (may_move || options.with.is_some() || options.adds) {
+        let servers = UpdateApiServers {
+            cx: cx.clone(),
+            etcd: Arc::clone(&main.ground.etcd),
+            events: for_events.as_ref().map(|one| Arc::clone(&one.ground.etcd)),
+            without: options.with.as_ref().map(|_| options.node.clone()),
+            with: options.with.clone(),
+        };
+        parts.api_servers = PlanPart::from_steps([servers.step()]);
     }
-    let mut ended = driver::plan_confirm_run(site, run, title, whole, manner, stop).await?;
-    if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
-        failure.hints.push(describe_state(&work).await);
+    let (context, mut events_context);
+    (parts.change, context) = main.build_steps(options, Some(mark));
+    events_context = None;
+    if let Some(planned) = for_events {
+        let (notes, part) = (
+            PlanPart::from_notes(planned.plan.notes.clone()),
+            planned.build_steps(options, None),
+        );
+        (parts.events, events_context) = (events::label_part(notes.followed_by(part.0)), part.1);
     }
-    if ended.end == RunEnd::Done {
-        node::forget_facts(site, &work.home.host, run);
+    if context.is_none() && !cx.mode.plan_only {
+        return Err(StepFailure::new(format!(
+            "{} is not connected",
+            options.target_host()
+        )));
     }
-    let mut verified = work.verified.get().cloned().unwrap_or_default();
-    if let Some(work) = events_work.filter(|work| work.verified.get().is_some()) {
-        verified = format!("{verified}; {} healthy voters for events", work.voters);
+    for context in context.iter().chain(&events_context) {
+        context.check_step_file().await?;
     }
-    let done = (verified, next);
-    Ok(driver::report(
-        run,
-        ended,
-        done,
-        "the etcd members are unchanged",
-    ))
+    Ok(MemberFindings {
+        title: title(options),
+        parts,
+        kube,
+        is_unconfirmed,
+        context,
+        events_context,
+        next: Vec::new(),
+    })
+}
+
+impl MemberFindings {
+    pub(crate) async fn report(&self, cx: &RunContext, mut ended: StepsEnd) -> OperationReport {
+        let mut verified = String::new();
+        if let Some(context) = &self.context {
+            if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
+                failure.hints.push(describe_state(context).await);
+            }
+            if ended.is_done() {
+                node::forget_facts(cx, &context.home.host);
+            }
+            verified = context.verified.get().cloned().unwrap_or_default();
+        }
+        if let Some(events) = &self.events_context
+            && events.verified.get().is_some()
+        {
+            verified = format!("{verified}; {} healthy voters for events", events.voters);
+        }
+        let done = OperationReport::done(verified).hints(self.next.clone());
+        ended.into_report(cx, done, "the etcd members are unchanged")
+    }
 }
 
 /// What is left for the person when it is done.

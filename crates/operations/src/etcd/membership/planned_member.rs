@@ -5,16 +5,13 @@ use super::facts::{CertificateSource, DataDirState, MachineState, MembershipFact
 use super::membership_context::{MembershipContext, TemplateMember};
 use super::plan::{MembershipOverrides, MembershipPlan};
 use super::{MembershipRequest, intent_file, steps};
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
+use crate::engine::{PlanPart, RunContext};
 use kopsrun_backup::BackupSet;
-use kopsrun_cluster::ClusterLock;
-use kopsrun_journal::{PlannedStep, RecordedRun};
+use kopsrun_journal::PlannedStep;
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 pub(super) struct PlannedMember {
-    pub(super) site: ClusterSite,
+    pub(super) cx: RunContext,
     pub(super) ground: ClusterAccess,
     pub(super) facts: MembershipFacts,
     pub(super) plan: MembershipPlan,
@@ -58,11 +55,7 @@ impl PlannedMember {
     pub(super) fn build_steps(
         self,
         options: &MembershipRequest,
-        (run, stop): (&Arc<RecordedRun>, &CancellationToken),
-        (lock, mark): (
-            &Arc<tokio::sync::Mutex<Option<ClusterLock>>>,
-            Option<String>,
-        ),
+        mark: Option<String>,
     ) -> (PlanPart, Option<Arc<MembershipContext>>) {
         let (facts, plan, ground) = (self.facts, self.plan, self.ground);
         let names = steps::StepNames {
@@ -79,14 +72,13 @@ impl PlannedMember {
             planned: planned.collect(),
             ..PlanPart::default()
         }
-        .with_intent_file(intent_file(&self.site), &plan.intent(&facts));
+        .with_intent_file(intent_file(&self.cx.site), &plan.intent(&facts));
         let Some(remote) = ground.remotes.get(options.target_host()).cloned() else {
             return (part, None);
         };
         let old_remote = ground.remotes.get(&options.node);
         let work = Arc::new(MembershipContext {
-            site: self.site,
-            run: Arc::clone(run),
+            cx: self.cx,
             etcd: Arc::clone(&ground.etcd),
             branch: plan.branch,
             issues: matches!(facts.certificates, CertificateSource::New(_)),
@@ -98,10 +90,8 @@ impl PlannedMember {
             old_remote: old_remote.filter(|_| options.with.is_some()).cloned(),
             template_member: self.template_member,
             set: self.set,
-            lock: Arc::clone(lock),
             mark,
             verified: std::sync::OnceLock::new(),
-            stop: stop.clone(),
         });
         let steps = plan.steps.iter().map(|one| (one.step.define)(&names));
         part.steps = steps.map(|step| step.bind_context(&work)).collect();

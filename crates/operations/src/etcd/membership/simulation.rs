@@ -7,8 +7,8 @@ use super::plan::model_tests::{EtcdModel, ModelMember};
 use super::plan::{MembershipOverrides, MembershipPlan, plan};
 use super::step_rules;
 use super::steps;
-use crate::engine::{self, OperationStep, StepCheck, StepFailure};
-use futures::future::BoxFuture;
+use crate::engine::{self, OperationStep, SharedStep, StepCheck, StepFailure};
+use futures::future::LocalBoxFuture;
 use kopsrun_cluster::ClusterView;
 use kopsrun_journal::{
     self, EventSink, NullSink, PlannedStep, QuorumTolerance, RecordedRun, RunEnd, RunEvent, RunMeta,
@@ -366,23 +366,23 @@ impl OperationStep for SimulatedStep {
         self.is_final
     }
 
-    fn check(&self) -> BoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
         Box::pin(async {
             self.world.wait(&self.run).await;
             self.check_model()
         })
     }
 
-    fn run(&self) -> BoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
         Box::pin(self.act())
     }
 
-    fn undo(&self) -> Option<BoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         matches!(self.action, "add-learner" | "start").then(|| {
             Box::pin(async {
                 self.take_back();
                 Ok(String::new())
-            }) as BoxFuture<'_, _>
+            }) as LocalBoxFuture<'_, _>
         })
     }
 }
@@ -461,7 +461,7 @@ impl SimulatedOperator {
         };
         self.intent = Some(plan.intent(&facts));
         let steps = plan.steps.iter().map(|planned| {
-            Box::new(SimulatedStep {
+            Arc::new(SimulatedStep {
                 world: self.world.clone(),
                 run: run.to_owned(),
                 plan: Arc::clone(&plan),
@@ -470,9 +470,9 @@ impl SimulatedOperator {
                     .point_of_no_return,
                 action: planned.step.id,
                 after: planned.after,
-            }) as Box<dyn OperationStep>
+            }) as SharedStep
         });
-        let steps: Vec<Box<dyn OperationStep>> = steps.collect();
+        let steps: Vec<SharedStep> = steps.collect();
         let planned: Vec<PlannedStep> = steps
             .iter()
             .map(|step| engine::planned_step(step.as_ref(), false))

@@ -3,7 +3,6 @@
 use super::member_settings::{host_pairs, rewrite_file};
 use super::membership_context::MembershipContext;
 use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::etcd::etcd_service::{EtcdService, read_instances};
 use crate::node::control_plane;
@@ -12,7 +11,6 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The name of the step file.
 const STEP_FILE: &str = "replace-node.yml";
@@ -22,11 +20,7 @@ const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from
 
 impl MembershipContext {
     fn parts(&self) -> StepFileRun<'_> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: STEP_FILE,
-        }
+        self.cx.step_file(STEP_FILE)
     }
 
     /// Run one part of the step file on one host.
@@ -77,7 +71,16 @@ impl MembershipContext {
             .hint(self.template_member.service.advice())
         };
         // This is also how a start is undone, so Ctrl-C doesn't end the wait.
-        poll_until(has_ended, ENDING, &CancellationToken::new(), late).await?;
+        self.cx
+            .wait()
+            .uninterruptible()
+            .until(
+                &format!("etcd on {} to stop", remote.name),
+                ENDING,
+                has_ended,
+                late,
+            )
+            .await?;
         self.parts().run(&remote.name, "aside", all).await
     }
 

@@ -1,13 +1,9 @@
 //! From the data of a stopped member to a proven set.
 
 use super::RecoverOptions;
-use super::select_survivor::SurvivingData;
-use super::select_survivor::read_log;
-use crate::backup::drill;
-use crate::backup::{self, CreateBackupOptions};
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::tagged_playbook::StepFileRun;
+use super::select_survivor::{SurvivingData, read_log};
+use crate::backup::{self, CreateBackupOptions, drill};
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::etcd_service::read_instances;
 use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
@@ -18,14 +14,12 @@ use kopsrun_cluster::etcd::temporary_etcd::{
     EtcdVersion, TemporaryEtcd, TemporaryEtcdHost, TrialResult,
 };
 use kopsrun_cluster::etcd::wal;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
-use kopsrun_safe_types::foreign::JoinName;
-use kopsrun_safe_types::foreign::{FileName, HostPath};
+use kopsrun_journal::EventSink;
+use kopsrun_safe_types::foreign::{FileName, HostPath, JoinName};
 use serde_json::json;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long etcd may take to end.
 const ENDING: Duration = Duration::from_secs(180);
@@ -34,8 +28,7 @@ const STEP_FILE: &str = "restore-etcd.yml";
 
 /// The name of the set.
 pub(super) async fn rescue(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
+    cx: &RunContext,
     options: &RecoverOptions,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
@@ -52,20 +45,16 @@ pub(super) async fn rescue(
         path: options.path.clone(),
     };
     // Before it is stopped: a static pod takes its programs with it.
-    let place = drill::place(
-        site,
-        version,
-        &wanted,
-        Some(&survivor.host.remote),
-        run.as_ref(),
-    )
-    .await?;
-    run_playbook_tag(site, run, survivor, "stop").await?;
-    let begin = Instant::now();
+    let place = drill::place(&cx.site, version, &wanted, Some(&survivor.host.remote), cx).await?;
+    run_playbook_tag(cx, survivor, "stop").await?;
+    let mut wait = cx
+        .wait()
+        .uninterruptible()
+        .begin(&format!("etcd on {name} to stop"));
     while let instances = read_instances(&survivor.host.remote).await?
         && instances.may_run()
     {
-        if begin.elapsed() > ENDING {
+        if wait.elapsed() > ENDING {
             return Err(StepFailure::new(format!(
                 "etcd is still running on {name} {} s after it was stopped",
                 ENDING.as_secs()
@@ -74,9 +63,10 @@ pub(super) async fn rescue(
         }
         crate::node::control_plane::stop_disabled_pods(&survivor.host.remote, &instances.machine)
             .await?;
-        tokio::time::sleep(PAUSE).await;
+        wait.pause(PAUSE, "").await?;
     }
-    let scratch = UnpackDirectory::new(&site.backups)?;
+    drop(wait);
+    let scratch = UnpackDirectory::new(&cx.site.backups)?;
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
             "etcd doesn't start from the data on {name}: {error}"
@@ -117,52 +107,45 @@ pub(super) async fn rescue(
     };
     etcd.stop().await;
     let told = told?;
-    run.emit(RunEvent::Note {
-        level: MessageLevel::Info,
-        text: format!(
+    cx.inform(
+        None,
+        format!(
             "the data on {name} has {} at revision {}",
             count_of(told.summary.keys, "key"),
             told.summary.revision
         ),
-        host: None,
-    });
+    );
     let create = CreateBackupOptions {
         hosts: survivor.hosts.clone(),
         more: Vec::new(),
-        seal: backup::safety_set::choose_encryption(site, run.as_ref())?,
+        seal: backup::safety_set::choose_encryption(&cx.site, cx)?,
     };
     let origin = SnapshotSource::File {
         path: &path,
         told: Box::new(told),
     };
-    let set = backup::take_set(site, &create, origin, None, run.as_ref()).await?;
-    drill::drill(site, &set, &wanted, run.as_ref()).await?;
+    let set = backup::take_set(&cx.site, &create, origin, None, cx).await?;
+    drill::drill(&cx.site, &set, &wanted, cx).await?;
     Ok(set.manifest.set)
 }
 
 /// Start what was stopped.
 pub(super) async fn start_again(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
+    cx: &RunContext,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
     let name = &survivor.host.remote.name;
-    run_playbook_tag(site, run, survivor, "start").await?;
-    run_playbook_tag(site, run, survivor, "control-plane").await?;
+    run_playbook_tag(cx, survivor, "start").await?;
+    run_playbook_tag(cx, survivor, "control-plane").await?;
     Ok(format!("etcd on {name} was started again"))
 }
 
 async fn run_playbook_tag(
-    site: &ClusterSite,
-    run: &Arc<RecordedRun>,
+    cx: &RunContext,
     survivor: &SurvivingData,
     part: &str,
 ) -> Result<(), StepFailure> {
-    let parts = StepFileRun {
-        site,
-        run,
-        file: STEP_FILE,
-    };
+    let parts = cx.step_file(STEP_FILE);
     let host = &survivor.host;
     parts
         .run(&host.remote.name, part, host.service.vars())

@@ -7,24 +7,22 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
-use crate::checks::run_identity;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
-use crate::engine::locks;
+use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{
+    Operation, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
+    driver,
+};
 use crate::etcd::GROUP;
-use crate::etcd::restore_etcd::{self, RestoreOverrides};
+use crate::etcd::restore_etcd::{self, RestoreEtcdOptions, RestoreFindings, RestoreOverrides};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
-pub const COMMAND: &str = "etcd recover";
+pub const COMMAND: &str = intents::RECOVER_ETCD;
 /// The file of a run that names the set that was made.
 const RESCUED: &str = "rescued.json";
 
@@ -40,113 +38,115 @@ pub struct RecoverOptions {
     pub programs: Option<PathBuf>,
     /// Where etcd is looked for beside that.
     pub path: Vec<PathBuf>,
-    /// Show the plan and change nothing.
-    pub plan_only: bool,
-    /// Don't ask before the first change.
-    pub yes: bool,
 }
 
-/// Recover, or go on with a recovery that was interrupted.
-pub async fn run(
-    site: &ClusterSite,
-    options: &RecoverOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let mut restore = restore_etcd::RestoreEtcdOptions {
-        set: String::new(),
-        overrides: RestoreOverrides {
-            fenced: options.fenced.clone(),
-            ..RestoreOverrides::default()
-        },
-        programs: options.programs.clone(),
-        path: options.path.clone(),
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    if let Some(set) = made_before(site, run, options).await? {
-        restore.set = set;
-        return restore_etcd::run(site, &restore, run, stop).await;
+pub(crate) enum RecoverFindings {
+    /// The data are still only on the survivor's disk.
+    Survivor(Arc<RescueStep>, Vec<String>),
+    /// An earlier try has made a set of them, so only its restore is left.
+    Rescued(RestoreEtcdOptions, RestoreFindings),
+}
+
+impl RecoverOptions {
+    fn restore_options(&self, set: String) -> RestoreEtcdOptions {
+        RestoreEtcdOptions {
+            set,
+            overrides: RestoreOverrides {
+                fenced: self.fenced.clone(),
+                ..RestoreOverrides::default()
+            },
+            programs: self.programs.clone(),
+            path: self.path.clone(),
+        }
     }
-    restore.set = match rescue_survivor(site, options, &restore, run, stop).await? {
-        Ok(set) => set,
-        Err(report) => return Ok(report),
-    };
-    // What is going to happen was shown and confirmed.
-    restore.yes = true;
-    match restore_etcd::run(site, &restore, run, stop).await {
+}
+
+impl Operation for RecoverOptions {
+    type Facts = RecoverFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        if let Some(set) = made_before(cx, self).await? {
+            let restore = self.restore_options(set);
+            let findings = restore.observe(cx).await?;
+            return Ok(RecoverFindings::Rescued(restore, findings));
+        }
+        let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self).await?;
+        // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
+        let (restore, data) = (
+            self.restore_options(String::new()),
+            (survivor.host.version, survivor.size),
+        );
+        notes.extend(restore_etcd::preview_restore(cx, &restore, data).await?);
+        let rescue = RescueStep {
+            cx: cx.clone(),
+            options: self.clone(),
+            survivor,
+        };
+        Ok(RecoverFindings::Survivor(Arc::new(rescue), notes))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        match facts {
+            RecoverFindings::Rescued(restore, findings) => restore.plan(findings),
+            RecoverFindings::Survivor(rescue, notes) => Ok(OperationPlan::new(
+                format!(
+                    "Recover etcd from the data on {}",
+                    rescue.survivor.host.remote.name
+                ),
+                PlanPart::new(notes.clone(), vec![rescue.step()]),
+            )),
+        }
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        if let RecoverFindings::Rescued(restore, findings) = facts {
+            return restore.report(cx, findings, ended).await;
+        }
+        if !ended.is_done() {
+            return Ok(ended.into_report(cx, OperationReport::done(""), "no data was changed"));
+        }
+        let rescued = read(&cx.run.dir().join(RESCUED)).ok_or_else(|| {
+            StepFailure::new("the run record doesn't have the name of the new backup set")
+        })?;
+        let restore = self.restore_options(rescued.set);
+        // The restore was shown and confirmed with the rescue.
+        let mut cx = cx.clone();
+        cx.mode.yes = true;
+        let ended = driver::execute_locked(&restore, &cx).await;
         // The refusal may name an option that only `restore etcd` has.
-        Err(OperationStop::Refused(why)) => Err(OperationStop::Refused(why.hint(format!(
-            "the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {}",
-            restore.set
-        )))),
-        ended => ended,
+        ended.map_err(|stop| stop.hint_refusal(|| Some(format!(
+    "the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {}",
+    restore.set
+))))
     }
 }
 
 /// The name of the set that an earlier try has made, when it still holds all that is left.
 async fn made_before(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     options: &RecoverOptions,
 ) -> Result<Option<String>, StepFailure> {
     let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
-    let Some(rescued) = find_earlier_rescue(site, run)?.filter(wanted) else {
+    let Some(rescued) = find_earlier_rescue(cx).filter(wanted) else {
         return Ok(None);
     };
-    if !select_survivor::is_all(site, run, &rescued).await? {
+    if !select_survivor::is_all(cx, &rescued).await? {
         return Ok(None);
     }
-    if !options.plan_only {
+    if !cx.mode.plan_only {
         // Also the next try finds it.
-        note_rescued_set(run, &rescued)?;
+        note_rescued_set(&cx.run, &rescued)?;
     }
     Ok(Some(rescued.set))
-}
-
-/// The name of the set that holds what was left, or how it ended without one.
-async fn rescue_survivor(
-    site: &ClusterSite,
-    options: &RecoverOptions,
-    restore: &restore_etcd::RestoreEtcdOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<Result<String, OperationReport>, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let (survivor, mut notes) = select_survivor::select_survivor(site, options).await?;
-    // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
-    let data = (survivor.host.version, survivor.size);
-    notes.extend(restore_etcd::preview_restore(site, restore, run, data).await?);
-    let title = format!(
-        "Recover etcd from the data on {}",
-        survivor.host.remote.name
-    );
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    let rescue = RescueStep {
-        site: site.clone(),
-        run: Arc::clone(run),
-        options: options.clone(),
-        survivor,
-    };
-    let part = PlanPart::new(notes, vec![rescue.step()]);
-    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-    if ended.end != RunEnd::Done {
-        return Ok(Err(driver::report(
-            run,
-            ended,
-            Default::default(),
-            "no data was changed",
-        )));
-    }
-    let rescued = read(&run.dir().join(RESCUED));
-    Ok(Ok(rescued
-        .ok_or_else(|| {
-            StepFailure::new("the run record doesn't have the name of the new backup set")
-        })?
-        .set))
 }
 
 /// Written down when the set is on the disk and proven.
@@ -171,25 +171,17 @@ fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepF
 }
 
 /// What the newest try has rescued, unless it came to its end: what is lost after that is another matter.
-fn find_earlier_rescue(
-    site: &ClusterSite,
-    run: &RecordedRun,
-) -> Result<Option<RescuedSet>, StepFailure> {
-    let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
-    let mine = runs.into_iter().rev().filter(|other| {
-        run_identity::is_try(&other.meta, &[COMMAND], run) && !other.meta.only_plans()
-    });
-    let open = mine.take_while(|other| {
-        other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done)
-    });
-    Ok(open
-        .filter_map(|other| read(&site.runs.entry(&other.meta.id).join(RESCUED)))
-        .next())
+fn find_earlier_rescue(cx: &RunContext) -> Option<RescuedSet> {
+    let tries = cx
+        .list_tries(&[COMMAND])
+        .filter(|run| !run.meta.only_plans());
+    tries
+        .take_while(|run| run.meta.id == cx.run.id() || run.state != RunState::Ended(RunEnd::Done))
+        .find_map(|run| cx.read_intent(&run, RESCUED))
 }
 
-struct RescueStep {
-    site: ClusterSite,
-    run: Arc<RecordedRun>,
+pub(crate) struct RescueStep {
+    cx: RunContext,
     options: RecoverOptions,
     survivor: select_survivor::SurvivingData,
 }
@@ -204,7 +196,7 @@ impl RescueStep {
         }
     }
 
-    fn step(self) -> Box<dyn OperationStep> {
+    fn step(self: &Arc<Self>) -> SharedStep {
         let host = &self.survivor.host.remote.name;
         StepDefinition::new("rescue", Self::check, Self::run)
             .title(format!("Back up {host}, then restore all etcd members"))
@@ -212,12 +204,12 @@ impl RescueStep {
                 "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'"
             ))
             .undo(Self::undo)
-            .bind_context(&Arc::new(self))
+            .bind_context(self)
     }
 
     fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
         // A run that is gone on with may have made one of other data before.
-        let made = read(&self.run.dir().join(RESCUED));
+        let made = read(&self.cx.run.dir().join(RESCUED));
         let made = made.filter(|made| *made == self.to_rescued_set(made.set.clone()));
         std::future::ready(Ok(match made {
             Some(made) => StepCheck::Done(format!("{} is VERIFIED", made.set)),
@@ -226,12 +218,11 @@ impl RescueStep {
     }
 
     async fn run(&self) -> Result<(), StepFailure> {
-        let set =
-            back_up_survivor::rescue(&self.site, &self.run, &self.options, &self.survivor).await?;
-        note_rescued_set(&self.run, &self.to_rescued_set(set))
+        let set = back_up_survivor::rescue(&self.cx, &self.options, &self.survivor).await?;
+        note_rescued_set(&self.cx.run, &self.to_rescued_set(set))
     }
 
     async fn undo(&self) -> Result<String, StepFailure> {
-        back_up_survivor::start_again(&self.site, &self.run, &self.survivor).await
+        back_up_survivor::start_again(&self.cx, &self.survivor).await
     }
 }

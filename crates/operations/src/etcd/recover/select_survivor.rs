@@ -3,23 +3,19 @@
 use super::{RecoverOptions, RescuedSet};
 use crate::certs::list_certs;
 use crate::checks::cluster_identity;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::etcd;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::restore_etcd::collect_facts;
 use crate::etcd::restore_etcd::detect_quorum::majority;
 use crate::etcd::restore_etcd::member_host::{self, RestoreHost};
-use crate::etcd::status;
 use crate::etcd::stored_data::{self, KnownMembers};
+use crate::etcd::{self, status};
 use jiff::Timestamp;
 use kopsrun_backup::manifest::MemberThen;
-use kopsrun_backup::snapshot;
-use kopsrun_backup::{KnownCluster, KnownClusters};
-use kopsrun_cluster::ObservedMember;
+use kopsrun_backup::{KnownCluster, KnownClusters, snapshot};
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
-use kopsrun_cluster::quote;
-use kopsrun_journal::RecordedRun;
+use kopsrun_cluster::{ObservedMember, quote};
 use std::collections::BTreeMap;
 
 /// A host with data of the cluster.
@@ -189,12 +185,8 @@ fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
 
 /// What was rescued before is still all that there is: the data of that host haven't gone further since, as they would in a
 /// cluster that came back by other means.
-pub(super) async fn is_all(
-    site: &ClusterSite,
-    run: &RecordedRun,
-    rescued: &RescuedSet,
-) -> Result<bool, StepFailure> {
-    let remote = site.host(&rescued.host).await?;
+pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool, StepFailure> {
+    let remote = cx.site.host(&rescued.host).await?;
     Ok(match stored_data::member_with_data(&remote).await? {
         Some((host, identity)) if identity.cluster == rescued.cluster => {
             position(&host).await?.index <= rescued.index
@@ -203,23 +195,23 @@ pub(super) async fn is_all(
         // is left to do is done; when it is lost in its turn, its own data count.
         Some((_, identity)) => {
             let id = format!("{:x}", identity.cluster);
-            let mut known = KnownClusters::read(&site.backups)?.0.into_values();
+            let mut known = KnownClusters::read(&cx.site.backups)?.0.into_values();
             known.all(|seen| seen.fingerprint.etcd_cluster_id != id)
-                || majority(site, &status::remotes(site).await)
+                || majority(&cx.site, &status::remotes(&cx.site).await)
                     .await?
                     .quorum
                     .is_some()
         }
         // Moved aside by the restore of that set. A disk that was lost says nothing of what the others have written since.
-        None => match collect_facts::find_earlier_intent(site, run)?
-            .filter(|begun| begun.set == rescued.set)
-        {
-            Some(begun) => {
-                let mut asides = member_host::list_old_data(&remote).await?.into_iter();
-                asides.any(|(path, _)| path.ends_with(&begun.old_data_name()))
+        None => {
+            match collect_facts::find_earlier_intent(cx).filter(|begun| begun.set == rescued.set) {
+                Some(begun) => {
+                    let mut asides = member_host::list_old_data(&remote).await?.into_iter();
+                    asides.any(|(path, _)| path.ends_with(&begun.old_data_name()))
+                }
+                None => false,
             }
-            None => false,
-        },
+        }
     })
 }
 

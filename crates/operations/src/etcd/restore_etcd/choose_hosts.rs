@@ -2,6 +2,7 @@
 
 use super::RestoreEtcdOptions;
 use super::member_host::{self, RestoreHost};
+use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::etcd::etcd_service::EtcdService;
@@ -26,9 +27,8 @@ pub(super) struct ChosenHosts {
 
 /// For data of the version `of`, which may not be in a set yet.
 pub(super) async fn choose_hosts(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &RestoreEtcdOptions,
-    run: &RecordedRun,
     (set, of): (Option<&BackupSet>, Option<EtcdVersion>),
     remotes: &[RemoteHost],
 ) -> Result<ChosenHosts, StepFailure> {
@@ -36,7 +36,7 @@ pub(super) async fn choose_hosts(
     for remote in remotes {
         let name = &remote.name;
         let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
-        let lack = match read_host(site, set, remote).await {
+        let lack = match read_host(&cx.site, set, remote).await {
             Ok(host) if !host.machine.can_run => host.service.refuse_missing_runtime(name),
             Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
                 stored_data::refuse_moved_host(name)
@@ -67,7 +67,7 @@ pub(super) async fn choose_hosts(
     if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
         return Err(why);
     }
-    collect_binaries(options, run, of, &mut hosts).await?;
+    collect_binaries(options, &cx.run, of, &mut hosts).await?;
     let mut notes = Vec::new();
     for host in &hosts {
         if let (Some(own), Some(new)) = (host.version, host.machine.version)

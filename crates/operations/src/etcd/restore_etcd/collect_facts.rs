@@ -5,16 +5,15 @@ use super::detect_quorum::{LiveMember, MemberCensus, majority};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::member_host::RestoreHost;
 use super::{COMMAND, INTENT, RestoreEtcdOptions};
-use crate::checks::{cluster_identity, run_identity};
-use crate::engine::StepFailure;
+use crate::checks::cluster_identity;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::intents;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::membership::DataDirState;
-use crate::etcd::{self, recover, snapshot, stored_data};
+use crate::etcd::{self, snapshot, stored_data};
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster, PlainFile, SetListing};
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::JoinName;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -34,30 +33,29 @@ pub(super) struct RestoreAccess {
 }
 
 pub(super) async fn gather(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &RestoreEtcdOptions,
-    run: &RecordedRun,
 ) -> Result<RestoreAccess, StepFailure> {
-    let set = find(site, &options.set)?;
+    let set = find(&cx.site, &options.set)?;
     let told = set.manifest.snapshot.clone().ok_or_else(|| {
         StepFailure::new(format!("backup set {} has no etcd snapshot", options.set))
             .hint("find a backup set that has etcd keys: kopsrun backup list")
     })?;
-    let snapshot = open_snapshot(site, &set).await?;
-    let (remotes, closed) = etcd::connect_hosts(site, etcd::list_group(site)?).await;
+    let snapshot = open_snapshot(&cx.site, &set).await?;
+    let (remotes, closed) = etcd::connect_hosts(&cx.site, etcd::list_group(&cx.site)?).await;
     let closed = Vec::from_iter(closed.into_iter().map(|(host, why)| (host, why.message)));
     let set_version = EtcdVersion::parse(&told.etcd_version);
     let ChosenHosts {
         hosts,
         empty,
         mut notes,
-    } = choose_hosts(site, options, run, (Some(&set), set_version), &remotes).await?;
+    } = choose_hosts(cx, options, (Some(&set), set_version), &remotes).await?;
     let MemberCensus {
         quorum, mut alive, ..
-    } = majority(site, &remotes).await?;
+    } = majority(&cx.site, &remotes).await?;
     let disks = cluster_identity::on_disks(&remotes).await;
-    let known = cluster_identity::last_seen(site, &disks)?;
-    let earlier = find_earlier_intent(site, run)?;
+    let known = cluster_identity::last_seen(&cx.site, &disks)?;
+    let earlier = find_earlier_intent(cx);
     // A try that has moved the old data aside has left nothing to compare with, and had compared them.
     let was_compared = earlier.as_ref().is_some_and(|begun| {
         let own = [String::new(), format!("{:x}", begun.cluster_id())];
@@ -65,9 +63,9 @@ pub(super) async fn gather(
             && disks.iter().all(|disk| own.contains(&disk.etcd_cluster_id))
     });
     let foreign = foreign(&set, known.as_ref(), disks).filter(|_| !was_compared);
-    let peers = peers(site, &set, &hosts, &closed).await;
+    let peers = peers(&cx.site, &set, &hosts, &closed).await;
     let shut = closed.iter().map(|(host, _)| host).chain(&empty);
-    let shut: Vec<String> = shut.flat_map(|host| addresses(site, host)).collect();
+    let shut: Vec<String> = shut.flat_map(|host| addresses(&cx.site, host)).collect();
     let strangers = told
         .members
         .iter()
@@ -91,7 +89,7 @@ pub(super) async fn gather(
             continue;
         }
         let name = &host.remote.name;
-        match stored_data::database(site, host)
+        match stored_data::database(&cx.site, host)
             .await
             .map_err(|why| why.message)
             .flatten()
@@ -283,17 +281,8 @@ fn last_seen(
 }
 
 /// What the newest restore that came to no end had decided.
-pub(crate) fn find_earlier_intent(
-    site: &ClusterSite,
-    run: &RecordedRun,
-) -> Result<Option<RestoreIntent>, StepFailure> {
-    let runs = kopsrun_journal::list(&site.runs).map_err(|e| StepFailure::new(e.to_string()))?;
-    let newest = runs.into_iter().rev().find(|other| {
-        run_identity::is_try(&other.meta, &[COMMAND, recover::COMMAND], run)
-            && site.runs.entry(&other.meta.id).join(INTENT).exists()
-    });
-    let unfinished = newest.filter(|other| other.state != RunState::Ended(RunEnd::Done));
-    Ok(unfinished.and_then(|other| intent(&site.runs.entry(&other.meta.id))))
+pub(crate) fn find_earlier_intent(cx: &RunContext) -> Option<RestoreIntent> {
+    cx.find_intent(&[COMMAND, intents::RECOVER_ETCD], INTENT, |_| true)
 }
 
 /// What the run of this directory had decided.

@@ -1,10 +1,9 @@
 //! One host on which a member is to live: what runs and lies there.
 
 use super::facts::{FutureMember, RestoreMachine};
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{StepCheck, StepFailure, WaitControl};
 use crate::etcd::etcd_service::{EtcdService, read_instances};
-use crate::etcd::membership::DataDirState;
-use crate::etcd::membership::inspect_machine;
+use crate::etcd::membership::{DataDirState, inspect_machine};
 use crate::node::control_plane;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
@@ -14,7 +13,6 @@ use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use std::path::PathBuf;
-use tokio_util::sync::CancellationToken;
 
 /// A host and how its member is set up.
 pub(crate) struct RestoreHost {
@@ -236,11 +234,11 @@ pub(crate) fn all_remotes(hosts: &[RestoreHost], planes: &[RemoteHost]) -> Vec<R
 /// Start the control planes of all hosts, and wait until they are at work.
 pub(crate) async fn start_control_planes(
     remotes: &[RemoteHost],
-    stop: &CancellationToken,
+    wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     let serve = remotes
         .iter()
-        .map(|remote| control_plane::start_and_wait(remote, control_plane::START_LIMIT, stop));
+        .map(|remote| control_plane::start_and_wait(remote, control_plane::START_LIMIT, wait));
     join_all(serve).await.into_iter().collect()
 }
 

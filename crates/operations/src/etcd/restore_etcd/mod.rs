@@ -17,24 +17,20 @@ pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
 
 use crate::backup::drill;
-use crate::checks::run_identity::lock_machines;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
-use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::run_identity::lock_machines;
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::{GROUP, separate_planes, status};
 use crate::node::control_plane;
 use crate::wording::count_of;
-use futures::future::join_all;
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_journal::{LockHolder, RecordedRun};
+use kopsrun_journal::LockHolder;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "restore etcd";
@@ -53,33 +49,36 @@ pub struct RestoreEtcdOptions {
     pub programs: Option<PathBuf>,
     /// Where etcd for the last drill is looked for beside that.
     pub path: Vec<PathBuf>,
-    /// Show the plan and change nothing.
-    pub plan_only: bool,
-    /// Don't ask before the first change.
-    pub yes: bool,
 }
 
-/// Restore, or go on with a restore that was interrupted: both look at the hosts and do what is missing.
-pub async fn run(
-    site: &ClusterSite,
-    options: &RestoreEtcdOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    // Without a quorum there is no lock in the cluster: the one here has to do.
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let ground = collect_facts::gather(site, options, run).await?;
-    let plan = plan::plan(
-        &ground.facts,
-        &options.overrides,
-        &format!("kopsrun-{}", run.id()),
-    )?;
-    // To go on is to do what was agreed to then, and nothing else.
-    if let Some(begun) = collect_facts::intent(run.dir())
-        && begun.set == plan.intent.set
-        && begun != plan.intent
-    {
-        return Err(StepFailure::new(format!(
+pub(crate) struct RestoreFindings {
+    context: Arc<restore_context::RestoreContext>,
+    notes: Vec<String>,
+    /// Hosts that get no member.
+    empty_hosts: Vec<String>,
+}
+
+/// Without a quorum there is no lock in the cluster: the one on the controller has to do.
+impl Operation for RestoreEtcdOptions {
+    type Facts = RestoreFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let ground = collect_facts::gather(cx, self).await?;
+        let plan = plan::plan(
+            &ground.facts,
+            &self.overrides,
+            &format!("kopsrun-{}", cx.run.id()),
+        )?;
+        // To go on is to do what was agreed to then, and nothing else.
+        if let Some(begun) = collect_facts::intent(cx.run.dir())
+            && begun.set == plan.intent.set
+            && begun != plan.intent
+        {
+            return Err(StepFailure::new(format!(
             "this run can't be resumed: etcd has recovered and lost quorum again, or the hosts have changed. Restoring {} \
              needs a new run",
             begun.set
@@ -90,60 +89,63 @@ pub async fn run(
             begun.set
         ))
         .into());
-    }
-    let (planes, unreached) = connect_planes(site).await?;
-    let work = Arc::new(restore_context::RestoreContext {
-        site: site.clone(),
-        run: Arc::clone(run),
-        set: ground.set,
-        snapshot: ground.snapshot,
-        hosts: ground.hosts,
-        planes,
-        intent: plan.intent,
-        running: plan.running,
-        left: plan.left,
-        known: ground.known,
-        programs: drill::DrillPrograms {
-            image: None,
-            release: None,
-            configured: options.programs.clone(),
-            path: options.path.clone(),
-        },
-        verified: std::sync::OnceLock::new(),
-        stop: stop.clone(),
-    });
-    work.check_step_file()?;
-    let part = PlanPart::new(
-        [plan.notes, ground.notes, unreached].concat(),
-        steps::steps(&work),
-    )
-    .with_intent_file(INTENT, &work.intent);
-    let title = format!("Restore etcd from {}", options.set);
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-    let mut next: Vec<String> = ground
-        .empty
-        .iter()
-        .map(|host| {
-            format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
+        }
+        let (planes, unreached) = connect_planes(&cx.site).await?;
+        let work = Arc::new(restore_context::RestoreContext {
+            cx: cx.clone(),
+            set: ground.set,
+            snapshot: ground.snapshot,
+            hosts: ground.hosts,
+            planes,
+            intent: plan.intent,
+            running: plan.running,
+            left: plan.left,
+            known: ground.known,
+            programs: drill::DrillPrograms {
+                image: None,
+                release: None,
+                configured: self.programs.clone(),
+                path: self.path.clone(),
+            },
+            verified: std::sync::OnceLock::new(),
+        });
+        work.check_step_file()?;
+        Ok(RestoreFindings {
+            context: work,
+            notes: [plan.notes, ground.notes, unreached].concat(),
+            empty_hosts: ground.empty,
         })
-        .collect();
-    next.push(
-        "restart everything that caches cluster state, such as operators and GitOps controllers"
-            .to_owned(),
-    );
-    next.push(
-        "when the cluster is healthy, delete the old data: kopsrun restore commit".to_owned(),
-    );
-    let done = (work.verified.get().cloned().unwrap_or_default(), next);
-    let undone = match work.running {
-        true => "the restored data stays in place",
-        false => "the old data is back in place, and the stopped services were started again",
-    };
-    Ok(driver::report(run, ended, done, undone))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
+            .with_intent_file(INTENT, &facts.context.intent);
+        Ok(OperationPlan::new(
+            format!("Restore etcd from {}", self.set),
+            part,
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let joins = facts.empty_hosts.iter().map(|host| {
+            format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
+        });
+        let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
+.hints(joins)
+.hint("restart everything that caches cluster state, such as operators and GitOps controllers")
+.hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
+        let undone = if facts.context.running {
+            "the restored data stays in place"
+        } else {
+            "the old data is back in place, and the stopped services were started again"
+        };
+        Ok(ended.into_report(cx, done, undone))
+    }
 }
 
 /// The control-plane nodes without a member that can be reached, and a warning for each of the others.
@@ -158,13 +160,12 @@ async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<Stri
 
 /// What a restore of data of this version and size would refuse or warn of, before there is a set of them.
 pub(crate) async fn preview_restore(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &RestoreEtcdOptions,
-    run: &RecordedRun,
     (version, size): (Option<EtcdVersion>, u64),
 ) -> Result<Vec<String>, StepFailure> {
-    let remotes = status::remotes(site).await;
-    let chosen = choose_hosts::choose_hosts(site, options, run, (None, version), &remotes).await?;
+    let remotes = status::remotes(&cx.site).await;
+    let chosen = choose_hosts::choose_hosts(cx, options, (None, version), &remotes).await?;
     let machines = Vec::from_iter(chosen.hosts.into_iter().map(|host| host.machine));
     plan::machines(&machines, version, size)?;
     let mut notes = vec![format!(
@@ -176,7 +177,7 @@ pub(crate) async fn preview_restore(
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));
     notes.extend(chosen.notes);
-    notes.extend(connect_planes(site).await?.1);
+    notes.extend(connect_planes(&cx.site).await?.1);
     Ok(notes)
 }
 

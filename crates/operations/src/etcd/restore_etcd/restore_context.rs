@@ -3,9 +3,8 @@
 use super::facts::RestoreIntent;
 use super::member_host::{self, RestoreHost};
 use crate::backup::drill;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::etcd_service::read_instances;
 use crate::etcd::membership::DataDirState;
 use crate::etcd::separate_planes;
@@ -13,12 +12,11 @@ use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
 use kopsrun_backup::{BackupSet, KnownCluster, PlainFile};
 use kopsrun_cluster::RemoteHost;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The name of the step file.
 const STEP_FILE: &str = "restore-etcd.yml";
@@ -26,8 +24,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
 /// What all steps share.
 pub(super) struct RestoreContext {
-    pub(super) site: ClusterSite,
-    pub(super) run: Arc<RecordedRun>,
+    pub(super) cx: RunContext,
     pub(super) set: BackupSet,
     pub(super) snapshot: PlainFile,
     pub(super) hosts: Vec<RestoreHost>,
@@ -42,7 +39,6 @@ pub(super) struct RestoreContext {
     /// Where etcd for the last drill is looked for.
     pub(super) programs: drill::DrillPrograms,
     pub(super) verified: OnceLock<String>,
-    pub(super) stop: CancellationToken,
 }
 
 impl RestoreContext {
@@ -68,11 +64,7 @@ impl RestoreContext {
     }
 
     pub(super) fn parts(&self) -> StepFileRun<'_> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: STEP_FILE,
-        }
+        self.cx.step_file(STEP_FILE)
     }
 
     pub(super) async fn run_playbook_tag(
@@ -182,7 +174,7 @@ impl RestoreContext {
     }
 
     pub(super) fn note(&self, level: MessageLevel, text: String) {
-        self.run.emit(RunEvent::Note {
+        self.cx.emit(RunEvent::Note {
             level,
             text,
             host: None,

@@ -243,7 +243,7 @@ async fn check_kubeadm(
     if !work.members.iter().any(|member| member.host.service.pod) {
         return Ok(None);
     }
-    let Some(kube) = node::open_if_there(&work.site).await? else {
+    let Some(kube) = node::open_if_there(&work.cx.site).await? else {
         return Ok(None);
     };
     let map = kube.config_map("kube-system", "kubeadm-config").await?;

@@ -7,28 +7,19 @@ mod steps;
 mod stored_members;
 mod v2_data;
 
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver;
-use crate::engine::driver::PlanPart;
-use crate::engine::driver::RunManner;
-use crate::engine::locks;
-use crate::engine::report::OperationReport;
-use crate::engine::report::OperationStop;
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::{events, status};
 use crate::node::readiness;
 use crate::wording::count_of;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_journal::RecordedRun;
-use serde::Deserialize;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "etcd upgrade";
@@ -45,8 +36,6 @@ pub struct EtcdUpgradeOptions {
     pub images: Vec<String>,
     /// How long a member may take until it is healthy again.
     pub ready_timeout: readiness::ReadyTimeout,
-    pub plan_only: bool,
-    pub yes: bool,
 }
 
 /// Where a version comes from.
@@ -66,14 +55,12 @@ struct UpgradedMember {
 }
 
 struct EtcdUpgrade {
-    site: ClusterSite,
-    run: Arc<RecordedRun>,
+    cx: RunContext,
     etcd: EtcdCluster,
     /// In their order: one that is down first, the leader last.
     members: Vec<UpgradedMember>,
     releases: BTreeMap<EtcdVersion, EtcdRelease>,
     limit: Duration,
-    stop: CancellationToken,
     /// The same for the etcd for events, which shares the programs.
     events: Option<Arc<Self>>,
 }
@@ -81,14 +68,12 @@ struct EtcdUpgrade {
 impl EtcdUpgrade {
     /// Keeps those of the `releases` that every member can get.
     async fn read(
-        site: &ClusterSite,
+        cx: &RunContext,
         options: &EtcdUpgradeOptions,
         mut releases: BTreeMap<EtcdVersion, EtcdRelease>,
-        run: &Arc<RecordedRun>,
-        stop: &CancellationToken,
     ) -> Result<Arc<Self>, StepFailure> {
-        let (etcd, _) = status::open(site).await?;
-        let members = collect_facts::members(site, &etcd).await?;
+        let (etcd, _) = status::open(&cx.site).await?;
+        let members = collect_facts::members(&cx.site, &etcd).await?;
         releases.retain(|_, release| {
             members
                 .iter()
@@ -99,25 +84,33 @@ impl EtcdUpgrade {
         });
         let new = |site, etcd, members, events| {
             Arc::new(Self {
-                site,
-                run: Arc::clone(run),
+                cx: cx.with_site(site),
                 etcd,
                 members,
                 releases: releases.clone(),
                 limit: options.ready_timeout.0,
-                stop: stop.clone(),
                 events,
             })
         };
         let remotes = Vec::from_iter(members.iter().map(|member| member.host.remote.clone()));
         let mut for_events = None;
         if let Some(etcd) = events::open_through(&remotes).await? {
-            let site = events::select_site(site);
+            let site = events::select_site(&cx.site);
             let members = collect_facts::members(&site, &etcd).await;
             let members = members.map_err(events::label_failure)?;
             for_events = Some(new(site, etcd, members, None));
         }
-        Ok(new(site.clone(), etcd, members, for_events))
+        Ok(new(cx.site.clone(), etcd, members, for_events))
+    }
+
+    fn to_part(&self, goal: EtcdVersion, part: PlanPart) -> EtcdUpgradePart {
+        let is_healthy = self.members.iter().all(|member| member.running.is_some());
+        EtcdUpgradePart {
+            members: self.members.len(),
+            goal,
+            disturbs: is_healthy && self.oldest_version() < goal,
+            part,
+        }
     }
 
     fn oldest_version(&self) -> EtcdVersion {
@@ -140,8 +133,8 @@ impl EtcdUpgrade {
             let upgrades = route
                 .iter()
                 .flat_map(|version| steps::upgrade_members(self, *version));
-            let rest = upgrades.chain(steps::finish(self, goal)).collect();
-            return Ok((goal, part.followed_by(PlanPart::new(Vec::new(), rest))));
+            let rest = upgrades.chain(steps::finish(self, goal));
+            return Ok((goal, part.followed_by(PlanPart::from_steps(rest))));
         };
         let (events_route, notes) = for_events.plan_events(to, prefix, oldest).await?;
         let label = |notes, steps| events::label_part(PlanPart::new(notes, steps));
@@ -152,10 +145,8 @@ impl EtcdUpgrade {
         // Both take each release before either takes the next: a restart would give the one behind the other's program.
         for &version in BTreeSet::from_iter(route.iter().chain(&events_route)) {
             if route.contains(&version) {
-                part = part.followed_by(PlanPart::new(
-                    Vec::new(),
-                    steps::upgrade_members(self, version),
-                ));
+                part =
+                    part.followed_by(PlanPart::from_steps(steps::upgrade_members(self, version)));
             }
             if events_route.contains(&version) {
                 part = part.followed_by(label(
@@ -169,7 +160,7 @@ impl EtcdUpgrade {
         part = part.followed_by(label(Vec::new(), steps::finish(for_events, events_goal)));
         Ok((
             goal,
-            part.followed_by(PlanPart::new(Vec::new(), steps::finish(self, goal))),
+            part.followed_by(PlanPart::from_steps(steps::finish(self, goal))),
         ))
     }
 
@@ -200,8 +191,10 @@ impl EtcdUpgrade {
     }
 }
 
-/// An upgrade as a part of another operation's plan.
+/// The steps of an upgrade, alone or as a part of another operation's plan.
 pub(crate) struct EtcdUpgradePart {
+    /// How many the main etcd has.
+    members: usize,
     pub(crate) goal: EtcdVersion,
     /// All members are healthy, and some will be restarted.
     pub(crate) disturbs: bool,
@@ -210,77 +203,67 @@ pub(crate) struct EtcdUpgradePart {
 
 /// To the newest of the releases that `options` name, for `kopsrun upgrade`. None: they name none, or `reached` is as new.
 pub(crate) async fn plan_to_newest(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &EtcdUpgradeOptions,
     reached: Option<EtcdVersion>,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
 ) -> Result<Option<EtcdUpgradePart>, StepFailure> {
     let releases = collect_facts::releases(options).await?;
     if releases.keys().all(|version| Some(*version) <= reached) {
         return Ok(None);
     }
-    let work = EtcdUpgrade::read(site, options, releases, run, stop).await?;
+    let work = EtcdUpgrade::read(cx, options, releases).await?;
     let newest = work.releases.keys().max().ok_or_else(|| {
         StepFailure::new("none of the given etcd releases can be installed on all members")
             .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
     let (goal, part) = work.plan_forward(&to, "--etcd-").await?;
-    let is_healthy = work.members.iter().all(|member| member.running.is_some());
-    Ok(Some(EtcdUpgradePart {
-        goal,
-        disturbs: is_healthy && work.oldest_version() < goal,
-        part,
-    }))
+    Ok(Some(work.to_part(goal, part)))
 }
 
-/// Upgrade, or go on with a run that was interrupted.
-pub async fn run(
-    site: &ClusterSite,
-    options: &EtcdUpgradeOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let locked = async {
-        let releases = collect_facts::releases(options).await?;
-        let work = EtcdUpgrade::read(site, options, releases, run, stop).await?;
-        let oldest = work.oldest_version();
-        let (goal, part) = match &options.to {
-            Some(to) => work.plan_forward(to, "--").await?,
+impl Operation for EtcdUpgradeOptions {
+    type Facts = EtcdUpgradePart;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        status::lock_cluster(cx).await?;
+        let releases = collect_facts::releases(self).await?;
+        let upgrade = EtcdUpgrade::read(cx, self, releases).await?;
+        let oldest = upgrade.oldest_version();
+        let (goal, part) = match &self.to {
+            Some(to) => upgrade.plan_forward(to, "--").await?,
             None => (
                 oldest,
-                PlanPart::new(Vec::new(), steps::rollback_steps(&work, oldest)?),
+                PlanPart::from_steps(steps::rollback_steps(&upgrade, oldest)?),
             ),
         };
-        let manner = RunManner {
-            plan_only: options.plan_only,
-            yes: options.yes,
-        };
-        let ended = driver::plan_confirm_run(
-            site,
-            run,
-            format!("Bring all etcd members to {goal}"),
-            part,
-            manner,
-            stop,
-        )
-        .await?;
-        let done = format!(
-            "etcd {goal} runs on {}, all healthy, with equal data",
-            count_of(work.members.len(), "member")
-        );
-        let next = vec![
-            "take a backup with this version: kopsrun backup create".to_owned(),
-            "if an installer such as kubespray manages etcd, set this version there too".to_owned(),
-        ];
-        Ok(driver::report(
-            run,
-            ended,
-            (done, next),
+        Ok(upgrade.to_part(goal, part))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = format!("Bring all etcd members to {}", facts.goal);
+        Ok(OperationPlan::new(title, facts.part.clone()))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let (goal, members) = (facts.goal, count_of(facts.members, "member"));
+        let done = OperationReport::done(format!(
+            "etcd {goal} runs on {members}, all healthy, with equal data"
+        ))
+        .hint("take a backup with this version: kopsrun backup create")
+        .hint("if an installer such as kubespray manages etcd, set this version there too");
+        Ok(ended.into_report(
+            cx,
+            done,
             "members that were already finished keep their version",
         ))
-    };
-    driver::with_cluster_lock(site, run, options.plan_only, locked).await
+    }
 }

@@ -26,7 +26,7 @@ pub(super) async fn read(
         .iter()
         .find(|one| one.id == member.id)
         .ok_or_else(|| failed(&"the host is no longer an etcd member"))?;
-    let scratch = UnpackDirectory::new(&work.site.backups)?;
+    let scratch = UnpackDirectory::new(&work.cx.site.backups)?;
     let path = scratch.path().join("db");
     let mut file = tokio::fs::File::create(&path)
         .await

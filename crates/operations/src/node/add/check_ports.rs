@@ -34,7 +34,7 @@ impl JoinContext {
         ports.extend(self.plane.then_some(PORT));
         ports.extend(
             ETCD.iter()
-                .filter(|_| self.plane && is_member(&self.site, &self.peer.remote.name)),
+                .filter(|_| self.plane && is_member(&self.cx.site, &self.peer.remote.name)),
         );
         let (mut writer, mut reader) = tokio::io::duplex(1);
         let remote = &new_node.remote;
@@ -42,7 +42,7 @@ impl JoinContext {
             remote.task("_listen", json!({ "ports": ports })),
             &mut writer,
         );
-        let mut planes = node::planes(&self.site);
+        let mut planes = node::planes(&self.cx.site);
         planes.retain(|plane| *plane != new_node.host);
         let probes = Vec::from_iter(
             planes
@@ -77,9 +77,9 @@ impl JoinContext {
         ports: &[u16],
         all: &[Node],
     ) -> Option<Vec<String>> {
-        let node = node::find(&self.site, all, plane).filter(|node| is_ready(node))?;
+        let node = node::find(&self.cx.site, all, plane).filter(|node| is_ready(node))?;
         let address = node::internal_addresses(node).next()?;
-        let remote = tokio::time::timeout(CONNECT, self.site.host(plane))
+        let remote = tokio::time::timeout(CONNECT, self.cx.site.host(plane))
             .await
             .ok()?
             .ok()?;

@@ -7,31 +7,31 @@ use super::machine_plan::MachinePlan;
 use super::plan::MachineFacts;
 use super::template_node::TemplateNode;
 use super::{ReplacedNode, kubeconfig, node_names};
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::node::api_route::move_endpoint::{EndpointChange, LeavingPlane};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::{self, api_route};
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready};
-use kopsrun_journal::RecordedRun;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
 /// Gives our copy of the template's settings the API server that the new nodes are to ask.
 pub(super) async fn set_endpoint(
-    site: &ClusterSite,
-    (kube, run): (&KubeClient, &RecordedRun),
+    cx: &RunContext,
+    kube: &KubeClient,
     (hosts, plane): (&[String], bool),
     before: Option<&ReplacedNode>,
     peer: &mut TemplateNode,
 ) -> Result<(), StepFailure> {
+    let site = &cx.site;
     let planes = node::planes(site);
     if let Some(before) =
         before.filter(|old| planes.contains(&old.node) && old.node != peer.remote.name)
     {
         let stays = hosts.contains(&before.node);
         let former = match stays {
-            true => before.former_addresses(site, run).await,
+            true => before.former_addresses(cx).await,
             false => BTreeSet::new(),
         };
         let leaving = LeavingPlane {

@@ -3,29 +3,24 @@
 use super::choose_template::has_packages;
 use crate::cluster::create;
 use crate::cluster::spec::ClusterSpec;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
+use crate::engine::{PlanPart, RunContext, StepFailure};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
-use kopsrun_journal::RecordedRun;
-use std::sync::Arc;
 
 /// `version`: of the template node, whose binaries then match the packages.
 pub(super) async fn plan_part(
-    site: &ClusterSite,
+    cx: &RunContext,
     hosts: &[String],
     version: &str,
-    run: &Arc<RecordedRun>,
 ) -> Result<PlanPart, StepFailure> {
     let mut hosts = hosts.to_vec();
     hosts.retain(|host| {
-        let provisioner = (site.variable)(host, "provisioner");
-        provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(site, host)
+        let provisioner = (cx.site.variable)(host, "provisioner");
+        provisioner.is_none_or(|name| name == "kubeadm") && !has_packages(&cx.site, host)
     });
     if hosts.is_empty() {
         return Ok(PlanPart::default());
     }
     let version = EtcdVersion::parse(version)
         .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
-    create::prepare_machines(site, &ClusterSpec::read(site)?, &hosts, version, run).await
+    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version).await
 }

@@ -5,22 +5,19 @@ use super::labels_taints::NodeMarks;
 use super::machine_plan::MachinePlan;
 use super::template_node::TemplateNode;
 use crate::cluster::bundle::supply::BundleSupply;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
+use crate::engine::intents;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
 use crate::node::api_route::{is_local, url_host};
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rewrite_settings::{HostSubstitution, NodeNames};
-use crate::node::{self, maintenance_cordon, replace};
+use crate::node::{self, maintenance_cordon};
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Node, PORT, is_on, is_ready};
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::Value as Json;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 pub(super) const STEP_FILE: &str = "add-node.yml";
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
@@ -41,8 +38,7 @@ pub(super) struct NewNode {
 }
 
 pub(super) struct JoinContext {
-    pub(super) site: ClusterSite,
-    pub(super) run: Arc<RecordedRun>,
+    pub(super) cx: RunContext,
     pub(super) kube: KubeClient,
     pub(super) peer: TemplateNode,
     /// The node that is most like the template.
@@ -59,32 +55,19 @@ pub(super) struct JoinContext {
     pub(super) bringing: tokio::sync::Mutex<()>,
     /// How long a node may take until it is fit for work.
     pub(super) patience: Duration,
-    pub(super) stop: CancellationToken,
 }
 
 impl JoinContext {
     fn parts(&self) -> StepFileRun<'_> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: match &self.provisioner {
-                NodeProvisioner::Own(path) => path,
-                _ => STEP_FILE,
-            },
-        }
+        self.cx.step_file(match &self.provisioner {
+            NodeProvisioner::Own(path) => path,
+            _ => STEP_FILE,
+        })
     }
 
     /// Not so for the first worker, whose template is a control-plane node.
     pub(super) fn has_same_role(&self) -> bool {
-        node::planes(&self.site).contains(&self.peer.remote.name) == self.plane
-    }
-
-    pub(super) fn warn(&self, host: &str, text: String) {
-        self.run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text,
-            host: Some(host.to_owned()),
-        });
+        node::planes(&self.cx.site).contains(&self.peer.remote.name) == self.plane
     }
 
     pub(super) fn is_kubesprays(&self) -> bool {
@@ -136,17 +119,15 @@ impl JoinContext {
     }
 
     pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
-        let mark = maintenance_cordon::mark(&self.run);
+        let mark = maintenance_cordon::mark(&self.cx.run);
         maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
     }
 
     /// A run that makes nodes keeps pods off it, since it appeared: it has never been in service.
     pub(super) fn is_being_made(&self, node: &Node) -> bool {
         let run = maintenance_cordon::holder(node)
-            .and_then(|run| kopsrun_journal::summary(&self.site.runs, &run));
-        run.is_some_and(|run| {
-            [super::COMMAND, replace::COMMAND].contains(&run.meta.command.as_str())
-        })
+            .and_then(|run| kopsrun_journal::summary(&self.cx.site.runs, &run));
+        run.is_some_and(|run| intents::NODE_JOINS.contains(&run.meta.command.as_str()))
     }
 
     /// The way into the cluster that the peer's kubelet has.
@@ -169,7 +150,7 @@ impl JoinContext {
             ))
         })?;
         // On a worker that is its balancer, on a control plane its own API server.
-        let of_plane = node::planes(&self.site).contains(&self.peer.remote.name);
+        let of_plane = node::planes(&self.cx.site).contains(&self.peer.remote.name);
         if of_plane && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
@@ -178,10 +159,10 @@ impl JoinContext {
 
     /// The address of a control plane.
     pub(super) fn any_server(&self) -> Result<String, StepFailure> {
-        let planes = node::planes(&self.site);
+        let planes = node::planes(&self.cx.site);
         let live = self.kube.host();
         let plane = live.as_ref().or(planes.first());
-        let address = plane.and_then(|host| node::address(&self.site, host));
+        let address = plane.and_then(|host| node::address(&self.cx.site, host));
         let address = address.ok_or_else(|| {
             StepFailure::new("the IP address of the control-plane node is unknown")
                 .hint("set `ip` for the control-plane hosts in the inventory")

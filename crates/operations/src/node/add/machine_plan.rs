@@ -48,7 +48,7 @@ impl JoinContext {
     ) -> Result<Vec<String>, StepFailure> {
         let saved = match replaced {
             Some(old) if !self.is_kubesprays() => {
-                SavedSettings::read(&self.site, old, &self.peer).await?
+                SavedSettings::read(&self.cx.site, old, &self.peer).await?
             }
             _ => SavedSettings::default(),
         };
@@ -88,7 +88,7 @@ impl JoinContext {
             ..MachinePlan::default()
         };
         plan.files = self.plan_files(new_node, saved, &mut plan.notes).await?;
-        if has_packages(&self.site, host) && self.bundles.for_host(host).is_none() {
+        if has_packages(&self.cx.site, host) && self.bundles.for_host(host).is_none() {
             plan.programs.retain(|one| {
                 template.owner(&one.path).is_none()
                     && !KUBERNETES_PACKAGES
@@ -141,8 +141,14 @@ impl JoinContext {
         notes: &mut Vec<String>,
     ) -> Result<Vec<NodeFile>, StepFailure> {
         let (host, names) = (&new_node.host, self.adoption(new_node));
-        let mut others =
-            Vec::from_iter(self.site.inventory.hosts().iter().map(ToString::to_string));
+        let mut others = Vec::from_iter(
+            self.cx
+                .site
+                .inventory
+                .hosts()
+                .iter()
+                .map(ToString::to_string),
+        );
         others.retain(|other| other != host && *other != self.peer.remote.name);
         let mut sources = self.peer.files.clone();
         sources.extend(saved.files.clone());

@@ -9,6 +9,7 @@ use crate::cluster::create::prepare::has_own_packages;
 use crate::engine::StepFailure;
 use crate::node::provisioner::NodeProvisioner;
 use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where package sources and their keys may be.
@@ -33,13 +34,14 @@ pub(super) struct PackagePlan {
 impl JoinContext {
     /// Not one that a bundle or the inventory gives it, or whose files it gets as copies.
     fn follows_template(&self, host: &str, package: &str) -> bool {
-        let variable = |name| (self.site.variable)(host, name);
+        let variable = |name| (self.cx.site.variable)(host, name);
         let is_chosen = if KUBERNETES_PACKAGES.contains(&package) {
-            has_packages(&self.site, host) || variable("provisioner").as_deref() == Some("binaries")
+            has_packages(&self.cx.site, host)
+                || variable("provisioner").as_deref() == Some("binaries")
         } else {
             variable("container_runtime_packages").is_some()
         };
-        !is_chosen && !has_own_packages(&self.site) && self.bundles.for_host(host).is_none()
+        !is_chosen && !has_own_packages(&self.cx.site) && self.bundles.for_host(host).is_none()
     }
 
     /// # Errors
@@ -153,8 +155,8 @@ impl JoinContext {
                     .get(path)
                     .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
                 {
-                    self.warn(
-                        &self.peer.remote.name,
+                    self.cx.warn(
+                        Some(&self.peer.remote.name),
                         format!(
                             "make sure that you trust its {path}: {} doesn't have the same",
                             witness.remote.name

@@ -7,6 +7,7 @@ use crate::cluster::bundle::image_store::LOCAL_FLAG;
 use crate::cluster::bundle::peer_images::PeerImages;
 use crate::engine::StepFailure;
 use crate::node::{self, probe_pod};
+use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
 
 /// crictl pulls as the kubelet would. ctr knows the mirrors, and gets the runtime's proxy.
@@ -99,8 +100,8 @@ impl JoinContext {
         }
         // Most nodes can pull: they must join even if this fails.
         if let Err(why) = self.copy_peer_images(new_node, sandbox).await {
-            self.warn(
-                &new_node.host,
+            self.cx.warn(
+                Some(&new_node.host),
                 format!("images can't be copied from other nodes: {why}"),
             );
         }
@@ -113,14 +114,13 @@ impl JoinContext {
         sandbox: &ImageName,
     ) -> Result<(), StepFailure> {
         let nodes = self.kube.nodes().await?;
-        let template = node::require_node(&self.site, &nodes, &self.peer.remote.name)?;
+        let template = node::require_node(&self.cx.site, &nodes, &self.peer.remote.name)?;
         let info = template
             .status
             .as_ref()
             .and_then(|status| status.node_info.as_ref());
         let peers = PeerImages {
-            site: &self.site,
-            run: &self.run,
+            cx: &self.cx,
             nodes: &nodes,
             architecture: info.map_or("", |info| &info.architecture),
             exporting: &self.bringing,

@@ -1,13 +1,13 @@
 //! What a node was like before it was replaced. Its successor gets its labels and taints.
 
 use super::labels_taints::NodeMarks;
-use crate::checks::run_identity;
+use crate::engine::RunContext;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::intents;
+use crate::node;
+use crate::node::api_route::former_address;
 use crate::node::rewrite_settings::NodeNames;
-use crate::node::{self, api_route::former_address};
 use kopsrun_cluster::kube::Node;
-use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -31,42 +31,26 @@ pub(crate) struct ReplacedNode {
 
 /// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
 pub(crate) fn state_before_replacement(
-    site: &ClusterSite,
-    run: &RecordedRun,
+    cx: &RunContext,
     node: &str,
     now: Option<&Node>,
 ) -> ReplacedNode {
-    let runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
-    let mine = runs.iter().rev().filter(|other| {
-        run_identity::is_try(&other.meta, &[super::COMMAND, node::replace::COMMAND], run)
+    let earlier = cx.find_intent(&intents::NODE_JOINS, BEFORE, |before: &ReplacedNode| {
+        before.node == node
     });
-    let earlier = mine
-        .filter_map(|other| {
-            let file = site.runs.entry(&other.meta.id).join(BEFORE);
-            let before: ReplacedNode = serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
-            Some((other, before))
-        })
-        .find(|(_, before)| before.node == node);
-    match earlier {
-        Some((other, before))
-            if other.meta.id == run.id() || other.state != RunState::Ended(RunEnd::Done) =>
-        {
-            before
-        }
-        _ => ReplacedNode {
-            node: node.to_owned(),
-            uid: now
-                .and_then(|node| node.metadata.uid.clone())
-                .unwrap_or_default(),
-            name: now.map_or(node, node::name).to_owned(),
-            marks: now.map(NodeMarks::from_node).unwrap_or_default(),
-            addresses: now
-                .into_iter()
-                .flat_map(node::internal_addresses)
-                .map(str::to_owned)
-                .collect(),
-        },
-    }
+    earlier.unwrap_or_else(|| ReplacedNode {
+        node: node.to_owned(),
+        uid: now
+            .and_then(|node| node.metadata.uid.clone())
+            .unwrap_or_default(),
+        name: now.map_or(node, node::name).to_owned(),
+        marks: now.map(NodeMarks::from_node).unwrap_or_default(),
+        addresses: now
+            .into_iter()
+            .flat_map(node::internal_addresses)
+            .map(str::to_owned)
+            .collect(),
+    })
 }
 
 impl ReplacedNode {
@@ -84,16 +68,12 @@ impl ReplacedNode {
     }
 
     /// Those that it had, if the machine that has its name now has others.
-    pub(crate) async fn former_addresses(
-        &self,
-        site: &ClusterSite,
-        run: &RecordedRun,
-    ) -> BTreeSet<String> {
-        match site.host(&self.node).await {
-            Ok(machine) => former_address::find(site, &machine, self.addresses.clone()).await,
+    pub(crate) async fn former_addresses(&self, cx: &RunContext) -> BTreeSet<String> {
+        match cx.site.host(&self.node).await {
+            Ok(machine) => former_address::find(&cx.site, &machine, self.addresses.clone()).await,
             // Its host key may be unconfirmed: the plan goes by the inventory.
-            Err(_) if run.meta().only_plans() => {
-                former_address::keep_if_unlisted(site, self.addresses.clone())
+            Err(_) if cx.mode.plan_only => {
+                former_address::keep_if_unlisted(&cx.site, self.addresses.clone())
             }
             Err(_) => BTreeSet::new(),
         }

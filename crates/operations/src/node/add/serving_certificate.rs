@@ -2,9 +2,8 @@
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use kopsrun_cluster::pki::port_certificate;
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_journal::EventSink;
 use std::time::Duration;
 
 const KUBELET_PORT: u16 = 10250;
@@ -26,7 +25,7 @@ impl JoinContext {
         let (host, who) = (&new_node.host, &new_node.who);
         let known = ["ip", "ip6", "access_ip", "access_ip6", "ansible_host"]
             .iter()
-            .filter_map(|name| (self.site.variable)(host, name));
+            .filter_map(|name| (self.cx.site.variable)(host, name));
         let known: Vec<String> = known.chain([host.clone(), who.name.clone()]).collect();
         let look = async || {
             // A refusal ends nothing: the request may be that of an earlier machine, and this kubelet's may follow.
@@ -39,8 +38,18 @@ impl JoinContext {
                 .map(drop)
                 .ok_or(why.unwrap_or_else(|| "the kubelet has no serving certificate".to_owned())))
         };
-        if let Err(why) = poll_until(look, WAIT, &self.stop, StepFailure::new).await {
-            self.run.emit(RunEvent::Note { level: MessageLevel::Warning, text: format!("kubectl logs and exec may fail on this node: {why}; find its request with kubectl get csr, then: kubectl certificate approve NAME"), host: Some(host.clone()) });
+        if let Err(why) = self
+            .cx
+            .wait()
+            .until(
+                &format!("the serving certificate of {host}"),
+                WAIT,
+                look,
+                StepFailure::new,
+            )
+            .await
+        {
+            self.cx.warn(Some(host), format!("kubectl logs and exec may fail on this node: {why}; find its request with kubectl get csr, then: kubectl certificate approve NAME"));
         }
     }
 }

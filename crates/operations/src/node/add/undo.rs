@@ -3,7 +3,6 @@
 use super::join_context::{JoinContext, NewNode};
 use super::template_node::PLANE;
 use crate::engine::StepFailure;
-use crate::engine::tagged_playbook::StepFileRun;
 use crate::node::{drain, leave};
 
 impl JoinContext {
@@ -12,7 +11,7 @@ impl JoinContext {
         let mut told = Vec::new();
         for new_node in new_nodes {
             let host = &new_node.host;
-            let is_member = crate::etcd::is_member(&self.site, host);
+            let is_member = crate::etcd::is_member(&self.cx.site, host);
             // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
             told.push(match (is_member || self.plane) && self.peer.etcd_pod {
                 true => format!(
@@ -52,15 +51,10 @@ impl JoinContext {
                 ));
             }
         }
-        let file = StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: leave::STEP_FILE,
-        };
         let pods = if self.plane { PLANE } else { &[] };
         let services: Vec<&str> = ["kubelet"].iter().chain(pods).copied().collect();
-        leave::stop_components(file, &new_node.remote, pods, &services).await?;
-        leave::end_pods(&new_node.remote).await?;
+        leave::stop_components(&self.cx, &new_node.remote, pods, &services).await?;
+        leave::end_pods(&self.cx, &new_node.remote).await?;
         if node.is_some() {
             self.kube.delete_node(name).await?;
         }

@@ -1,7 +1,7 @@
 //! What kubespray takes for granted when it adds a node.
 
 use super::join_context::JoinContext;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::node::api_route::move_endpoint::{self, EndpointChange, LeavingPlane};
 use crate::{etcd, node};
 use futures::future::join_all;
@@ -20,8 +20,8 @@ impl JoinContext {
         hosts: &[String],
         replaced: Option<&String>,
         all: &[Node],
-    ) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
-        let (site, host, planes) = (&self.site, &hosts[0], node::planes(&self.site));
+    ) -> Result<Option<SharedStep>, StepFailure> {
+        let (site, host, planes) = (&self.cx.site, &hosts[0], node::planes(&self.cx.site));
         let refuse =
             |why: String, hint: String| Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD));
         if self.plane && self.peer.etcd_pod {
@@ -92,11 +92,10 @@ impl JoinContext {
         let change = EndpointChange::away_from(site, LeavingPlane::with_all_addresses(host)).await;
         Ok(change.map(|change| {
             move_endpoint::build_step(
-                site,
+                &self.cx,
                 &self.kube,
                 (host, node::address(site, host)),
                 change,
-                &self.stop,
             )
         }))
     }

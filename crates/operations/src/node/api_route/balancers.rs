@@ -3,16 +3,15 @@
 
 use super::{NodeRoute, former_address, is_loopback, url_host};
 use crate::certs::list_certs;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::node;
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
 use kopsrun_cluster::quote;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::EventSink;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -28,8 +27,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct UpdateBalancers {
-    pub(crate) site: ClusterSite,
-    pub(crate) run: Arc<RecordedRun>,
+    pub(crate) cx: RunContext,
     /// A host that is none of the control plane when it is over, and one that has become one.
     pub(crate) without: Option<String>,
     pub(crate) with: Option<String>,
@@ -163,7 +161,7 @@ fn rewrite_upstreams(
 }
 
 impl UpdateBalancers {
-    pub(crate) fn step(self) -> Box<dyn OperationStep> {
+    pub(crate) fn step(self) -> SharedStep {
         let (id, title) = match (&self.later, &self.without) {
             (Some(_), Some(host)) => (
                 "balancers-before",
@@ -182,7 +180,7 @@ impl UpdateBalancers {
     /// A member of etcd has moved, for good: the API server beside the old one may have ended with it.
     fn follows_member(&self) -> bool {
         let moved = self.with.as_ref().and(self.without.as_ref());
-        moved.is_some_and(|old| crate::etcd::is_member(&self.site, old))
+        moved.is_some_and(|old| crate::etcd::is_member(&self.cx.site, old))
     }
 
     async fn undo(&self) -> Result<String, StepFailure> {
@@ -197,12 +195,12 @@ impl UpdateBalancers {
 
     /// Control planes that there are or were, and the names of those that there are in the end.
     fn planes(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
-        let mut hosts: BTreeSet<String> = node::planes(&self.site).into_iter().collect();
+        let mut hosts: BTreeSet<String> = node::planes(&self.cx.site).into_iter().collect();
         hosts.extend(self.with.iter().chain(&self.without).cloned());
         hosts.retain(|host| Some(host) != self.later.as_ref());
         let known = hosts.iter().map(|host| {
             let addresses = KINDS.iter().map(|kind| {
-                let address = (self.site.variable)(host, kind);
+                let address = (self.cx.site.variable)(host, kind);
                 address.filter(|own| !is_loopback(own)).unwrap_or_default()
             });
             BackendHost {
@@ -219,10 +217,10 @@ impl UpdateBalancers {
     async fn outdated_balancers(&self) -> (Vec<OutdatedFile>, Vec<String>) {
         let (mut known, wanted) = self.planes();
         let mut hosts = wanted.clone();
-        hosts.extend(node::workers(&self.site));
+        hosts.extend(node::workers(&self.cx.site));
         hosts.retain(|host| Some(host) != self.without.as_ref());
         let look = hosts.iter().map(async |host| {
-            let route = NodeRoute::read(self.site.host(host).await?).await?;
+            let route = NodeRoute::read(self.cx.site.host(host).await?).await?;
             let pending = Vec::from_iter(FILES.iter().copied().map(pending_path));
             let paths = Vec::from_iter(
                 pending
@@ -246,7 +244,7 @@ impl UpdateBalancers {
                 )),
             }
         }
-        let dead = former_address::dead_backends(&self.site, &routes).await;
+        let dead = former_address::dead_backends(&self.cx.site, &routes).await;
         warnings.extend(dead.difference(&self.former).map(|address| {
             format!("{address} is removed from the local load balancers: no host or node has it, and nothing answers there")
         }));
@@ -284,11 +282,7 @@ impl UpdateBalancers {
     async fn point(&self) -> Result<(), StepFailure> {
         let (behind, warnings) = self.outdated_balancers().await;
         for text in warnings {
-            self.run.emit(RunEvent::Note {
-                level: MessageLevel::Warning,
-                text,
-                host: None,
-            });
+            self.cx.warn(None, text);
         }
         // One after the other: a mistake costs one node its way, and the others keep theirs.
         for outdated in behind {

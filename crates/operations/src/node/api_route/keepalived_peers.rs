@@ -6,7 +6,7 @@ use super::move_endpoint::LeavingPlane;
 use crate::certs::list_certs;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::node;
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
@@ -33,7 +33,7 @@ pub(crate) async fn step(
     site: &ClusterSite,
     leaving: LeavingPlane<'_>,
     coming: Option<&str>,
-) -> Option<Box<dyn OperationStep>> {
+) -> Option<SharedStep> {
     let change = PeerChange {
         site: site.clone(),
         leaving: leaving.host.to_owned(),

@@ -1,15 +1,13 @@
 //! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
 //! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
 
-use super::url_host;
-use super::virtual_address;
-use super::{CHANGED_KUBECONFIGS, begin_script};
-use super::{NodeRoute, cluster_endpoint, host_and_port, is_ready, names_of, read_all};
+use super::{
+    CHANGED_KUBECONFIGS, NodeRoute, begin_script, cluster_endpoint, host_and_port, is_ready,
+    names_of, read_all, url_host, virtual_address,
+};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{PlanPart, RunContext, SharedStep, StepCheck, StepFailure};
 use crate::machine::read_machine;
 use crate::node::{self, api, control_plane};
 use kopsrun_backup::certificate::CertificateInfo;
@@ -20,7 +18,6 @@ use kopsrun_cluster::quote;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kubeadm-config"),
@@ -143,13 +140,12 @@ impl EndpointChange {
 }
 
 struct EndpointMove {
-    site: ClusterSite,
+    cx: RunContext,
     kube: KubeClient,
     leaving: String,
     /// The address of the host that comes instead.
     successor: Option<String>,
     change: EndpointChange,
-    stop: CancellationToken,
 }
 
 /// What people have to change when a control-plane node leaves or comes, and the steps that change the rest.
@@ -157,20 +153,21 @@ struct EndpointMove {
 /// # Errors
 /// A node would lose the last address that it knows.
 pub(crate) async fn build_steps(
-    site: &ClusterSite,
+    cx: &RunContext,
     kube: &KubeClient,
     (leaving, coming): (Option<LeavingPlane<'_>>, Option<&str>),
-    stop: &CancellationToken,
 ) -> Result<PlanPart, StepFailure> {
-    let (routes, closed) = read_all(site, leaving.map(|plane| plane.host)).await;
+    let (routes, closed) = read_all(&cx.site, leaving.map(|plane| plane.host)).await;
     let mut notes = Vec::new();
-    let successor = coming.and_then(|host| node::address(site, host));
-    let old = leaving.map(|plane| plane.names(site)).unwrap_or_default();
+    let successor = coming.and_then(|host| node::address(&cx.site, host));
+    let old = leaving
+        .map(|plane| plane.names(&cx.site))
+        .unwrap_or_default();
     let gone = leaving.and_then(|plane| {
         let former = plane.former.first().cloned();
-        former.or_else(|| node::address(site, plane.host))
+        former.or_else(|| node::address(&cx.site, plane.host))
     });
-    for balancer in foreign_balancers(site, &routes, &old) {
+    for balancer in foreign_balancers(&cx.site, &routes, &old) {
         if let Some(address) = &gone {
             notes.push(format!(
                 "remove {address} from {balancer} yourself, or with --before-node"
@@ -183,12 +180,12 @@ pub(crate) async fn build_steps(
         }
     }
     let Some(plane) = leaving else {
-        return Ok(PlanPart::new(notes, Vec::new()));
+        return Ok(PlanPart::from_notes(notes));
     };
-    let (leaving, change) = (plane.host, EndpointChange::away_from(site, plane).await);
-    if let Some(why) = cut_off(site, kube, plane, &routes, change.is_some()).await? {
+    let (leaving, change) = (plane.host, EndpointChange::away_from(&cx.site, plane).await);
+    if let Some(why) = cut_off(&cx.site, kube, plane, &routes, change.is_some()).await? {
         // With an API server that is dead, nobody has anything left to lose.
-        if api::answers(site, leaving).await {
+        if api::answers(&cx.site, leaving).await {
             return Err(why);
         }
         notes.push(format!("{}: {}", why.message, why.hints.join("; ")));
@@ -199,36 +196,34 @@ pub(crate) async fn build_steps(
             closed.join(", ")
         ));
     }
-    let step = change.map(|change| build_step(site, kube, (leaving, successor), change, stop));
+    let step = change.map(|change| build_step(cx, kube, (leaving, successor), change));
     let hand_over = match plane.former.is_empty() {
-        true => virtual_address::step(site, leaving, routes, stop).await?,
+        true => virtual_address::step(cx, leaving, routes).await?,
         // The machine that has its name is the successor.
         false => None,
     };
-    Ok(PlanPart::new(notes, Vec::new())
+    Ok(PlanPart::from_notes(notes)
         .ends_with(hand_over)
         .ends_with(step))
 }
 
 /// `successor`: the address of the host that comes instead, which may be the same.
 pub(crate) fn build_step(
-    site: &ClusterSite,
+    cx: &RunContext,
     kube: &KubeClient,
     (leaving, successor): (&str, Option<String>),
     change: EndpointChange,
-    stop: &CancellationToken,
-) -> Box<dyn OperationStep> {
+) -> SharedStep {
     let sentence = format!(
         "change kubeconfigs and ConfigMaps from {leaving} to {}, one node at a time",
         change.new
     );
     let work = EndpointMove {
-        site: site.clone(),
+        cx: cx.clone(),
         kube: kube.clone(),
         leaving: leaving.to_owned(),
         successor,
         change,
-        stop: stop.clone(),
     };
     StepDefinition::new("api-endpoint", check, run)
         .title(format!("Move API clients off {leaving}"))
@@ -329,7 +324,7 @@ async fn cut_off(
 
 impl EndpointMove {
     async fn stale_nodes(&self) -> Vec<NodeRoute> {
-        let (mut routes, _) = read_all(&self.site, Some(&self.leaving)).await;
+        let (mut routes, _) = read_all(&self.cx.site, Some(&self.leaving)).await;
         routes.retain(|route| route.restart_due || !route.servers.is_disjoint(&self.change.old));
         routes
     }
@@ -415,7 +410,10 @@ impl EndpointMove {
                 ))
                 .hint("check the log on the node: journalctl -u kubelet")
             };
-            poll_until(look, HEARTBEAT, &self.stop, late).await?;
+            self.cx
+                .wait()
+                .until(&format!("a heartbeat of {node}"), HEARTBEAT, look, late)
+                .await?;
         }
         Ok(())
     }
@@ -430,7 +428,7 @@ async fn check(work: &EndpointMove) -> Result<StepCheck, StepFailure> {
 async fn run(work: &EndpointMove) -> Result<(), StepFailure> {
     let nodes = work.kube.nodes().await?;
     for route in work.stale_nodes().await {
-        let node = node::find(&work.site, &nodes, &route.remote.name);
+        let node = node::find(&work.cx.site, &nodes, &route.remote.name);
         work.move_node(&route, node.map(node::name)).await?;
     }
     // More rounds than maps: a write that meets another one is tried again.

@@ -2,18 +2,13 @@
 //! it again.
 
 use super::NodeRoute;
-use crate::engine::OperationStep;
-use crate::engine::StepCheck;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use constcat::concat;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::KUBE_DIR;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// kube-vip's manifest lies one folder higher while it is stopped.
 const FIND: &str = concat!(
@@ -51,30 +46,29 @@ struct AddressHandOver {
     leaving: RemoteHost,
     /// Nodes that ask at an address which is no node's own.
     clients: Vec<NodeRoute>,
-    stop: CancellationToken,
+    cx: RunContext,
 }
 
 /// None: it carries no such address, or is dead.
 pub(super) async fn step(
-    site: &ClusterSite,
+    cx: &RunContext,
     leaving: &str,
     mut clients: Vec<NodeRoute>,
-    stop: &CancellationToken,
-) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
-    clients.retain(|route| route.is_external(site));
+) -> Result<Option<SharedStep>, StepFailure> {
+    clients.retain(|route| route.is_external(&cx.site));
     if clients.is_empty() {
         return Ok(None);
     }
-    let Ok(remote) = site.host(leaving).await else {
+    let Ok(remote) = cx.site.host(leaving).await else {
         return Ok(None);
     };
     if remote.script(FIND).await?.is_empty() {
         return Ok(None);
     }
     let work = AddressHandOver {
+        cx: cx.clone(),
         leaving: remote,
         clients,
-        stop: stop.clone(),
     };
     let step = StepDefinition::new("virtual-address", check, run)
         .title(format!("Move the virtual IP off {leaving}"))
@@ -121,7 +115,15 @@ async fn run(work: &AddressHandOver) -> Result<(), StepFailure> {
         .hint("set up keepalived or kube-vip on another control-plane node")
         .hint("kopsrun only stops keepalived.service and the kube-vip static pod: stop any other setup by hand")
     };
-    poll_until(|| is_moved(work), FAILOVER, &work.stop, late).await
+    work.cx
+        .wait()
+        .until(
+            "another node to take the virtual IP",
+            FAILOVER,
+            || is_moved(work),
+            late,
+        )
+        .await
 }
 
 async fn undo(work: &AddressHandOver) -> Result<String, StepFailure> {

@@ -6,16 +6,14 @@ mod explain_timeout;
 
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 
-use crate::engine::StepFailure;
+use crate::engine::{StepFailure, WaitControl};
 use kopsrun_cluster::kube::{
     DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, controller, is_ready,
     is_unreachable,
 };
-use kopsrun_journal::{EventSink, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
 
 /// How often the pods of the node are looked at.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -171,17 +169,14 @@ pub async fn drain(
     kube: &KubeClient,
     node: &str,
     settings: &DrainSettings,
-    sink: &dyn EventSink,
-    stop: &CancellationToken,
+    control: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let begin = Instant::now();
+    let mut wait = control.begin("the drain");
     let limit = Duration::from_secs(settings.timeout);
     let mut asked: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
-    let (mut said, mut silence) = (String::new(), ApiSilence::default());
+    let mut silence = ApiSilence::default();
     loop {
-        if stop.is_cancelled() {
-            return Err(StepFailure::stopped_by_operator());
-        }
+        control.check_cancelled()?;
         let survey = settings.survey(kube, node).await;
         let Some(survey) = silence.or_later(survey).await? else {
             continue;
@@ -194,7 +189,7 @@ pub async fn drain(
         if left.is_empty() {
             return Ok(());
         }
-        if begin.elapsed() > limit {
+        if wait.elapsed() > limit {
             let budgets = kube.budgets().await.unwrap_or_default();
             let left: Vec<_> = left
                 .into_iter()
@@ -223,17 +218,8 @@ pub async fn drain(
                 asked.insert(key, (Instant::now(), why));
             }
         }
-        let text = format!("pods left on {node}: {}", left.len());
-        if text != said {
-            sink.emit(RunEvent::Progress {
-                step: Some("drain".to_owned()),
-                text: text.clone(),
-                done: None,
-                total: None,
-            });
-            said = text;
-        }
-        tokio::time::sleep(PAUSE).await;
+        wait.pause(PAUSE, &format!("pods left on {node}: {}", left.len()))
+            .await?;
     }
 }
 

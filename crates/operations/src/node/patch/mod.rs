@@ -9,9 +9,8 @@ mod system_change;
 
 use crate::checks::{concurrent_maintenance, recent_backup};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart};
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{StepFailure, locks};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::{members, status};
 use crate::node::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
 use crate::node::{self, maintenance_cordon, readiness};
@@ -19,7 +18,7 @@ use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::kube::Node;
-use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent};
+use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use packages::HostPackages;
 use serde::{Deserialize, Serialize};
@@ -27,7 +26,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use system_change::SystemChange;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "patch";
@@ -55,73 +53,89 @@ pub struct PatchOptions {
     pub rolling: RollingOptions,
 }
 
-/// Patch, or go on with a run that was interrupted.
-pub async fn run(
-    site: &ClusterSite,
-    options: &PatchOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    if let Some(odd) = options
-        .packages
-        .iter()
-        .find(|name| name.is_empty() || !packages::is_plain(name))
-    {
-        return Err(StepFailure::new(format!("'{odd}' is not a valid package name")).into());
+pub(crate) struct PatchFindings {
+    change: Arc<SystemChange>,
+    advisory: Vec<advisory::ScannerFinding>,
+    /// How many hosts have something to do, and the steps for them.
+    count: usize,
+    part: PlanPart,
+}
+
+impl Operation for PatchOptions {
+    type Facts = PatchFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
     }
-    let findings = options
-        .advisory
-        .as_deref()
-        .map(advisory::read)
-        .transpose()?
-        .unwrap_or_default();
-    let plan_only = options.rolling.plan_only;
-    let _lock = locks::lock_controller(site, run, plan_only)?;
-    let kube = node::open(site).await?;
-    let locked = async {
-        let nodes = kube.nodes().await.map_err(StepFailure::from)?;
-        let change = Arc::new(read_hosts(site, options, run, &nodes).await?);
-        let work = Arc::new(RollingContext {
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let mut names = self.packages.iter();
+        if let Some(odd) = names.find(|name| name.is_empty() || !packages::is_plain(name)) {
+            return Err(StepFailure::new(format!("'{odd}' is not a valid package name")).into());
+        }
+        let advisory = self.advisory.as_deref().map(advisory::read).transpose()?;
+        let kube = node::open(&cx.site).await?;
+        status::lock_cluster(cx).await?;
+        let nodes = kube.nodes().await?;
+        let change = Arc::new(read_hosts(cx, self, &nodes).await?);
+        let roll = Arc::new(RollingContext {
             command: COMMAND,
             step_suffix: String::new(),
-            site: site.clone(),
-            run: Arc::clone(run),
-            kube: kube.clone(),
-            options: options.rolling.clone(),
+            cx: cx.clone(),
+            kube,
+            options: self.rolling.clone(),
             change: Arc::clone(&change) as _,
-            probe_worked: Default::default(),
-            stop: stop.clone(),
+            probe_worked: Arc::default(),
         });
-        let targets = targets(&work, &change, &nodes).await?;
-        let count = count_of(targets.len(), "node");
-        let mut ended = match targets.is_empty() {
-            true => crate::engine::report::from_end(
-                RunEnd::Done,
-                0,
-                Some("there is nothing to install; nothing was changed".to_owned()),
-                Vec::new(),
-            ),
-            false => {
-                work.roll_out(
-                    format!("Patch {count}"),
-                    plan(&work, &change, &nodes, targets).await?,
-                    format!("{count} patched and healthy"),
-                )
-                .await?
-            }
+        let targets = targets(&roll, &change, &nodes).await?;
+        let count = targets.len();
+        let part = match count {
+            0 => PlanPart::default(),
+            _ => plan(&roll, &change, &nodes, targets).await?,
         };
-        ended.next.extend(left_out(&change));
-        if !plan_only {
-            ended
-                .next
-                .push(match change.finish_report(run, &findings).await {
-                    Ok(()) => format!("patch report: {}", run.dir().entry(report::FILE).display()),
-                    Err(why) => why.message,
-                });
+        Ok(PatchFindings {
+            change,
+            advisory: advisory.unwrap_or_default(),
+            count,
+            part,
+        })
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        Ok(match facts.count {
+            0 => OperationPlan::default(),
+            count => OperationPlan::new(
+                format!("Patch {}", count_of(count, "node")),
+                facts.part.clone(),
+            ),
+        })
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = OperationReport::done(match facts.count {
+            0 => "there is nothing to install; nothing was changed".to_owned(),
+            count => format!("{} patched and healthy", count_of(count, "node")),
+        });
+        let report = ended
+            .into_report(cx, done, rolling::UNDONE)
+            .hints(left_out(&facts.change));
+        if cx.mode.plan_only {
+            return Ok(report);
         }
-        Ok(ended)
-    };
-    driver::with_cluster_lock(site, run, plan_only, locked).await
+        let written = facts.change.finish_report(&cx.run, &facts.advisory).await;
+        Ok(report.hint(match written {
+            Ok(()) => format!(
+                "patch report: {}",
+                cx.run.dir().entry(report::FILE).display()
+            ),
+            Err(why) => why.message,
+        }))
+    }
 }
 
 fn is_server(site: &ClusterSite, host: &String) -> bool {
@@ -130,29 +144,22 @@ fn is_server(site: &ClusterSite, host: &String) -> bool {
 
 /// Those that belong to the cluster. Their package lists are refreshed, also for a plan.
 async fn read_hosts(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &PatchOptions,
-    run: &RecordedRun,
     nodes: &[Node],
 ) -> Result<SystemChange, StepFailure> {
-    run.emit(RunEvent::Progress {
-        step: None,
-        text: "checking the hosts for updates".to_owned(),
-        done: None,
-        total: None,
-    });
-    let hosts = options
-        .rolling
-        .hosts
-        .iter()
-        .filter(|host| is_server(site, host) || node::find(site, nodes, host).is_some());
+    cx.progress("checking the hosts for updates".to_owned());
+    let hosts =
+        options.rolling.hosts.iter().filter(|host| {
+            is_server(&cx.site, host) || node::find(&cx.site, nodes, host).is_some()
+        });
     let read = hosts.map(async |host| {
         let leave_out = |why: StepFailure| {
             why.hint(format!(
                 "repair the host, or exclude it: --limit 'all:!{host}'"
             ))
         };
-        let packages = HostPackages::open(site, host, options)
+        let packages = HostPackages::open(&cx.site, host, options)
             .await
             .map_err(leave_out)?;
         let state = packages
@@ -176,7 +183,7 @@ async fn read_hosts(
             "the package {name} is not installed on any selected host"
         )));
     }
-    let mut report = report::find_unfinished_report(site, run).unwrap_or_default();
+    let mut report = report::find_unfinished_report(cx).unwrap_or_default();
     for (host, (_, state)) in &hosts {
         report
             .entry(host.clone())
@@ -200,20 +207,20 @@ async fn targets(
 ) -> Result<Vec<RollingTarget>, StepFailure> {
     let mut targets = Vec::new();
     for (host, (_, state)) in &change.hosts {
-        let node = node::find(&work.site, nodes, host);
+        let node = node::find(&work.cx.site, nodes, host);
         if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
             continue;
         }
         let mut ready = readiness::ReadinessConditions::default();
         if let Some(node) = node {
-            node::check_inventory_groups(&work.site, node, host)?;
+            node::check_inventory_groups(&work.cx.site, node, host)?;
             ready.drivers = work.kube.drivers(node::name(node)).await?;
         }
         targets.push(RollingTarget {
             name: node.map_or(host.as_str(), node::name).to_owned(),
             host: host.clone(),
             is_node: node.is_some(),
-            plane: node::planes(&work.site).contains(host),
+            plane: node::planes(&work.cx.site).contains(host),
             ready,
         });
     }
@@ -226,7 +233,7 @@ async fn plan(
     nodes: &[Node],
     targets: Vec<RollingTarget>,
 ) -> Result<PlanPart, StepFailure> {
-    let (site, options) = (&work.site, &work.options);
+    let (site, options) = (&work.cx.site, &work.options);
     let mut notes = concurrent_maintenance::find_maintenance(&work.kube, nodes).await?;
     concurrent_maintenance::refuse(&notes, options.despite_others)?;
     let updates: BTreeSet<&str> = change

@@ -2,18 +2,11 @@
 
 use super::advisory::FixState;
 use super::packages::PackageUpdate;
-use crate::checks::run_identity;
-use crate::engine::cluster_site::ClusterSite;
-use jiff::SignedDuration;
-use jiff::Timestamp;
-use kopsrun_journal::RecordedRun;
-use kopsrun_journal::RunEnd;
-use kopsrun_journal::RunState;
-use kopsrun_safe_types::foreign::JoinName;
-use serde::Deserialize;
-use serde::Serialize;
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use crate::engine::RunContext;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_journal::{RunEnd, RunState};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// In the directory of the run: an object with a `PatchedHost` for each host.
 pub(super) const FILE: &str = "patch.json";
@@ -38,29 +31,15 @@ pub(super) struct PatchedHost {
 }
 
 /// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
-pub(super) fn find_unfinished_report(
-    site: &ClusterSite,
-    run: &RecordedRun,
-) -> Option<BTreeMap<String, PatchedHost>> {
-    let runs = kopsrun_journal::list_since(
-        &site.runs,
-        Timestamp::now() - SignedDuration::from_hours(30 * 24),
-    )
-    .ok()?;
-    let mut tries = runs
-        .iter()
-        .rev()
-        .filter(|other| run_identity::is_try(&other.meta, &[super::COMMAND], run));
-    let (last, text) = tries.find_map(|other| {
-        Some((
-            other,
-            std::fs::read(site.runs.entry(&other.meta.id).join(FILE)).ok()?,
-        ))
-    })?;
-    let mut hosts: BTreeMap<String, PatchedHost> = serde_json::from_slice(&text).ok()?;
+pub(super) fn find_unfinished_report(cx: &RunContext) -> Option<BTreeMap<String, PatchedHost>> {
+    let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
+    let tries = cx.list_tries(&[super::COMMAND]);
+    let (mut hosts, last): (BTreeMap<String, PatchedHost>, _) = tries
+        .filter(|run| run.meta.started >= since)
+        .find_map(|run| Some((cx.read_intent(&run, FILE)?, run)))?;
     let is_same = ["security", "packages", "reboot"]
         .iter()
-        .all(|key| last.meta.options[key] == run.meta().options[key]);
+        .all(|key| last.meta.options[key] == cx.run.meta().options[key]);
     hosts.retain(|_, host| {
         host.out_of_service_since.is_some()
             || is_same && last.state != RunState::Ended(RunEnd::Done)

@@ -5,21 +5,15 @@ use super::packages::{HostPackages, SystemState, words_after};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
-use crate::etcd::members;
-use crate::etcd::status;
+use crate::etcd::{members, status};
 use crate::node::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
-use kopsrun_journal::EventSink;
-use kopsrun_journal::MessageLevel;
-use kopsrun_journal::RecordedRun;
-use kopsrun_journal::RunEvent;
+use kopsrun_journal::{EventSink, RecordedRun};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// A connection to a machine that went down may hang.
@@ -71,16 +65,16 @@ impl SystemChange {
     ) -> Result<(), StepFailure> {
         let host = &target.host;
         let (packages, _) = &self.hosts[host];
-        let is_member = crate::etcd::is_member(&work.site, host);
+        let is_member = crate::etcd::is_member(&work.cx.site, host);
         if is_member {
-            let (etcd, _) = status::open(&work.site).await?;
+            let (etcd, _) = status::open(&work.cx.site).await?;
             let view = etcd.cluster_view().await?;
-            if let Some(own) = members::of_host(&work.site, &view, host) {
+            if let Some(own) = members::of_host(&work.cx.site, &view, host) {
                 members::move_leader_away(&etcd, &view, own.member.id).await?;
             }
         }
         let updates = packages.state("updates").await?.updates;
-        self.record(&work.run, host, |done| {
+        self.record(&work.cx.run, host, |done| {
             done.updates.retain(|update| !updates.contains(update));
             done.updates.extend(updates.clone());
         })?;
@@ -90,7 +84,7 @@ impl SystemChange {
             reboot(work, packages, &now.boot_id).await?;
         } else {
             let said = packages.restart_services().await?;
-            self.record(&work.run, host, |done| {
+            self.record(&work.cx.run, host, |done| {
                 done.restarted.extend(words_after(&said, "restarted "));
                 done.stale = words_after(&said, "stale ");
             })?;
@@ -98,8 +92,12 @@ impl SystemChange {
         let boot_id = packages.remote.read_kernel().await?.boot_id;
         wait(work, host, async || {
             if is_member
-                && !members::of_host(&work.site, &status::etcd(&work.site).await?.view, host)
-                    .is_some_and(ObservedMember::healthy)
+                && !members::of_host(
+                    &work.cx.site,
+                    &status::etcd(&work.cx.site).await?.view,
+                    host,
+                )
+                .is_some_and(ObservedMember::healthy)
             {
                 return Err(StepFailure::new("its etcd member isn't healthy"));
             }
@@ -142,11 +140,7 @@ impl SystemChange {
                     (now.boot_id != done.boot_id_before, now.wants_reboot);
                 (done.pending, done.advisories) = (now.updates, advisories);
             }
-            run.emit(RunEvent::Note {
-                level: MessageLevel::Info,
-                text: done.line(),
-                host: Some(host.clone()),
-            });
+            run.inform(Some(host), done.line());
         }
         save(run, &report)
     }
@@ -166,12 +160,7 @@ async fn reboot(
     boot_id: &str,
 ) -> Result<(), StepFailure> {
     let remote = &packages.remote;
-    work.run.emit(RunEvent::Progress {
-        step: None,
-        text: format!("rebooting {}", remote.name),
-        done: None,
-        total: None,
-    });
+    work.cx.progress(format!("rebooting {}", remote.name));
     // The answer is quicker than the reboot that way.
     remote
         .script("setsid sh -c 'sleep 1; systemctl reboot' </dev/null >/dev/null 2>&1 &")
@@ -202,7 +191,11 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
         ))
         .hint("check its console; no further node will be patched")
     };
-    poll_until(look, (PAUSE, limit), &CancellationToken::new(), late).await
+    work.cx
+        .wait()
+        .uninterruptible()
+        .until(&format!("{host} to come back"), (PAUSE, limit), look, late)
+        .await
 }
 
 impl NodeChange for SystemChange {
@@ -240,7 +233,7 @@ impl NodeChange for SystemChange {
         host: &str,
         serves: bool,
     ) -> Result<(), StepFailure> {
-        self.record(&work.run, host, |done| {
+        self.record(&work.cx.run, host, |done| {
             let since = done
                 .out_of_service_since
                 .take()

@@ -2,13 +2,12 @@
 //! others keep their quorum without it.
 
 use super::RemoveContext;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, StepFailure};
 use crate::etcd::membership::remove_member::MemberRemoval;
 use crate::etcd::{events, members, status};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not told the API servers yet.
 pub(super) struct EtcdMembership {
@@ -19,7 +18,7 @@ pub(super) struct EtcdMembership {
 /// The same in the etcd for events.
 pub(super) struct EventsMembership {
     pub(super) membership: EtcdMembership,
-    stop: CancellationToken,
+    cx: RunContext,
 }
 
 /// The member of this host, and while it is one, what its removal means.
@@ -45,8 +44,8 @@ impl MemberRemoval for RemoveContext {
         Some((&membership.etcd, membership.id?))
     }
 
-    fn stop_token(&self) -> &CancellationToken {
-        &self.stop
+    fn cx(&self) -> &RunContext {
+        &self.cx
     }
 
     /// Others may have died since the plan was made.
@@ -54,23 +53,22 @@ impl MemberRemoval for RemoveContext {
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>> + Send {
+    ) -> impl Future<Output = Result<(), StepFailure>> {
         std::future::ready(members::can_remove(view, member.member.id).map(drop))
     }
 }
 
 /// None: the cluster has no etcd for events.
 pub(super) async fn events_membership(
-    site: &ClusterSite,
+    cx: &RunContext,
     host: &str,
-    stop: &CancellationToken,
 ) -> Result<Option<Arc<EventsMembership>>, StepFailure> {
-    let Some(etcd) = events::open_through(&status::remotes(site).await).await? else {
+    let Some(etcd) = events::open_through(&status::remotes(&cx.site).await).await? else {
         return Ok(None);
     };
     let read = async {
         let view = etcd.cluster_view().await?;
-        let id = members::of_host(site, &view, host).map(|seen| seen.member.id);
+        let id = members::of_host(&cx.site, &view, host).map(|seen| seen.member.id);
         id.map(|id| members::can_remove(&view, id)).transpose()?;
         Ok(id)
     };
@@ -78,7 +76,7 @@ pub(super) async fn events_membership(
     let etcd = Arc::new(etcd);
     Ok(Some(Arc::new(EventsMembership {
         membership: EtcdMembership { etcd, id },
-        stop: stop.clone(),
+        cx: cx.clone(),
     })))
 }
 
@@ -87,15 +85,15 @@ impl MemberRemoval for EventsMembership {
         Some((&self.membership.etcd, self.membership.id?))
     }
 
-    fn stop_token(&self) -> &CancellationToken {
-        &self.stop
+    fn cx(&self) -> &RunContext {
+        &self.cx
     }
 
     fn check_removal(
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>> + Send {
+    ) -> impl Future<Output = Result<(), StepFailure>> {
         let allowed = members::can_remove(view, member.member.id);
         std::future::ready(allowed.map(drop).map_err(events::label_failure))
     }

@@ -10,23 +10,21 @@ mod steps;
 
 pub use plan::{RemoveFacts, RemoveGoal};
 
-use crate::engine::StepFailure;
+use crate::checks::{concurrent_maintenance, recent_backup};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
-use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::etcd::etcd_service::read_instances;
-use crate::etcd::events;
 use crate::etcd::membership::remove_member;
 use crate::etcd::update_apiservers::UpdateApiServers;
+use crate::etcd::{events, status};
 use crate::machine::{check_node_layout, refuse_obstacles};
 use crate::node::api_route::balancers::UpdateBalancers;
 use crate::node::api_route::keepalived_peers;
 use crate::node::api_route::move_endpoint::{self, LeavingPlane};
 use crate::node::drain::{self, capacity};
 use crate::node::{self, MACHINE_ID, api, maintenance_cordon};
-use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
@@ -34,12 +32,11 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{
     KubeClient, Node, Pod, controller, cordoned_by, is_unreachable, machine_id, node_of, ready,
 };
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEnd, RunEvent};
+use kopsrun_journal::EventSink;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 use x509_parser::pem::Pem;
 
 /// The verbs, as runs record them.
@@ -67,14 +64,11 @@ pub struct RemoveOptions {
     /// For a plan: the machine at its address has a new host key, and is taken for another one.
     #[serde(skip)]
     pub machine_is_new: bool,
-    pub plan_only: bool,
-    pub yes: bool,
 }
 
 /// Everything that the steps of one run work with.
 pub(crate) struct RemoveContext {
-    site: ClusterSite,
-    run: Arc<RecordedRun>,
+    cx: RunContext,
     kube: KubeClient,
     drain: drain::DrainSettings,
     /// The inventory's name of the host.
@@ -91,94 +85,96 @@ pub(crate) struct RemoveContext {
     membership: Option<etcd_membership::EtcdMembership>,
     /// What is noted on the node while this run keeps pods off it.
     mark: String,
-    stop: CancellationToken,
 }
 
-/// Do it, or go on with a run that was interrupted: both look at the live cluster and do what is missing.
-pub async fn run(
-    site: &ClusterSite,
-    options: &RemoveOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let kube = node::open(site).await?;
-    let work = run_locked(site, options, run, stop, &kube);
-    driver::with_cluster_lock(site, run, options.plan_only, work).await
+pub(crate) struct RemoveFindings {
+    kube: KubeClient,
+    /// Its name in Kubernetes.
+    node: String,
+    part: PlanPart,
 }
 
-async fn run_locked(
-    site: &ClusterSite,
-    options: &RemoveOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-    kube: &KubeClient,
-) -> Result<OperationReport, OperationStop> {
-    let (part, node) = build_steps(site, options, run, stop, kube).await?;
-    let title = match options.goal {
-        RemoveGoal::Drain => format!("Drain {node}"),
-        RemoveGoal::Remove => format!("Remove the node {node}"),
-    };
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-    if options.goal == RemoveGoal::Drain
-        && ended.end == RunEnd::Done
-        && let Err(why) = maintenance_cordon::keep_cordon(kube, &node, run).await
-    {
-        run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!(
-                "the node's annotation can't be updated with who drained it: {}",
-                why.message
-            ),
-            host: None,
-        });
+impl Operation for RemoveOptions {
+    type Facts = RemoveFindings;
+
+    fn command(&self) -> &'static str {
+        match self.goal {
+            RemoveGoal::Drain => DRAIN,
+            RemoveGoal::Remove => REMOVE,
+        }
     }
-    let done = match options.goal {
-        RemoveGoal::Drain => (
-            format!("{node} is drained and cordoned"),
-            format!("to put it back into service: kopsrun node uncordon {node}"),
-        ),
-        RemoveGoal::Remove => (
-            format!("{node} is removed from the cluster"),
-            format!("remove {node} from the inventory"),
-        ),
-    };
-    let undone = format!("{node} stays in the cluster");
-    Ok(driver::report(run, ended, (done.0, vec![done.1]), &undone))
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let kube = node::open(&cx.site).await?;
+        status::lock_cluster(cx).await?;
+        let (part, node) = build_steps(cx, self, &kube).await?;
+        Ok(RemoveFindings { kube, node, part })
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let title = match self.goal {
+            RemoveGoal::Drain => format!("Drain {}", facts.node),
+            RemoveGoal::Remove => format!("Remove the node {}", facts.node),
+        };
+        Ok(OperationPlan::new(title, facts.part.clone()))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let node = &facts.node;
+        if self.goal == RemoveGoal::Drain
+            && ended.is_done()
+            && let Err(why) = maintenance_cordon::keep_cordon(&facts.kube, node, &cx.run).await
+        {
+            cx.warn(
+                None,
+                format!("the node's annotation can't be updated with who drained it: {why}"),
+            );
+        }
+        let done = match self.goal {
+            RemoveGoal::Drain => OperationReport::done(format!("{node} is drained and cordoned"))
+                .hint(format!(
+                    "to put it back into service: kopsrun node uncordon {node}"
+                )),
+            RemoveGoal::Remove => {
+                OperationReport::done(format!("{node} is removed from the cluster"))
+                    .hint(format!("remove {node} from the inventory"))
+            }
+        };
+        Ok(ended.into_report(cx, done, &format!("{node} stays in the cluster")))
+    }
 }
 
 /// The steps by which the node leaves, and its name in Kubernetes.
 pub(crate) async fn build_steps(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &RemoveOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
     kube: &KubeClient,
 ) -> Result<(PlanPart, String), StepFailure> {
     let nodes = kube.nodes().await?;
     let mut options = options.clone();
     // Named as Kubernetes calls it.
-    if !site.inventory.has_host(&options.node)
-        && let Some(host) = node::host(site, &nodes, &options.node)
+    if !cx.site.inventory.has_host(&options.node)
+        && let Some(host) = node::host(&cx.site, &nodes, &options.node)
     {
         options.node = host;
     }
-    let (facts, remote, membership) = collect_facts(site, &options, kube, &nodes).await?;
+    let (facts, remote, membership) = collect_facts(&cx.site, &options, kube, &nodes).await?;
     let mut plan = plan::plan(&facts, &options)?;
     if facts.membership.is_some()
         && !facts.machine_is_gone()
         && let Some(limit) = options.backup_age
     {
-        let set = recent_backup::require_recent_backup(site, limit).await?;
+        let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
         plan.notes
             .push(format!("the backup {set} is recent and verified"));
     }
     if options.goal == RemoveGoal::Remove
-        && let Some(finalizers) = node::find(site, &nodes, &options.node)
+        && let Some(finalizers) = node::find(&cx.site, &nodes, &options.node)
             .and_then(|node| node.metadata.finalizers.as_ref())
     {
         plan.notes.push(format!(
@@ -196,7 +192,7 @@ pub(crate) async fn build_steps(
         }
     }
     let for_events = match membership {
-        Some(_) => etcd_membership::events_membership(site, &options.node, stop).await?,
+        Some(_) => etcd_membership::events_membership(cx, &options.node).await?,
         None => None,
     };
     let remote = remote.filter(|_| !facts.machine_is_gone());
@@ -218,8 +214,7 @@ pub(crate) async fn build_steps(
     }
     let node = facts.node.clone();
     let work = Arc::new(RemoveContext {
-        site: site.clone(),
-        run: Arc::clone(run),
+        cx: cx.clone(),
         kube: kube.clone(),
         remote,
         etcd_units,
@@ -228,32 +223,29 @@ pub(crate) async fn build_steps(
         drain: options.drain,
         host: options.node,
         node: facts.node,
-        mark: maintenance_cordon::mark(run),
-        stop: stop.clone(),
+        mark: maintenance_cordon::mark(&cx.run),
     });
     work.check_step_file()?;
     let servers = work.membership.as_ref().map(|membership| UpdateApiServers {
-        site: site.clone(),
+        cx: cx.clone(),
         etcd: Arc::clone(&membership.etcd),
         events: for_events
             .as_ref()
             .map(|one| Arc::clone(&one.membership.etcd)),
         without: Some(work.host.clone()),
         with: None,
-        stop: stop.clone(),
     });
     // Before its address leaves nobody may go there any more.
     let leaves = work.plane && options.goal == RemoveGoal::Remove && !options.replaced;
     let balancers = leaves.then(|| UpdateBalancers {
-        site: site.clone(),
-        run: Arc::clone(run),
+        cx: cx.clone(),
         without: Some(work.host.clone()),
         with: None,
         later: None,
         former: BTreeSet::new(),
     });
     let (hooks, of) = (&options.hooks, (REMOVE, work.host.as_str()));
-    let hook = |moment| hooks::step(hooks, moment, site, run, of);
+    let hook = |moment| hooks::step(hooks, moment, cx, of);
     let steps = plan.steps.into_iter().map(|step| step.bind_context(&work));
     let mut steps: Vec<_> = steps.collect();
     // The member for events leaves after the main one, and before its service is stopped.
@@ -264,21 +256,17 @@ pub(crate) async fn build_steps(
     let events_step = for_events.map(|one| remove_member::step(&node).bind_context(&one));
     let servers = servers.map(UpdateApiServers::step);
     let balancers = balancers.map(UpdateBalancers::step);
-    let mut part = PlanPart::new(plan.notes, Vec::new()).ends_with(hook(HookMoment::Before)?);
+    let mut part = PlanPart::from_notes(plan.notes).ends_with(hook(HookMoment::Before)?);
     let (leaving, mut peers) = (LeavingPlane::with_all_addresses(&work.host), None);
     if leaves {
-        peers = keepalived_peers::step(site, leaving, None).await;
-        part = part.followed_by(
-            move_endpoint::build_steps(site, kube, (Some(leaving), None), stop).await?,
-        );
+        peers = keepalived_peers::step(&cx.site, leaving, None).await;
+        part = part.followed_by(move_endpoint::build_steps(cx, kube, (Some(leaving), None)).await?);
     }
     let part = part
         .ends_with(balancers)
-        .followed_by(PlanPart::new(Vec::new(), steps))
-        .followed_by(events::label_part(
-            PlanPart::default().ends_with(events_step),
-        ))
-        .followed_by(PlanPart::new(Vec::new(), last_steps));
+        .followed_by(PlanPart::from_steps(steps))
+        .followed_by(events::label_part(PlanPart::from_steps(events_step)))
+        .followed_by(PlanPart::from_steps(last_steps));
     Ok((
         part.ends_with(servers)
             .ends_with(peers)

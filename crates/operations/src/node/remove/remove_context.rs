@@ -38,11 +38,7 @@ pub(super) fn list_etcd_units(instances: &EtcdInstances, with_events: bool) -> V
 
 impl RemoveContext {
     fn parts(&self) -> StepFileRun<'_> {
-        StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: STEP_FILE,
-        }
+        self.cx.step_file(STEP_FILE)
     }
 
     /// Run one part of the step file on the machine.
@@ -58,7 +54,7 @@ impl RemoveContext {
 
     pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
         leave::stop_components(
-            self.parts(),
+            &self.cx,
             self.machine()?,
             self.static_pods(),
             &self.services(),

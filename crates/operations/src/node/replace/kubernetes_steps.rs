@@ -1,52 +1,41 @@
 //! The node of Kubernetes around the member, or without one: the old one leaves, and the machine at its address, or another, joins
 //! in its place with its labels and taints.
 
-use super::{NewMachine, ReplaceOptions, api_routes};
-use crate::engine::StepFailure;
+use super::{NewMachine, ReplaceOptions};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
 use crate::engine::hooks::HookFiles;
-use crate::engine::poll::poll_until;
+use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::node::order::{NodeParts, NodePlacement};
 use crate::node::{self, add, remove};
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, is_unreachable};
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
+use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How long Kubernetes may take to notice that a kubelet is gone.
 const SILENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What has to be done for the node, and for the balancers that lead to it.
-///
-/// The first part comes before the member of etcd. As long as that is a service, it is about the machine alone, and can fail without the
-/// cluster noticing.
+/// The steps by which the old node leaves and the new one joins.
 pub(super) async fn build_steps(
-    site: &ClusterSite,
+    cx: &RunContext,
     options: &ReplaceOptions,
     machine: NewMachine,
-    former: &BTreeSet<String>,
-    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
     kube: &KubeClient,
-) -> Result<(PlanPart, PlanPart), StepFailure> {
+    former: &BTreeSet<String>,
+) -> Result<NodeParts, StepFailure> {
     let (member, is_unconfirmed) = (machine.has_member, machine.is_unconfirmed);
-    let with_balancers = |(machine, node): (PlanPart, PlanPart)| {
-        let balancers = api_routes::balancers_step(site, options.hosts(), run, former);
-        (machine, node.ends_with(balancers))
-    };
     let mut all = kube.nodes().await?;
-    let now = node::find(site, &all, &options.node).cloned();
+    let now = node::find(&cx.site, &all, &options.node).cloned();
     let now = now.as_ref();
-    let before = add::state_before_replacement(site, run, &options.node, now);
-    let is_meant = |host| add::is_meant_as_node(site, &all, host);
+    let before = add::state_before_replacement(cx, &options.node, now);
+    let is_meant = |host| add::is_meant_as_node(&cx.site, &all, host);
     if member
         && before.uid.is_empty()
         && !is_meant(&options.node)
         && !is_meant(options.target_host())
     {
-        return Ok(with_balancers(Default::default()));
+        return Ok(NodeParts::default());
     }
     // An earlier run may have brought the new one in already.
     let old = now.filter(|node| node.metadata.uid.as_deref() == Some(before.uid.as_str()));
@@ -62,14 +51,13 @@ pub(super) async fn build_steps(
                 .hooks
                 .before
                 .clone()
-                .filter(|_| !options.hook_comes_first(site)),
+                .filter(|_| !options.hook_comes_first(&cx.site)),
             ..HookFiles::default()
         },
         replaced: true,
         machine_is_new: is_unconfirmed && home == options.node,
         ..remove::RemoveOptions::default()
     };
-    let course = (run, stop);
     let request = add::JoinRequest {
         hosts: std::slice::from_ref(&home),
         replaces: Some(&before),
@@ -80,23 +68,24 @@ pub(super) async fn build_steps(
     let unfinished = now.is_none()
         && !before.uid.is_empty()
         && (home != options.node || options.in_place && !member);
-    let leaves = old.is_some() || unfinished && site.host(&options.node).await.is_ok();
-    if home != options.node {
-        let joining = add::build_steps(site, request, &all, course, kube).await?;
-        let (machine, mut part) =
-            with_balancers((joining.machine.followed_by(joining.kubelet), joining.node));
+    let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
+    let build_leave = async || {
+        let mut part = PlanPart::default();
         if leaves {
-            part = part.followed_by(
-                remove::build_steps(site, &leaving, run, stop, kube)
-                    .await?
-                    .0,
-            );
+            part = remove::build_steps(cx, &leaving, kube).await?.0;
         }
-        part.keeps.push(before.as_run_file());
-        return Ok((machine, part));
+        part.intents.push(before.as_run_file());
+        Ok::<_, StepFailure>(part)
+    };
+    if home != options.node {
+        let joining = add::build_steps(cx, request, &all, kube).await?;
+        return Ok(NodeParts {
+            leave: build_leave().await?,
+            ..joining
+        });
     }
     let same = match old {
-        Some(old) if !is_unconfirmed => is_the_same(site, options, old).await?,
+        Some(old) if !is_unconfirmed => is_the_same(&cx.site, options, old).await?,
         _ => false,
     };
     if let Some(address) = former.first().filter(|_| same) {
@@ -108,7 +97,7 @@ pub(super) async fn build_steps(
     }
     // Its kubelet runs the member, or stands beside it: to begin anew with it would end the new member.
     if same && member {
-        return Ok(with_balancers(Default::default()));
+        return Ok(NodeParts::default());
     }
     let mut joining = None;
     if let Some(old) = old {
@@ -127,39 +116,25 @@ pub(super) async fn build_steps(
         if !same && !is_unreachable(old) && !is_unconfirmed {
             // The new machine is judged as if the wait were over, so that a refusal comes at once.
             forget_conditions(&mut all, node::name(old));
-            joining = Some(add::build_steps(site, request, &all, course, kube).await?);
-            wait_until_unreachable(node::name(old), run, stop, kube).await?;
+            joining = Some(add::build_steps(cx, request, &all, kube).await?);
+            wait_until_unreachable(cx, kube, node::name(old)).await?;
         }
     }
-    let mut part = PlanPart::default();
-    if leaves {
-        part = remove::build_steps(site, &leaving, run, stop, kube)
-            .await?
-            .0;
-    }
-    part.keeps.push(before.as_run_file());
-    let add::JoinParts {
-        machine,
-        kubelet,
-        node,
-    } = match joining {
+    let leave = build_leave().await?;
+    let joining = match joining {
         Some(joining) => joining,
-        None => add::build_steps(site, request, &all, course, kube).await?,
+        None => add::build_steps(cx, request, &all, kube).await?,
     };
-    // What the old node leaves on its own machine is of no use for the new one.
-    Ok(with_balancers(match same || options.in_place {
-        true => (
-            PlanPart::default(),
-            part.followed_by(machine)
-                .followed_by(kubelet)
-                .followed_by(node),
-        ),
-        // The new kubelet has the name of the old one.
-        false if !kubelet.steps.is_empty() => {
-            (machine.followed_by(part).followed_by(kubelet), node)
-        }
-        false => (machine, part.followed_by(node)),
-    }))
+    let placement = if same || options.in_place {
+        NodePlacement::SameMachine
+    } else {
+        NodePlacement::NewMachine
+    };
+    Ok(NodeParts {
+        placement,
+        leave,
+        ..joining
+    })
 }
 
 /// In our copy of the list, the node no longer counts as Ready.
@@ -185,16 +160,11 @@ async fn is_the_same(
 
 /// Another machine stands at the address of the node, whose kubelet spoke a moment ago: Kubernetes takes 40 s to notice that it is gone.
 async fn wait_until_unreachable(
-    node: &str,
-    run: &RecordedRun,
-    stop: &CancellationToken,
+    cx: &RunContext,
     kube: &KubeClient,
+    node: &str,
 ) -> Result<(), StepFailure> {
-    run.emit(RunEvent::Note {
-        level: MessageLevel::Info,
-        text: format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"),
-        host: None,
-    });
+    cx.inform(None, format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"));
     let look = async || {
         let now = kube.node(node).await?;
         Ok(match now.as_ref().is_none_or(is_unreachable) {
@@ -208,25 +178,12 @@ async fn wait_until_unreachable(
         StepFailure::new(why)
             .hint("the old machine is running at another address: power it off first")
     };
-    poll_until(look, (PAUSE, SILENCE), stop, late).await
-}
-
-/// The host should be a node and isn't, as after a restore of etcd onto a new machine.
-pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
-    let look = async {
-        let Some(kube) = node::open_if_there(site).await? else {
-            return Ok::<_, StepFailure>(false);
-        };
-        let (all, planes) = (kube.nodes().await?, node::planes(site));
-        Ok(match node::find(site, &all, host) {
-            Some(node) => !node::runs_on_machine(node, &site.host(host).await?).await?,
-            None => {
-                planes.iter().any(|plane| plane == host)
-                    && planes
-                        .iter()
-                        .any(|plane| node::find(site, &all, plane).is_some())
-            }
-        })
-    };
-    look.await.unwrap_or(false)
+    cx.wait()
+        .until(
+            "the old node to become unreachable",
+            (PAUSE, SILENCE),
+            look,
+            late,
+        )
+        .await
 }

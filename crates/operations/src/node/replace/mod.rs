@@ -1,31 +1,26 @@
-//! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in an order that is safe.
+//! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in the order of `node::order`.
 //! Where the host is an etcd member, they surround the steps of `etcd::membership`.
 
 mod api_routes;
 mod kubernetes_steps;
 
-pub(crate) use kubernetes_steps::lacks_node;
-
-use crate::checks::run_identity;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
-use crate::engine::locks;
+use crate::engine::intents;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::etcd::is_member;
-use crate::etcd::membership::{self, MembershipRequest, NodePlanner, NodeSteps};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::etcd::membership::{self, MemberFindings, MembershipRequest};
+use crate::etcd::{is_member, status};
+use crate::node::order::{MemberParts, NodeParts, order_steps};
 use crate::node::{self, drain, host_key, readiness};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_journal::{RecordedRun, RunEnd, RunState};
+use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
-pub const COMMAND: &str = "replace-node";
+pub const COMMAND: &str = intents::REPLACE_NODE;
 
 /// What the person asked for. Kept in the run, so that it can be resumed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +46,6 @@ pub struct ReplaceOptions {
     pub fenced: bool,
     /// Others may be at work on the nodes.
     pub despite_others: bool,
-    /// Show the plan and change nothing.
-    pub plan_only: bool,
-    /// Don't ask before the first change.
-    pub yes: bool,
 }
 
 impl ReplaceOptions {
@@ -81,41 +72,73 @@ impl ReplaceOptions {
     }
 }
 
-/// Replace the member, or go on with a run that was interrupted: both look at the live cluster and do what is missing.
-pub async fn run(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let done = attempt(site, options, run, stop).await;
-    done.map_err(|why| match why {
-        OperationStop::Refused(why) => {
-            OperationStop::Refused(match replaced_lately(site, options, run) {
-                Some(when) => why.hint(when),
-                None => why,
-            })
+pub(crate) struct ReplaceFindings {
+    node: NodeParts,
+    /// Where the old or the new host is in the group `etcd`.
+    member: Option<MemberFindings>,
+    /// Otherwise: the confirmation of a new host key.
+    host_key: PlanPart,
+}
+
+impl Operation for ReplaceOptions {
+    type Facts = ReplaceFindings;
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let observed = self.observe_hosts(cx).await;
+        observed.map_err(|stop| stop.hint_refusal(|| replaced_lately(cx, self)))
+    }
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        if let Some(member) = &facts.member {
+            return Ok(OperationPlan::new(
+                &member.title,
+                order_steps(&facts.node, &member.parts),
+            ));
         }
-        why => why,
-    })
+        let title = match self.hosts() {
+            (old, new) if old == new => format!("Replace {old}"),
+            (old, new) => format!("Replace {old} with {new}"),
+        };
+        let no_member = MemberParts {
+            opening: facts.host_key.clone(),
+            ..MemberParts::default()
+        };
+        Ok(OperationPlan::new(
+            title,
+            order_steps(&facts.node, &no_member),
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        if let Some(member) = &facts.member {
+            return Ok(member.report(cx, ended).await);
+        }
+        let (old, new) = self.hosts();
+        if ended.is_done() {
+            node::forget_facts(cx, new);
+        }
+        let done = OperationReport::done(format!("{new} is Ready and schedulable"));
+        Ok(ended.into_report(cx, done, &format!("the changes to {old} were rolled back")))
+    }
 }
 
 /// For who lost sight of the run that did it, and begins it again.
-fn replaced_lately(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    this: &RecordedRun,
-) -> Option<String> {
+fn replaced_lately(cx: &RunContext, options: &ReplaceOptions) -> Option<String> {
     let now = Timestamp::now();
-    let runs =
-        kopsrun_journal::list_since(&site.runs, now - SignedDuration::from_hours(24)).ok()?;
-    let run = runs.iter().rev().find(|run| {
-        let meta = &run.meta;
+    let run = cx.list_tries(&[COMMAND]).find(|run| {
         run.state == RunState::Ended(RunEnd::Done)
             && now.duration_since(run.last) < SignedDuration::from_hours(1)
-            && run_identity::is_try(meta, &[COMMAND], this)
-            && meta.options["node"] == options.node
-            && !meta.only_plans()
+            && run.meta.options["node"] == options.node
+            && !run.meta.only_plans()
     })?;
     let ago = now.duration_since(run.last).as_mins();
     let (node, id) = (&options.node, &run.meta.id);
@@ -124,138 +147,88 @@ fn replaced_lately(
     ))
 }
 
-async fn attempt(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.plan_only)?;
-    let manner = RunManner {
-        plan_only: options.plan_only,
-        yes: options.yes,
-    };
-    if !is_member(site, &options.node)
-        && !is_member(site, options.target_host())
-        && let Some(kube) = node::open_if_there(site).await?
-    {
-        return without_member(site, options, manner, (run, stop), &kube).await;
-    }
-    let request = MembershipRequest {
-        node: options.node.clone(),
-        with: options.with.clone().filter(|with| *with != options.node),
-        adds: false,
-        in_place: options.in_place,
-        discard_data: options.discard_data,
-        key_consent: options.key_consent(),
-        backup_age: options.backup_age,
-        manner,
-    };
-    let plan_node: NodePlanner<'_> = Box::new(|kube, is_unconfirmed| {
-        let machine = NewMachine {
-            has_member: true,
-            is_unconfirmed,
-        };
-        Box::pin(async move { node_steps(site, options, machine, (run, stop), &kube).await })
-    });
-    membership::run(site, &request, (run, stop), plan_node).await
-}
-
 /// What is known of the machine that takes the node's place.
 #[derive(Debug, Clone, Copy)]
-struct NewMachine {
+pub(crate) struct NewMachine {
     /// It gets an etcd member too, so a healthy node is no reason to refuse.
-    has_member: bool,
+    pub(crate) has_member: bool,
     /// Its host key is not confirmed, so it can't be inspected: only a plan is shown.
-    is_unconfirmed: bool,
+    pub(crate) is_unconfirmed: bool,
 }
 
-/// For `add-node` of an etcd member whose Kubernetes node is still that of an earlier machine.
-pub(crate) async fn steps_for_lost_machine(
-    site: &ClusterSite,
-    (host, is_unconfirmed): (&str, bool),
-    ready_timeout: readiness::ReadyTimeout,
-    course: (&Arc<RecordedRun>, &CancellationToken),
-    kube: &KubeClient,
-) -> Result<NodeSteps, StepFailure> {
-    let options = ReplaceOptions {
-        node: host.to_owned(),
-        ready_timeout,
-        ..ReplaceOptions::default()
-    };
-    let machine = NewMachine {
-        has_member: true,
-        is_unconfirmed,
-    };
-    node_steps(site, &options, machine, course, kube).await
-}
-
-async fn node_steps(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    machine: NewMachine,
-    course: (&Arc<RecordedRun>, &CancellationToken),
-    kube: &KubeClient,
-) -> Result<NodeSteps, StepFailure> {
-    let (run, hosts @ (node, home)) = (course.0, options.hosts());
-    let former = api_routes::former_addresses(site, hosts, run, kube).await?;
-    let (prepare, after) =
-        kubernetes_steps::build_steps(site, options, machine, &former, course, kube).await?;
-    let hook = hooks::step(
-        &options.hooks,
-        HookMoment::After,
-        site,
-        run,
-        (COMMAND, home),
-    )?;
-    let mut first = PlanPart::default();
-    if options.hook_comes_first(site) && options.hooks.before.is_some() {
-        let files = HookFiles {
-            machine_is_off: site.host(node).await.is_err(),
-            ..options.hooks.clone()
-        };
-        let of = (COMMAND, node);
-        first = first.ends_with(hooks::step(&files, HookMoment::Before, site, run, of)?);
-    }
-    let (routes, peers) = api_routes::build_steps(site, hosts, &former, kube, course).await?;
-    Ok(NodeSteps {
-        before: first.followed_by(routes).followed_by(prepare),
-        after,
-        last: PlanPart::default().ends_with(peers).ends_with(hook),
-    })
-}
-
-/// A node that is nothing to etcd.
-async fn without_member(
-    site: &ClusterSite,
-    options: &ReplaceOptions,
-    manner: RunManner,
-    (run, stop): (&Arc<RecordedRun>, &CancellationToken),
-    kube: &KubeClient,
-) -> Result<OperationReport, OperationStop> {
-    let (node, home) = (&options.node, options.target_host());
-    let (_, key) = host_key::enter(site, run, home, &options.key_consent()).await?;
-    let work = async {
-        let machine = NewMachine {
-            has_member: false,
-            is_unconfirmed: key.is_some(),
-        };
-        let steps = node_steps(site, options, machine, (run, stop), kube).await?;
-        let title = match home == node {
-            true => format!("Replace {node}"),
-            false => format!("Replace {node} with {home}"),
-        };
-        let part = (key.map(|key| key.plan_part()).unwrap_or_default())
-            .followed_by(steps.before)
-            .followed_by(steps.after)
-            .followed_by(steps.last);
-        let ended = driver::plan_confirm_run(site, run, title, part, manner, stop).await?;
-        if ended.end == RunEnd::Done {
-            node::forget_facts(site, home, run);
+impl ReplaceOptions {
+    async fn observe_hosts(&self, cx: &RunContext) -> Result<ReplaceFindings, OperationStop> {
+        let (old, new) = self.hosts();
+        if !is_member(&cx.site, old)
+            && !is_member(&cx.site, new)
+            && let Some(kube) = node::open_if_there(&cx.site).await?
+        {
+            let (_, key) = host_key::enter(cx, new, &self.key_consent()).await?;
+            status::lock_cluster(cx).await?;
+            let machine = NewMachine {
+                has_member: false,
+                is_unconfirmed: key.is_some(),
+            };
+            return Ok(ReplaceFindings {
+                node: self.observe_node(cx, &kube, machine).await?,
+                member: None,
+                host_key: key.map(|key| key.plan_part()).unwrap_or_default(),
+            });
         }
-        let done = (format!("{home} is Ready and schedulable"), Vec::new());
-        let undone = format!("the changes to {node} were rolled back");
-        Ok(driver::report(run, ended, done, &undone))
-    };
-    driver::with_cluster_lock(site, run, options.plan_only, work).await
+        let request = MembershipRequest {
+            node: self.node.clone(),
+            with: self.with.clone().filter(|with| with != old),
+            adds: false,
+            in_place: self.in_place,
+            discard_data: self.discard_data,
+            key_consent: self.key_consent(),
+            backup_age: self.backup_age,
+        };
+        let member = membership::observe(cx, &request).await?;
+        let machine = NewMachine {
+            has_member: true,
+            is_unconfirmed: member.is_unconfirmed,
+        };
+        let node = match &member.kube {
+            Some(kube) => self.observe_node(cx, kube, machine).await?,
+            None => NodeParts::default(),
+        };
+        Ok(ReplaceFindings {
+            node,
+            member: Some(member),
+            host_key: PlanPart::default(),
+        })
+    }
+
+    pub(crate) async fn observe_node(
+        &self,
+        cx: &RunContext,
+        kube: &KubeClient,
+        machine: NewMachine,
+    ) -> Result<NodeParts, StepFailure> {
+        let hosts @ (old, new) = self.hosts();
+        let former = api_routes::former_addresses(cx, hosts, kube).await?;
+        let mut parts = kubernetes_steps::build_steps(cx, self, machine, kube, &former).await?;
+        parts.balancers = PlanPart::from_steps(api_routes::balancers_step(cx, hosts, &former));
+        parts.after_hook = PlanPart::from_steps(hooks::step(
+            &self.hooks,
+            HookMoment::After,
+            cx,
+            (COMMAND, new),
+        )?);
+        if self.hook_comes_first(&cx.site) && self.hooks.before.is_some() {
+            let files = HookFiles {
+                machine_is_off: cx.site.host(old).await.is_err(),
+                ..self.hooks.clone()
+            };
+            parts.before_hook =
+                PlanPart::from_steps(hooks::step(&files, HookMoment::Before, cx, (COMMAND, old))?);
+        }
+        let (move_clients, keepalived) = api_routes::build_steps(cx, hosts, &former, kube).await?;
+        Ok(NodeParts {
+            move_clients,
+            keepalived: PlanPart::from_steps(keepalived),
+            ..parts
+        })
+    }
 }

@@ -6,22 +6,18 @@ mod survey_pods;
 
 pub(crate) use survey_pods::{AT_ONCE, survey_pods};
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart, RunManner};
 use crate::engine::hooks::HookFiles;
-use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{RunContext, StepFailure, WaitControl};
 use crate::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::node::probe_pod::PodProbe;
 use crate::node::{self, drain, maintenance_cordon, readiness};
-use futures::future::BoxFuture;
+use futures::future::LocalBoxFuture;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_health::window::WeeklyHours;
-use kopsrun_journal::RecordedRun;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// What the person asked for, whatever the change is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,8 +45,6 @@ pub struct RollingOptions {
     pub gate: Option<(String, String)>,
     pub confirm_each: bool,
     pub despite_others: bool,
-    pub plan_only: bool,
-    pub yes: bool,
 }
 
 /// A machine that is worked on.
@@ -70,7 +64,7 @@ pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
     targets.iter().map(|target| target.name.as_str()).collect()
 }
 
-pub(crate) type ChangeResult<'a, T> = BoxFuture<'a, Result<T, StepFailure>>;
+pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>;
 
 /// What is done to the machines. Each call may be repeated.
 pub(crate) trait NodeChange: Send + Sync {
@@ -115,23 +109,20 @@ pub(crate) struct RollingContext {
     pub(crate) command: &'static str,
     /// Ends the ids of its steps, where a plan has several changes.
     pub(crate) step_suffix: String,
-    pub(crate) site: ClusterSite,
-    pub(crate) run: Arc<RecordedRun>,
+    pub(crate) cx: RunContext,
     pub(crate) kube: KubeClient,
     pub(crate) options: RollingOptions,
     pub(crate) change: Arc<dyn NodeChange>,
     /// Whether a test pod worked before the first node was begun; empty until then.
     pub(crate) probe_worked: Arc<std::sync::OnceLock<bool>>,
-    pub(crate) stop: CancellationToken,
 }
 
 impl RollingContext {
-    fn probe<'a>(&'a self, stop: &'a CancellationToken) -> PodProbe<'a> {
+    fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {
         PodProbe {
-            site: &self.site,
-            run: &self.run,
+            site: &self.cx.site,
             kube: &self.kube,
-            stop,
+            wait,
         }
     }
 
@@ -142,25 +133,10 @@ impl RollingContext {
             .await?
             .is_some_and(|node| maintenance_cordon::is_held(&node)))
     }
-
-    /// Shows the plan, asks, and runs it. `done` is said at the end.
-    pub(crate) async fn roll_out(
-        &self,
-        title: String,
-        part: PlanPart,
-        done: String,
-    ) -> Result<OperationReport, OperationStop> {
-        let manner = RunManner {
-            plan_only: self.options.plan_only,
-            yes: self.options.yes,
-        };
-        let ended =
-            driver::plan_confirm_run(&self.site, &self.run, title, part, manner, &self.stop)
-                .await?;
-        let undone = "completed nodes keep the change, the others are unchanged";
-        Ok(driver::report(&self.run, ended, (done, Vec::new()), undone))
-    }
 }
+
+/// What is true when a rolling change was undone.
+pub(crate) const UNDONE: &str = "completed nodes keep the change, the others are unchanged";
 
 /// The nodes that the budget counts: all but those of the hosts `servers`.
 pub(crate) fn budget_nodes(

@@ -4,7 +4,6 @@
 use super::{RollingContext, RollingTarget, budget_nodes};
 use crate::checks::concurrent_maintenance;
 use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use crate::etcd::{GROUP, members, status};
 use crate::node::drain::takes_pods;
 use crate::node::{self, api, maintenance_cordon, readiness};
@@ -38,18 +37,20 @@ impl RollingContext {
         else {
             return Ok(());
         };
-        let (any_version, stop) = (readiness::ReadinessConditions::default(), &self.stop);
+        let (any_version, wait) = (readiness::ReadinessConditions::default(), self.cx.wait());
         let look = || async {
             let unmet = readiness::unmet_condition(&self.kube, name, &any_version).await;
             Ok(unmet
                 .unwrap_or_else(|error| Some(error.message))
                 .map_or(Ok(()), Err))
         };
-        let mut proof = poll_until(look, (PAUSE, SETTLE), stop, StepFailure::new).await;
+        let mut proof = wait
+            .until(name, (PAUSE, SETTLE), look, StepFailure::new)
+            .await;
         if proof.is_ok() && self.probe_worked.get() == Some(&true) && self.has_room(&node).await? {
-            proof = self.probe(stop).verify_node(host, SETTLE, Some(true)).await;
+            proof = self.probe(wait).verify_node(host, SETTLE, Some(true)).await;
         }
-        proof.map_err(|why| match stop.is_cancelled() {
+        proof.map_err(|why| match wait.is_cancelled() {
             true => why,
             false => why
                 .hint(format!("{name} was not drained or changed; repair it, or exclude it: --limit 'all:!{host}'"))
@@ -97,7 +98,15 @@ impl RollingContext {
             })
         };
         let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
-        poll_until(look, (PAUSE, SETTLE), &self.stop, late).await
+        self.cx
+            .wait()
+            .until(
+                "the cluster to allow the next step",
+                (PAUSE, SETTLE),
+                look,
+                late,
+            )
+            .await
     }
 
     /// What would be too much; none: nothing.
@@ -107,7 +116,7 @@ impl RollingContext {
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;
         if let Some(server) = wave
             .iter()
-            .find(|target| target.plane || crate::etcd::is_member(&self.site, &target.host))
+            .find(|target| target.plane || crate::etcd::is_member(&self.cx.site, &target.host))
         {
             let why = self.burden_of_plane(server).await?;
             if why.is_some() || server.plane || !server.is_node {
@@ -115,7 +124,7 @@ impl RollingContext {
             }
         }
         let all = self.kube.nodes().await?;
-        let members = budget_nodes(&self.site, &all, &node::planes(&self.site), wave);
+        let members = budget_nodes(&self.cx.site, &all, &node::planes(&self.cx.site), wave);
         if self.options.budget.wave(&members).len() == wave.len() {
             return Ok(None);
         }
@@ -129,21 +138,21 @@ impl RollingContext {
 
     /// Another API server has to serve, and etcd has to bear the loss of a member.
     async fn burden_of_plane(&self, target: &RollingTarget) -> Result<Option<String>, StepFailure> {
-        let planes = node::planes(&self.site);
+        let planes = node::planes(&self.cx.site);
         let others = || planes.iter().filter(|host| **host != target.host);
         let mut serves = others().next().is_none();
         for host in others() {
-            serves = serves || api::answers(&self.site, host).await;
+            serves = serves || api::answers(&self.cx.site, host).await;
         }
         if !serves {
             return Ok(Some("no other API server is ready".to_owned()));
         }
-        if (self.site.inventory.group_hosts(GROUP)).is_none_or(|members| members.is_empty()) {
+        if (self.cx.site.inventory.group_hosts(GROUP)).is_none_or(|members| members.is_empty()) {
             return Ok(None);
         }
-        let (etcd, _) = status::open(&self.site).await?;
+        let (etcd, _) = status::open(&self.cx.site).await?;
         let view = etcd.cluster_view().await?;
-        let own = members::of_host(&self.site, &view, &target.host);
+        let own = members::of_host(&self.cx.site, &view, &target.host);
         // One that is broken already takes nothing away.
         Ok(match own.is_some_and(|member| !member.healthy()) {
             true => None,

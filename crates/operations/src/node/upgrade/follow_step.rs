@@ -3,7 +3,7 @@
 
 use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::node::maintenance_cordon;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::RollingContext;
@@ -13,11 +13,7 @@ use std::sync::Arc;
 /// The version, and the hosts.
 type FollowStep = (Arc<RollingContext>, String, Vec<String>);
 
-pub(super) fn step(
-    work: &Arc<RollingContext>,
-    version: &str,
-    hosts: Vec<String>,
-) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<RollingContext>, version: &str, hosts: Vec<String>) -> SharedStep {
     StepDefinition::once(&format!("kubeadm-{version}"), run)
         .title(format!("Run kubeadm {version} on the other workers"))
         .sentence(format!(
@@ -32,8 +28,7 @@ async fn run((work, version, hosts): &FollowStep) -> Result<String, StepFailure>
     let is_begun = nodes.iter().any(maintenance_cordon::is_held);
     work.can_go_on(&[], is_begun).await?;
     let software = SoftwareTarget {
-        site: &work.site,
-        run: &work.run,
+        cx: &work.cx,
         version,
         first: false,
     };

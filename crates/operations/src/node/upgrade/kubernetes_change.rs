@@ -4,7 +4,7 @@ use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
 use super::{collect_facts, follow_step};
 use crate::cluster::bundle::supply::{BundleSupply, BundleVersion};
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::node;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
@@ -68,8 +68,7 @@ impl KubernetesChange {
 
     fn software<'a>(&'a self, work: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
         SoftwareTarget {
-            site: &work.site,
-            run: &work.run,
+            cx: &work.cx,
             version: &self.version,
             first,
         }
@@ -101,16 +100,17 @@ impl KubernetesChange {
         if self.targets().any(|one| one.node.plane) {
             let nodes = work.kube.nodes().await?;
             let is_other = |host: &String| {
-                !hosts.contains(host) && node::find(&work.site, &nodes, host).is_some_and(is_ready)
+                !hosts.contains(host)
+                    && node::find(&work.cx.site, &nodes, host).is_some_and(is_ready)
             };
-            let others: Vec<String> = node::planes_and_workers(&work.site)
+            let others: Vec<String> = node::planes_and_workers(&work.cx.site)
                 .into_iter()
                 .filter(is_other)
                 .collect();
             hosts.extend(others);
         }
         let version = BundleVersion::Required(&self.version);
-        let found = BundleSupply::find(&work.site, &work.run, &hosts, version).await?;
+        let found = BundleSupply::find(&work.cx, &hosts, version).await?;
         Ok(self.bundles.get_or_init(|| found).notes())
     }
 
@@ -118,7 +118,7 @@ impl KubernetesChange {
     pub(super) fn stage_step(
         &self,
         work: &Arc<RollingContext>,
-    ) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
+    ) -> Result<Option<SharedStep>, StepFailure> {
         let hosts = self.hosts_by_provisioner();
         for (provisioner, hosts) in &hosts {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
@@ -130,10 +130,7 @@ impl KubernetesChange {
     }
 
     /// A step a wave, then one for the followers.
-    pub(super) fn steps(
-        &self,
-        work: &Arc<RollingContext>,
-    ) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
+    pub(super) fn steps(&self, work: &Arc<RollingContext>) -> Result<Vec<SharedStep>, StepFailure> {
         let mut all = Vec::new();
         for wave in &self.waves {
             let nodes: Vec<_> = wave.iter().map(|target| target.node.clone()).collect();
@@ -184,7 +181,7 @@ impl NodeChange for KubernetesChange {
     ) -> ChangeResult<'a, bool> {
         Box::pin(async {
             Ok(!target.plane
-                || collect_facts::server(&work.site, &target.host).await
+                || collect_facts::server(&work.cx.site, &target.host).await
                     == EtcdVersion::parse(&self.version))
         })
     }
@@ -199,7 +196,7 @@ impl NodeChange for KubernetesChange {
                 true => UpgradePart::Back,
                 false => UpgradePart::Swap,
             };
-            let provisioner = NodeProvisioner::for_upgrade(&work.site, &target.host)?;
+            let provisioner = NodeProvisioner::for_upgrade(&work.cx.site, &target.host)?;
             let mut first = false;
             if target.plane && provisioner == NodeProvisioner::Kubeadm {
                 let known = work.kube.object(KUBEADM).await?.unwrap_or_default();

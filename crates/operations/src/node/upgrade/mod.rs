@@ -20,26 +20,23 @@ mod version_skew;
 pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
 
-use crate::engine::StepFailure;
+use crate::checks::{concurrent_maintenance, recent_backup};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::{self, PlanPart};
-use crate::engine::locks;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::etcd::upgrade::{self as etcd_upgrade, EtcdUpgradeOptions};
+use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::etcd::status;
+use crate::etcd::upgrade::{self as etcd_upgrade, EtcdUpgradeOptions, EtcdUpgradePart};
+use crate::node;
 use crate::node::provisioner::NodeProvisioner;
 use crate::node::rolling::{self, RollingContext, RollingOptions, steps};
-use crate::node::{self};
 use crate::wording::count_of;
-use crate::{checks::concurrent_maintenance, checks::recent_backup};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_journal::{RecordedRun, RunEnd};
 use kubernetes_change::{KubernetesChange, UpgradeTarget};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio_util::sync::CancellationToken;
 
 /// The verb, as runs record it.
 pub const COMMAND: &str = "upgrade";
@@ -78,101 +75,118 @@ impl UpgradeOptions {
     }
 }
 
-/// Upgrade, or go on with a run that was interrupted: both look at the live cluster and do what is missing.
-pub async fn run(
-    site: &ClusterSite,
-    options: &UpgradeOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-) -> Result<OperationReport, OperationStop> {
-    let _lock = locks::lock_controller(site, run, options.rolling.plan_only)?;
-    let kube = node::open(site).await?;
-    let work = run_locked(site, options, run, stop, &kube);
-    driver::with_cluster_lock(site, run, options.rolling.plan_only, work).await
+pub(crate) struct UpgradeFindings {
+    notes: Vec<String>,
+    etcd: Option<EtcdUpgradePart>,
+    /// One for each version on the way, and at least one.
+    rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
+    to: EtcdVersion,
+    /// "3 nodes"
+    nodes: String,
 }
 
-async fn run_locked(
-    site: &ClusterSite,
-    options: &UpgradeOptions,
-    run: &Arc<RecordedRun>,
-    stop: &CancellationToken,
-    kube: &KubeClient,
-) -> Result<OperationReport, OperationStop> {
-    let to = route::parse_version(&options.to)?;
-    let mut facts = collect_facts::facts(site, kube, options).await?;
-    // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
-    let reached = facts.etcd.filter(|_| facts.is_begun);
-    let etcd =
-        etcd_upgrade::plan_to_newest(site, &options.etcd_options(), reached, run, stop).await?;
-    facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
-    let plan = plan(&facts, to, options)?;
-    if plan.nodes().is_empty() {
-        if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
-            let why = StepFailure::new(format!(
-                "all selected nodes already run v{to}; only etcd needs an upgrade"
-            ));
-            let hint = format!(
-                "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
-                etcd.goal
-            );
-            return Err(why.hint(hint).into());
-        }
-        let text = "all selected nodes already run this version; nothing was changed";
-        return Err(OperationStop::Nothing(text, RunEnd::Done, 0));
-    }
-    concurrent_maintenance::refuse(&facts.others_at_work, options.rolling.despite_others)?;
-    let targets = collect_facts::targets(site, kube, &plan).await?;
-    let probe_worked = Arc::default();
-    let roll = |one: &VersionPlan| {
-        let change = Arc::new(KubernetesChange::new(one, &targets, options.back));
-        let work = Arc::new(RollingContext {
-            command: COMMAND,
-            step_suffix: match one.version == to {
-                true => String::new(),
-                false => format!("-{}", change.version),
-            },
-            site: site.clone(),
-            run: Arc::clone(run),
-            kube: kube.clone(),
-            options: options.rolling.clone(),
-            change: Arc::clone(&change) as _,
-            probe_worked: Arc::clone(&probe_worked),
-            stop: stop.clone(),
-        });
-        (change, work)
-    };
-    let rolls: Vec<_> = plan.versions.iter().map(roll).collect();
-    let Some((goal, last)) = rolls.last() else {
-        return Err(StepFailure::new("the plan has no version").into());
-    };
-    let mut notes = plan.notes.clone();
-    if !options.back {
-        let nodes = kube.nodes().await.map_err(StepFailure::from)?;
-        for (change, work) in &rolls {
-            programs::check(site, &nodes, change, change.version == goal.version)?;
-            notes.extend(change.find_bundles(work).await?);
-        }
-        let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
-        notes.extend(inspect_machines::check(site, kube, &nodes, &targets, &route).await?);
-        notes.extend(hand_edits::check(site, kube, &targets, options.discard_edits).await?);
-    }
-    notes.extend(check_cluster(site, kube, options, &targets, to).await?);
+impl Operation for UpgradeOptions {
+    type Facts = UpgradeFindings;
 
-    // Whatever can't be had is found before the first change.
-    let mut part = PlanPart::new(notes, Vec::new());
-    for (change, work) in &rolls {
-        part = part.ends_with(change.stage_step(work)?);
+    fn command(&self) -> &'static str {
+        COMMAND
     }
-    if let Some(etcd) = etcd {
-        let gate = etcd.disturbs.then(|| steps::gate::step(last));
-        part = part.ends_with(gate).followed_by(etcd.part);
+
+    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+        let kube = &node::open(&cx.site).await?;
+        status::lock_cluster(cx).await?;
+        let to = route::parse_version(&self.to)?;
+        let mut facts = collect_facts::facts(&cx.site, kube, self).await?;
+        // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
+        let reached = facts.etcd.filter(|_| facts.is_begun);
+        let etcd = etcd_upgrade::plan_to_newest(cx, &self.etcd_options(), reached).await?;
+        facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
+        let plan = plan(&facts, to, self)?;
+        if plan.nodes().is_empty() {
+            if let Some(etcd) = etcd.filter(|etcd| etcd.disturbs) {
+                let why = StepFailure::new(format!(
+                    "all selected nodes already run v{to}; only etcd needs an upgrade"
+                ));
+                let hint = format!(
+                    "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
+                    etcd.goal
+                );
+                return Err(why.hint(hint).into());
+            }
+            let text = "all selected nodes already run this version; nothing was changed";
+            return Err(OperationReport::done(text).into());
+        }
+        concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
+        let targets = collect_facts::targets(&cx.site, kube, &plan).await?;
+        let probe_worked = Arc::default();
+        let roll = |one: &VersionPlan| {
+            let change = Arc::new(KubernetesChange::new(one, &targets, self.back));
+            let work = Arc::new(RollingContext {
+                command: COMMAND,
+                step_suffix: match one.version == to {
+                    true => String::new(),
+                    false => format!("-{}", change.version),
+                },
+                cx: cx.clone(),
+                kube: kube.clone(),
+                options: self.rolling.clone(),
+                change: Arc::clone(&change) as _,
+                probe_worked: Arc::clone(&probe_worked),
+            });
+            (change, work)
+        };
+        let rolls: Vec<_> = plan.versions.iter().map(roll).collect();
+        let Some((goal, _)) = rolls.last() else {
+            return Err(StepFailure::new("the plan has no version").into());
+        };
+        let mut notes = plan.notes.clone();
+        if !self.back {
+            let nodes = kube.nodes().await.map_err(StepFailure::from)?;
+            for (change, work) in &rolls {
+                programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
+                notes.extend(change.find_bundles(work).await?);
+            }
+            let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
+            notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
+            notes.extend(hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?);
+        }
+        notes.extend(check_cluster(&cx.site, kube, self, &targets, to).await?);
+
+        Ok(UpgradeFindings {
+            notes,
+            etcd,
+            rolls,
+            to,
+            nodes: count_of(targets.len(), "node"),
+        })
     }
-    for (change, work) in &rolls {
-        part = part.followed_by(PlanPart::new(Vec::new(), change.steps(work)?));
+
+    fn plan(&self, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
+        // Whatever can't be had is found before the first change.
+        let mut part = PlanPart::from_notes(facts.notes.clone());
+        for (change, roll) in &facts.rolls {
+            part = part.ends_with(change.stage_step(roll)?);
+        }
+        if let Some(etcd) = &facts.etcd {
+            let gate = etcd.disturbs.then(|| steps::gate::step(last));
+            part = part.ends_with(gate).followed_by(etcd.part.clone());
+        }
+        for (change, roll) in &facts.rolls {
+            part = part.followed_by(PlanPart::from_steps(change.steps(roll)?));
+        }
+        Ok(OperationPlan::new(goal.title(&facts.nodes), part))
     }
-    let nodes = count_of(targets.len(), "node");
-    let done = format!("v{to} runs on {nodes}, all healthy");
-    last.roll_out(goal.title(&nodes), part, done).await
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = format!("v{} runs on {}, all healthy", facts.to, facts.nodes);
+        Ok(ended.into_report(cx, OperationReport::done(done), rolling::UNDONE))
+    }
 }
 
 /// Pods, removed APIs and the backup: notes for the plan, or a refusal.

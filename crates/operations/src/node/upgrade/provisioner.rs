@@ -1,16 +1,14 @@
 //! Other software for a node: brought to it, put in place, taken back.
 
 use crate::cluster::create::prepare::has_own_packages;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::{RunContext, StepFailure};
 use crate::node::kubespray;
 use crate::node::provisioner::NodeProvisioner;
 use indexmap::IndexMap;
-use kopsrun_journal::RecordedRun;
 use kopsrun_language::value::Value;
 use serde_json::json;
-use std::sync::Arc;
 
 const CHOICES: &str = "set the inventory variable provisioner to binaries (with kubernetes_programs), kubeadm, kubespray (with kubespray_dir), or the absolute path of your own playbook";
 
@@ -43,8 +41,7 @@ impl UpgradePart {
 /// What is to be installed where.
 #[derive(Clone, Copy)]
 pub(super) struct SoftwareTarget<'a> {
-    pub(super) site: &'a ClusterSite,
-    pub(super) run: &'a Arc<RecordedRun>,
+    pub(super) cx: &'a RunContext,
     /// `v1.21.0`
     pub(super) version: &'a str,
     /// kubeadm changes what the cluster knows of itself; after the first control plane that is done.
@@ -87,7 +84,7 @@ impl NodeProvisioner {
             }
         };
         let vars = software.for_kubespray(hosts);
-        let of = (software.site, software.run);
+        let of = software.cx;
         kubespray.run(names, limit, vars, of).await
     }
 
@@ -109,15 +106,11 @@ impl NodeProvisioner {
     }
 
     fn parts<'a>(&'a self, software: SoftwareTarget<'a>) -> StepFileRun<'a> {
-        StepFileRun {
-            site: software.site,
-            run: software.run,
-            file: match self {
-                Self::Own(path) => path,
-                Self::Kubeadm => "upgrade-kubeadm.yml",
-                _ => "upgrade-binaries.yml",
-            },
-        }
+        software.cx.step_file(match self {
+            Self::Own(path) => path,
+            Self::Kubeadm => "upgrade-kubeadm.yml",
+            _ => "upgrade-binaries.yml",
+        })
     }
 }
 
@@ -131,7 +124,7 @@ impl SoftwareTarget<'_> {
 
     /// It writes the version as the inventory does, and leaves the pods to us.
     fn for_kubespray(self, host: &str) -> IndexMap<String, Value> {
-        let known = (self.site.variable)(host, "kube_version").unwrap_or_default();
+        let known = (self.cx.site.variable)(host, "kube_version").unwrap_or_default();
         let version = match known.starts_with('v') {
             true => self.version,
             false => self.version.trim_start_matches('v'),

@@ -4,20 +4,18 @@ use crate::certs::renew::collect_facts::{certificate, replace_certificate};
 use crate::certs::renew::facts::CertificateLocation;
 use crate::certs::renew::processes;
 use crate::certs::renew::renew_context::RenewContext;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::machine::read_machine;
 use crate::saved_files::COPY_WHOLE;
 use crate::wording::count_of;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, quote};
-use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
+use kopsrun_journal::EventSink;
 use kopsrun_safe_types::secret::Secret;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How long etcd may take to show a new certificate: it reads its files for every connection.
 const SHOWN: Duration = Duration::from_secs(30);
@@ -25,10 +23,7 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 type NodeRenewal = (Arc<RenewContext>, String);
 
-pub(in crate::certs::renew) fn step(
-    work: &Arc<RenewContext>,
-    host: &str,
-) -> Box<dyn OperationStep> {
+pub(in crate::certs::renew) fn step(work: &Arc<RenewContext>, host: &str) -> SharedStep {
     let readers = match work.kubelet_target(host) {
         Some(_) => "the kubelet and other components",
         None => "control-plane components",
@@ -47,7 +42,7 @@ async fn check((work, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
         return Ok(StepCheck::Needed);
     }
     let files = count_of(work.places(host).count(), "file");
-    let health = work.health.gate(false).await?;
+    let health = work.health.gate(&work.cx, false).await?;
     Ok(StepCheck::Done(format!("{files} renewed; {health}")))
 }
 
@@ -58,8 +53,8 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
     for (target, place) in work.places(host) {
         new.push((place, work.successor(target).await?));
     }
-    work.health.gate(false).await?;
-    check_cancelled(&work.stop)?;
+    work.health.gate(&work.cx, false).await?;
+    work.cx.check_cancelled()?;
     for (place, new) in &new {
         install(work, remote, place, new).await?;
     }
@@ -72,22 +67,28 @@ async fn run((work, host): &NodeRenewal) -> Result<(), StepFailure> {
         ))
         .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration")
     };
-    poll_until(look, (PAUSE, SHOWN), &CancellationToken::new(), late).await?;
+    work.cx
+        .wait()
+        .uninterruptible()
+        .until(
+            "the new certificate to be served",
+            (PAUSE, SHOWN),
+            look,
+            late,
+        )
+        .await?;
     let paths = work.paths(host);
     let old = processes::find_stale_processes(remote, &read_machine(remote).await?, &paths).await?;
     if !old.is_empty() {
         let names: Vec<&str> = old.iter().map(|old| old.kind.program()).collect();
-        work.run.emit(RunEvent::Note {
-            level: MessageLevel::Info,
-            text: format!("restarting {}", names.join(", ")),
-            host: Some(host.clone()),
-        });
+        work.cx
+            .inform(Some(host), format!("restarting {}", names.join(", ")));
         processes::restart(remote, &paths).await?;
     }
     if !work.health.comes_later() {
         work.wait_for_control_plane(host).await?;
     }
-    work.health.gate(false).await.map(drop)
+    work.health.gate(&work.cx, false).await.map(drop)
 }
 
 /// One file: the old one is kept beside, the new one takes its place by a rename.
@@ -122,7 +123,7 @@ async fn install(
 }
 
 fn backup_path(work: &RenewContext, place: &CertificateLocation) -> String {
-    format!("{}{BEFORE}{}", place.path, work.run.id())
+    format!("{}{BEFORE}{}", place.path, work.cx.run.id())
 }
 
 /// Old certificates come back, unless the new ones serve: those stay.

@@ -1,9 +1,8 @@
 //! The proof: a last look at all nodes, and at etcd.
 
 use crate::certs::renew::renew_context::RenewContext;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::wording::count_of;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use std::time::Duration;
 const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(in crate::certs::renew) fn step(work: &Arc<RenewContext>) -> Box<dyn OperationStep> {
+pub(in crate::certs::renew) fn step(work: &Arc<RenewContext>) -> SharedStep {
     StepDefinition::once("verify", run)
         .title("Verify all certificates and the cluster")
         .sentence("check that every file and port has its new certificate and that etcd is healthy")
@@ -23,9 +22,12 @@ async fn run(work: &RenewContext) -> Result<String, StepFailure> {
     for host in &work.hosts {
         let look = || async { Ok(work.unfinished_on(host).await?.map_or(Ok(()), Err)) };
         let late = |why| StepFailure::new(format!("{host}: {why}"));
-        poll_until(look, (PAUSE, SETTLE), &work.stop, late).await?;
+        work.cx
+            .wait()
+            .until(host, (PAUSE, SETTLE), look, late)
+            .await?;
     }
-    let health = work.health.gate(true).await?;
+    let health = work.health.gate(&work.cx, true).await?;
     for host in &work.hosts {
         work.wait_for_control_plane(host).await?;
     }

@@ -6,7 +6,7 @@ use crate::cluster::create::create_context::{CreateContext, PlannedNode, finish_
 use crate::cluster::create::machine_state::{CreationState, DIR};
 use crate::cluster::spec::ApiEndpoint;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use futures::future::try_join_all;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ run_kubeadm init phase mark-control-plane --config $dir/init.yaml
 run_kubeadm init phase bootstrap-token --config $dir/init.yaml --skip-token-print
 record_stage uploaded ''";
 
-pub(super) fn preflight_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(super) fn preflight_step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("preflight", check_preflight, run_preflight)
         .title("Pull the control plane's images")
         .sentence("run kubeadm's preflight checks on all control-plane machines at once")
@@ -75,7 +75,7 @@ async fn run_preflight(work: &CreateContext) -> Result<(), StepFailure> {
     finish_all(each).await
 }
 
-pub(super) fn seed_step(work: &Arc<CreateContext>) -> Option<Box<dyn OperationStep>> {
+pub(super) fn seed_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
     let step = StepDefinition::new("seed-files", check_seed_files, write_seed_files)
         .title("Restore the control plane's files")
         .sentence("write the CAs, keys and API server settings to all control-plane machines");
@@ -129,7 +129,7 @@ async fn write_seed_files(work: &CreateContext) -> Result<(), StepFailure> {
     finish_all(each).await
 }
 
-pub(super) fn init_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(super) fn init_step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("kubeadm-init", check_init, run_init)
         .title(format!("Start the control plane on {}", work.init_node().host()))
         .sentence(match work.has_seed() {
@@ -177,7 +177,7 @@ async fn run_init(work: &CreateContext) -> Result<(), StepFailure> {
         })
 }
 
-pub(super) fn upload_step(work: &Arc<CreateContext>) -> Option<Box<dyn OperationStep>> {
+pub(super) fn upload_step(work: &Arc<CreateContext>) -> Option<SharedStep> {
     let step = StepDefinition::new("kubeadm-upload", check_upload, run_upload)
         .title("Update kubeadm's objects in the cluster")
         .sentence("write kubeadm-config, kubelet-config and cluster-info, from which the other machines join");

@@ -4,7 +4,7 @@ use crate::certs::list_certs;
 use crate::cluster::create::create_context::{CreateContext, PlannedNode, read_states};
 use crate::cluster::create::machine_state::{CreationState, DIR};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure, check_cancelled};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::etcd::status;
 use crate::node::add::kubeconfig::KubeconfigCluster;
 use crate::node::api_route::{self, host_and_port};
@@ -16,6 +16,7 @@ use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::kube::{KubeClient, is_ready};
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -65,7 +66,7 @@ replace_server kubelet.conf "$init" "$endpoint" || true
 [ ! -e $dir/restart ] || { systemctl restart kubelet; rm $dir/restart; }
 record_stage joined ''"#;
 
-pub(super) fn step(work: &Arc<CreateContext>) -> Option<Box<dyn OperationStep>> {
+pub(super) fn step(work: &Arc<CreateContext>) -> Option<SharedStep> {
     let others = work.nodes.len() - 1;
     let step = StepDefinition::new(STEP, check_joined, join_all_nodes)
         .title(format!("Join {}", count_of(others, "more node")))
@@ -140,7 +141,7 @@ impl NodeJoins<'_> {
 
     async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let (work, name) = (self.work, &node.registration.name);
-        check_cancelled(&work.stop)?;
+        work.cx.check_cancelled()?;
         // A kubeadm that lives on from an earlier run needs its token until it ends.
         work.run_script(node, ":").await?;
         let state = node.read_state().await?;
@@ -159,7 +160,7 @@ impl NodeJoins<'_> {
             ))
         })?;
         self.switch_to_endpoint(node).await?;
-        work.report_progress(STEP, format!("{} has joined", node.host()));
+        work.cx.progress(format!("{} has joined", node.host()));
         Ok(())
     }
 

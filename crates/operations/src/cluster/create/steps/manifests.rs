@@ -2,7 +2,7 @@
 
 use crate::cluster::create::create_context::CreateContext;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use kopsrun_language::yaml;
 use kopsrun_safe_types::secret::Secret;
 use sha2::{Digest, Sha256};
@@ -73,7 +73,7 @@ fn find_flannel_network(document: &yaml::YamlNode) -> Option<String> {
 pub(super) fn step(
     work: &Arc<CreateContext>,
     kind: ManifestKind,
-) -> Result<Option<Box<dyn OperationStep>>, StepFailure> {
+) -> Result<Option<SharedStep>, StepFailure> {
     let (stage, title, paths) = match kind {
         ManifestKind::Network => (
             "network",

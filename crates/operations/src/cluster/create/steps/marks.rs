@@ -3,7 +3,7 @@
 use crate::cluster::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
 use crate::cluster::create::machine_state::DIR;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::wording::count_of;
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ trace=$(list_traces | head -n 1)
 find $dir -type f ! -name lock -delete
 record_stage mark "$mark""#;
 
-pub(super) fn set_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(super) fn set_step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("mark-machines", check_set, set_marks)
         .title(format!(
             "Mark {}",
@@ -26,7 +26,7 @@ pub(super) fn set_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
         .bind_context(work)
 }
 
-pub(in crate::cluster::create) fn remove_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(in crate::cluster::create) fn remove_step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("remove-marks", check_removed, remove_marks)
         .title("Remove the marks")
         .sentence(format!("delete {DIR}: the cluster is complete"))

@@ -9,8 +9,7 @@ mod verify;
 use super::create_context::CreateContext;
 use super::prepare::MachinePreparation;
 use crate::cluster::bundle::supply::BundleSupply;
-use crate::engine::StepFailure;
-use crate::engine::driver::PlanPart;
+use crate::engine::{PlanPart, StepFailure};
 use manifests::ManifestKind;
 use std::sync::Arc;
 
@@ -27,8 +26,7 @@ pub(super) fn build_part(
         repository.clone_into(&mut spec.image_repository);
     }
     let preparation = MachinePreparation {
-        site: work.site.clone(),
-        run: Arc::clone(&work.run),
+        cx: work.cx.clone(),
         hosts: spec.hosts(),
         spec,
         version: work.version,

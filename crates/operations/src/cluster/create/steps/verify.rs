@@ -2,18 +2,17 @@
 
 use crate::cluster::create::create_context::{CreateContext, PlannedNode, finish_all};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::etcd::status;
 use crate::node::probe_pod::PodProbe;
 use crate::node::{api, readiness};
 use kopsrun_cluster::kube::{KubeClient, Pod, node_of, pod_is_ready};
-use kopsrun_journal::EventSink;
 use std::sync::Arc;
 
 const STEP: &str = "verify-cluster";
 const DNS_DEPLOYMENT: &str = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
 
-pub(super) fn label_step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(super) fn label_step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("label-nodes", check_labels, set_labels)
         .title("Set labels and taints")
         .sentence("wait until every node has registered, and set `node_labels` and `node_taints`")
@@ -50,7 +49,7 @@ async fn set_labels(work: &CreateContext) -> Result<(), StepFailure> {
     finish_all(each).await
 }
 
-pub(super) fn step(work: &Arc<CreateContext>) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new(STEP, check_verified, verify_cluster)
         .title("Verify the cluster")
         .sentence("wait for all nodes, API servers and etcd members; a test pod on each node resolves a name and reaches another node")
@@ -79,10 +78,9 @@ async fn verify_cluster(work: &CreateContext) -> Result<(), StepFailure> {
         wait_for_dns(work, &kube, dns["spec"]["replicas"].as_u64().unwrap_or(1)).await?;
     }
     let probe = PodProbe {
-        site: &work.site,
-        run: &work.run,
+        site: &work.cx.site,
+        wait: work.cx.wait(),
         kube: &kube,
-        stop: &work.stop,
     };
     // Only a restored cluster may have policies that forbid the test pod.
     let must_work = (!work.has_seed()).then_some(true);
@@ -106,11 +104,10 @@ async fn wait_for_node(
         &node.registration.name,
         readiness::ReadinessConditions::default(),
     );
-    let progress = (STEP, work.run.as_ref() as &dyn EventSink);
-    let ready = readiness::wait(kube, name, &wanted, work.patience, progress, &work.stop).await;
+    let ready = readiness::wait(kube, name, &wanted, work.patience, work.cx.wait()).await;
     ready.map_err(|why| why.hint("check that the network add-on uses the range of `kube_pods_subnet`, and that its images can be pulled"))?;
     if node.registration.is_plane {
-        api::wait_for_apiserver(&work.site, node.host(), work.patience, &work.stop).await?;
+        api::wait_for_apiserver(&work.cx.site, node.host(), work.patience, work.cx.wait()).await?;
     }
     Ok(())
 }

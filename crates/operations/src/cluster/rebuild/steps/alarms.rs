@@ -12,7 +12,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
 }
 
 async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
-    let etcd = status::open_through(&[work.site.host(&work.init_host).await?]).await?;
+    let etcd = status::open_through(&[work.cx.site.host(&work.init_host).await?]).await?;
     etcd.disarm_former_members().await?;
     etcd.check_writes().await?;
     Ok("a write has succeeded".to_owned())

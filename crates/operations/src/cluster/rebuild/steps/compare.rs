@@ -7,6 +7,7 @@ use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::wording::count_of;
 use futures::future::try_join_all;
+use kopsrun_journal::EventSink;
 use std::collections::BTreeMap;
 
 pub(super) fn step() -> StepDefinition<RebuildContext> {
@@ -24,7 +25,7 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
     };
     let hosts = work.spec.hosts();
     let read = hosts.iter().map(|host| async move {
-        InstalledSoftware::read_from_host(&work.site.host(host).await?).await
+        InstalledSoftware::read_from_host(&work.cx.site.host(host).await?).await
     });
     let mut differences = BTreeMap::<String, Vec<&str>>::new();
     for (host, new) in hosts.iter().zip(try_join_all(read).await?) {
@@ -33,7 +34,8 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
         }
     }
     for (difference, hosts) in &differences {
-        work.warn(format!("{}: {difference}", hosts.join(", ")));
+        work.cx
+            .warn(None, format!("{}: {difference}", hosts.join(", ")));
     }
     Ok(match differences.len() {
         0 => "same system, packages and hashes as before".to_owned(),

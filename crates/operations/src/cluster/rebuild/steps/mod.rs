@@ -10,35 +10,29 @@ mod workloads;
 
 use super::set_contents::SetContents;
 use crate::cluster::spec::ClusterSpec;
-use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::driver::PlanPart;
 use crate::engine::step::StepDefinition;
+use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::node::{self, api, api_route};
 use constcat::concat;
 use indexmap::IndexMap;
 use kopsrun_cluster::kube::{KubeClient, PORT};
 use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
 pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
-use kopsrun_journal::{EventSink, MessageLevel, RecordedRun, RunEvent};
 use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// Controllers that have just started write to the same objects.
 const WRITE_ATTEMPTS: u32 = 10;
 
-pub(super) struct RebuildContext {
-    pub(super) site: ClusterSite,
-    pub(super) run: Arc<RecordedRun>,
+pub(crate) struct RebuildContext {
+    pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
     pub(super) contents: SetContents,
     pub(super) init_host: String,
     pub(super) workload_timeout: Duration,
     /// How many pods run, for the last line.
     pub(super) workloads: OnceLock<String>,
-    pub(super) stop: CancellationToken,
 }
 
 pub(super) fn before_init(work: &Arc<RebuildContext>) -> PlanPart {
@@ -64,7 +58,7 @@ fn bind_steps<const N: usize>(
     work: &Arc<RebuildContext>,
     steps: [StepDefinition<RebuildContext>; N],
 ) -> PlanPart {
-    PlanPart::new(Vec::new(), steps.map(|step| step.bind_context(work)).into())
+    PlanPart::from_steps(steps.map(|step| step.bind_context(work)))
 }
 
 fn text(value: &Json) -> &str {
@@ -72,16 +66,8 @@ fn text(value: &Json) -> &str {
 }
 
 impl RebuildContext {
-    fn warn(&self, text: String) {
-        self.run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text,
-            host: None,
-        });
-    }
-
     fn init_address(&self) -> Result<String, StepFailure> {
-        let address = node::address(&self.site, &self.init_host).ok_or_else(|| {
+        let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {
             StepFailure::new(format!(
                 "{} has no IP address in the inventory",
                 self.init_host
@@ -93,7 +79,7 @@ impl RebuildContext {
 
     /// Never through the endpoint or `--kubeconfig`: they may lead to another cluster.
     async fn kube(&self) -> Result<KubeClient, StepFailure> {
-        api::plane(&self.site, &self.init_host).await
+        api::plane(&self.cx.site, &self.init_host).await
     }
 
     /// Changes one object, if it exists and `change` makes a difference.
@@ -145,7 +131,7 @@ impl RebuildContext {
             "stdin": input.to_string(),
             "expand_argument_vars": false,
         });
-        let remote = self.site.host(&self.init_host).await?;
+        let remote = self.cx.site.host(&self.init_host).await?;
         remote
             .run(remote.task("command", arguments), IndexMap::new())
             .await?;

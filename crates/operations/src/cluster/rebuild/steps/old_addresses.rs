@@ -5,6 +5,7 @@ use crate::cluster::rebuild::configuration::{items, names_any};
 use crate::engine::StepFailure;
 use crate::node::{self, api_route};
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_journal::EventSink;
 use serde_json::json;
 
 pub(super) async fn warn_of_old_addresses(
@@ -16,7 +17,7 @@ pub(super) async fn warn_of_old_addresses(
     let mut gone = old.addresses.clone();
     gone.extend(old.endpoint().and_then(host_of));
     let planes = work.spec.planes.iter();
-    let current = planes.filter_map(|host| node::address(&work.site, host));
+    let current = planes.filter_map(|host| node::address(&work.cx.site, host));
     for address in current.chain(host_of(&work.spec.endpoint.host_and_port())) {
         gone.remove(&address);
     }
@@ -36,7 +37,7 @@ pub(super) async fn warn_of_old_addresses(
             let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
             // kubeadm writes these again.
             if !["kubeadm-config", "cluster-info"].contains(&name) {
-                work.warn(format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
+                work.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
             }
         }
     }

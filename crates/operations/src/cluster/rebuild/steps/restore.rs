@@ -32,6 +32,7 @@ pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
 async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
     let script = format!("cd {ETCD_DATA} && [ -s member/snap/db ] && ls; exit 0");
     let listing = work
+        .cx
         .site
         .host(&work.init_host)
         .await?
@@ -46,9 +47,9 @@ async fn check(work: &RebuildContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
     let (host, snapshot) = (&work.init_host, &work.contents.snapshot_manifest);
-    let remote = work.site.host(host).await?;
+    let remote = work.cx.site.host(host).await?;
     // Its own for each run: the restore of a killed one may still be writing.
-    let staging = format!("{ETCD_DATA}/restoring-{}", work.run.id());
+    let staging = format!("{ETCD_DATA}/restoring-{}", work.cx.run.id());
     let prepare = format!(
         "set -e; install -d -m 700 {ETCD_DATA}; cd {ETCD_DATA}; rm -rf restoring-*; [ ! -e member ] || exit 0
          install -d -m 700 {}; df -Pk . | awk 'NR == 2 {{ print $4 }}'",
@@ -81,7 +82,7 @@ async fn run(work: &RebuildContext) -> Result<(), StepFailure> {
             quote(&staging),
             quote(&host.to_lowercase()),
             quote(&format!("https://{}:2380", work.init_address()?)),
-            quote(&format!("kopsrun-{}", work.run.id())),
+            quote(&format!("kopsrun-{}", work.cx.run.id())),
         );
         if remote.script(&script).await?.trim() == "restored" {
             return Ok(());

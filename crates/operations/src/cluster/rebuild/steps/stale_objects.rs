@@ -7,11 +7,11 @@ use super::{RebuildContext, text};
 use crate::cluster::create::kubeadm_config::merge_over;
 use crate::cluster::rebuild::set_contents::parse_mapping;
 use crate::cluster::spec::ClusterSpec;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
+use kopsrun_journal::EventSink;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -138,14 +138,17 @@ async fn reset_nodes(
         }
         let spec = node.spec.clone().unwrap_or_default();
         if let Some(id) = spec.provider_id {
-            work.warn(format!(
+            work.cx.warn(None, format!(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
             ));
         }
         if spec.unschedulable == Some(true) {
-            work.warn(format!(
-                "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
-            ));
+            work.cx.warn(
+                None,
+                format!(
+                    "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
+                ),
+            );
         }
     }
     Ok(staying)
@@ -218,7 +221,10 @@ async fn wait_for_etcd_pod(work: &RebuildContext, kube: &KubeClient) -> Result<(
         ))
         .hint("check the log on the machine: journalctl -u kubelet")
     };
-    poll_until(look, MIRROR_POD, &work.stop, late).await
+    work.cx
+        .wait()
+        .until("the etcd pod to register", MIRROR_POD, look, late)
+        .await
 }
 
 async fn write_mark(work: &RebuildContext, kube: &KubeClient) -> Result<(), StepFailure> {

@@ -3,13 +3,13 @@
 use super::{RebuildContext, text};
 use crate::cluster::rebuild::configuration::items;
 use crate::cluster::rebuild::{differences, record};
+use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepFailure, check_cancelled};
 use crate::wording::count_of;
 use jiff::Timestamp;
-use kopsrun_journal::{EventSink, RunEvent};
+use kopsrun_journal::EventSink;
 use serde_json::Value as Json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const ID: &str = "workloads";
 const PAUSE: Duration = Duration::from_secs(2);
@@ -74,8 +74,7 @@ fn measure_progress(pods: &[Json], owners: &[Json], taken: Timestamp) -> Workloa
 }
 
 async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
-    let (kube, begin) = (work.kube().await?, Instant::now());
-    let mut last_count = None;
+    let (kube, mut wait) = (work.kube().await?, work.cx.wait().begin("pods"));
     let progress = loop {
         let pods = kube.objects("/api/v1/pods").await?.unwrap_or_default();
         let mut owners = kube
@@ -88,36 +87,28 @@ async fn run(work: &RebuildContext) -> Result<String, StepFailure> {
                 .unwrap_or_default(),
         );
         let progress = measure_progress(&pods, &owners, work.contents.set.manifest.taken);
-        if progress.starting.is_empty() || begin.elapsed() > work.workload_timeout {
+        if progress.starting.is_empty() || wait.elapsed() > work.workload_timeout {
             break progress;
         }
-        if last_count.replace(progress.ready) != Some(progress.ready) {
-            work.run.emit(RunEvent::Progress {
-                step: Some(ID.to_owned()),
-                text: format!(
-                    "{} Ready, waiting for {}",
-                    count_of(progress.ready, "pod"),
-                    list_some(&progress.starting)
-                ),
-                done: None,
-                total: None,
-            });
-        }
-        check_cancelled(&work.stop)?;
-        tokio::time::sleep(PAUSE).await;
+        let reason = format!(
+            "{} Ready, not yet: {}",
+            count_of(progress.ready, "pod"),
+            list_some(&progress.starting)
+        );
+        wait.pause(PAUSE, &reason).await?;
     };
     for (pods, state) in [
         (&progress.starting, "not Ready yet"),
         (&progress.unschedulable, "no node has room or fits"),
     ] {
         if !pods.is_empty() {
-            work.warn(format!("{state}: {}", list_some(pods)));
+            work.cx.warn(None, format!("{state}: {}", list_some(pods)));
         }
     }
     for difference in
         differences::compare_images(&work.contents.images, &record::read_images(&kube).await?)
     {
-        work.warn(difference);
+        work.cx.warn(None, difference);
     }
     let ready = format!("{} Ready", count_of(progress.ready, "pod"));
     let summary = match progress.starting.len() + progress.unschedulable.len() {

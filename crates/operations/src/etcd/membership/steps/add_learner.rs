@@ -35,7 +35,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.verify_lock().await?;
+    work.cx.verify_cluster_lock().await?;
     let urls = [work.home.peer_url.clone()];
     work.etcd.add_learner(&urls).await?;
     Ok(())

@@ -2,7 +2,7 @@
 
 use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure, check_cancelled};
+use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
@@ -45,26 +45,20 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    let begin = Instant::now();
+    let mut wait = work.cx.wait().begin("the learner");
     let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
     loop {
         if matches!(check(work).await?, StepCheck::Done(_)) {
             return Ok(());
         }
-        check_cancelled(&work.stop)?;
         let result = entries_behind(work).await;
+        let mut reason = String::new();
         if let Ok(Some(lag)) = result {
             let first = *first.get_or_insert(lag);
             if lag < least {
                 (least, nearer) = (lag, Instant::now());
             }
-            let text = format!("{lag} entries behind{}", eta(begin.elapsed(), first, lag));
-            work.progress(
-                "catch-up",
-                text,
-                Some(first.saturating_sub(lag)),
-                Some(first),
-            );
+            reason = format!("{lag} entries behind{}", eta(wait.elapsed(), first, lag));
         }
         if nearer.elapsed() > STALLED {
             return Err(match result {
@@ -76,7 +70,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
                 .hint("writes arrive faster than the learner applies them: check its disk, or reduce the load on the cluster"),
             });
         }
-        tokio::time::sleep(BETWEEN * 3).await;
+        wait.pause(BETWEEN * 3, &reason).await?;
     }
 }
 

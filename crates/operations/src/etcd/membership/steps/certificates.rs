@@ -37,7 +37,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 /// Done: all files that the settings name are there, and those of the backup are as they were.
 async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if work.issues {
-        let (shares, adoption) = issue(&work.site, &work.template_member, &work.home).await?;
+        let (shares, adoption) = issue(&work.cx.site, &work.template_member, &work.home).await?;
         let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
         return Ok(match missing.is_empty() {
             true => StepCheck::Done(format!("issued on {}", work.template_member.host)),
@@ -57,7 +57,8 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(set) = &work.set else {
         return Ok(StepCheck::Done("present on the machine".to_owned()));
     };
-    let (_opened, archive) = set.read_verified_archive(&work.home.host, &work.site.backup_keys)?;
+    let (_opened, archive) =
+        set.read_verified_archive(&work.home.host, &work.cx.site.backup_keys)?;
     for entry in kopsrun_backup::select_entries(archive, &paths_in_set(work, set)) {
         if entry.sha256.is_empty() {
             continue;
@@ -87,7 +88,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         faulty.map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", "))),
     );
     if faults.is_empty() && work.issues {
-        let (shares, adoption) = issue(&work.site, template, &work.home).await?;
+        let (shares, adoption) = issue(&work.cx.site, template, &work.home).await?;
         let missing = credentials::missing_files(&shares, &work.remote, &adoption).await?;
         faults.extend(
             missing
@@ -114,7 +115,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
 
 async fn install(work: &MembershipContext) -> Result<(), StepFailure> {
     if work.issues {
-        let (shares, adoption) = issue(&work.site, &work.template_member, &work.home).await?;
+        let (shares, adoption) = issue(&work.cx.site, &work.template_member, &work.home).await?;
         let signer = &work.template_member.remote;
         return credentials::place(&shares, &work.remote, signer, &adoption).await;
     }
@@ -123,15 +124,21 @@ async fn install(work: &MembershipContext) -> Result<(), StepFailure> {
     };
     let options = RestoreOptions {
         only: paths_in_set(work, set),
-        keys: work.site.backup_keys.clone(),
+        keys: work.cx.site.backup_keys.clone(),
         ..RestoreOptions::default()
     };
     // Compared with the live authority when the plan was made.
     let live = BTreeMap::new();
-    kopsrun_backup::restore(set, &work.remote, &live, &options, &DetailSink(&work.run))
-        .await
-        .map(drop)
-        .map_err(|halfway| halfway.error.into())
+    kopsrun_backup::restore(
+        set,
+        &work.remote,
+        &live,
+        &options,
+        &DetailSink(&work.cx.run),
+    )
+    .await
+    .map(drop)
+    .map_err(|halfway| halfway.error.into())
 }
 
 /// A note for each file belongs in the record, and on the screen only with `-v`.

@@ -7,6 +7,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::{MembershipContext, TemplateMember};
 use crate::node::copy_binary;
 use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value as Json, json};
 
@@ -40,7 +41,7 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
     } = &work.template_member;
     let mut more = Vec::new();
     // The operator may name a program with -e etcd_binary=PATH.
-    if work.lacks_program(&look) && !work.site.request.extra_vars.contains_key("etcd_binary") {
+    if work.lacks_program(&look) && !work.cx.site.request.extra_vars.contains_key("etcd_binary") {
         more.push(("etcd_programs", json!(fetch_binaries(work, true).await?)));
     } else if service.is_in_docker() {
         more.push(("etcd_programs", json!(fetch_binaries(work, false).await?)));
@@ -117,7 +118,7 @@ async fn fetch_binaries(
         why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;
     let text = format!("copying etcd from {}", work.template_member.host);
-    work.progress("prepare", text, None, None);
+    work.cx.progress(text);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
     let beside = format!(
         "for p in {0}/etcdctl {0}/etcdutl; do [ -x \"$p\" ] && echo \"$p\"; done; exit 0",
@@ -129,7 +130,7 @@ async fn fetch_binaries(
         .into_iter()
         .filter(|path| beside.lines().any(|line| line == path));
     let paths: Vec<String> = tools.chain(with_etcd.then(|| program.clone())).collect();
-    let (cache_dir, mut fetched) = (copy_binary::binary_cache_dir(&work.run), Vec::new());
+    let (cache_dir, mut fetched) = (copy_binary::binary_cache_dir(&work.cx.run), Vec::new());
     for path in paths {
         let copy = cache_dir.entry(path.rsplit('/').next().unwrap_or(&path));
         copy_binary::download_binary(remote, &path, &copy).await?;

@@ -32,7 +32,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    work.verify_lock().await?;
+    work.cx.verify_cluster_lock().await?;
     let new_node = work
         .new_member()
         .await?

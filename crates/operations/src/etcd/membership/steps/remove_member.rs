@@ -2,15 +2,14 @@
 
 use super::{BETWEEN, MembershipStep, StepForecast};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure, check_cancelled};
+use crate::engine::{RunContext, StepCheck, StepFailure};
 use crate::etcd::members;
 use crate::etcd::membership::facts::MembershipOrder;
 use crate::etcd::membership::membership_context::MembershipContext;
 use crate::etcd::membership::step_rules;
 use kopsrun_cluster::etcd::quorum::{self, MembershipChange};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
-use std::time::{Duration, Instant};
-use tokio_util::sync::CancellationToken;
+use std::time::Duration;
 
 /// How long a cluster that can't bear a removal is asked again.
 const PASSES: Duration = Duration::from_secs(15);
@@ -33,14 +32,14 @@ pub(crate) trait MemberRemoval: Send + Sync + 'static {
     fn leaving_member(&self) -> Option<(&EtcdCluster, u64)>;
 
     /// Cancelled by Ctrl-C.
-    fn stop_token(&self) -> &CancellationToken;
+    fn cx(&self) -> &RunContext;
 
     /// The last check before the removal, against a view taken just now.
     fn check_removal(
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>> + Send;
+    ) -> impl Future<Output = Result<(), StepFailure>>;
 }
 
 pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
@@ -54,7 +53,7 @@ async fn check<C: MemberRemoval>(work: &C) -> Result<StepCheck, StepFailure> {
     let Some((etcd, id)) = work.leaving_member() else {
         return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
-    let view = wait_for_view(etcd, work.stop_token(), |_| true).await?;
+    let view = wait_for_view(etcd, work.cx(), |_| true).await?;
     if view.stale {
         return Ok(StepCheck::Blocked(quorum_lost()));
     }
@@ -68,13 +67,13 @@ async fn run<C: MemberRemoval>(work: &C) -> Result<(), StepFailure> {
         return Ok(());
     };
     // A member that has just become a voter may cost the others a moment.
-    let view = wait_for_view(etcd, work.stop_token(), |view| {
+    let view = wait_for_view(etcd, work.cx(), |view| {
         view.by_id(id).is_none_or(|seen| {
             seen.member.learner || quorum::may_remove(view.voters(), !seen.healthy()).is_ok()
         })
     })
     .await?;
-    check_cancelled(work.stop_token())?;
+    work.cx().check_cancelled()?;
     if view.stale {
         return Err(quorum_lost());
     }
@@ -92,16 +91,16 @@ fn quorum_lost() -> StepFailure {
 /// The first view that the quorum confirms and that `is_settled`, or else the last one.
 async fn wait_for_view(
     etcd: &EtcdCluster,
-    stop: &CancellationToken,
+    cx: &RunContext,
     is_settled: impl Fn(&ClusterView) -> bool,
 ) -> Result<ClusterView, StepFailure> {
-    let begin = Instant::now();
+    let mut wait = cx.wait().uninterruptible().begin("a stable quorum");
     loop {
         let view = etcd.cluster_view().await?;
-        if !view.stale && is_settled(&view) || begin.elapsed() > PASSES || stop.is_cancelled() {
+        if !view.stale && is_settled(&view) || wait.elapsed() > PASSES || cx.stop.is_cancelled() {
             return Ok(view);
         }
-        tokio::time::sleep(BETWEEN * 5).await;
+        wait.pause(BETWEEN * 5, "").await?;
     }
 }
 
@@ -110,8 +109,8 @@ impl MemberRemoval for MembershipContext {
         Some((&self.etcd, self.old.as_ref()?.id))
     }
 
-    fn stop_token(&self) -> &CancellationToken {
-        &self.stop
+    fn cx(&self) -> &RunContext {
+        &self.cx
     }
 
     async fn check_removal(
@@ -133,6 +132,6 @@ impl MemberRemoval for MembershipContext {
                 StepCheck::Blocked(why) => return Err(why),
             }
         }
-        self.verify_lock().await
+        self.cx.verify_cluster_lock().await
     }
 }

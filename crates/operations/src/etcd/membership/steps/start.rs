@@ -2,12 +2,11 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure, check_cancelled};
+use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::facts::DataDirState;
 use crate::etcd::membership::membership_context::MembershipContext;
-use kopsrun_cluster::EtcdMember;
-use kopsrun_cluster::MemberHealth;
-use std::time::{Duration, Instant};
+use kopsrun_cluster::{EtcdMember, MemberHealth};
+use std::time::Duration;
 
 /// How long a member may take from its start until it has told its name: an election may come in between, and for a static pod
 /// its image is fetched first.
@@ -61,24 +60,17 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
         )));
     }
     work.run_playbook_tag(&work.home.host, "start", &[]).await?;
-    let (begin, mut said) = (Instant::now(), 0);
+    let mut wait = work.cx.wait().begin(&format!("{} to join", work.home.host));
     let limit = if work.template_member.service.image().is_some() {
         START_POD
     } else {
         START
     };
     while !matches!(check(work).await?, StepCheck::Done(_)) {
-        if begin.elapsed() > limit {
+        if wait.elapsed() > limit {
             return Err(didnt_start(work, limit).await);
         }
-        check_cancelled(&work.stop)?;
-        let waited = begin.elapsed().as_secs();
-        if waited > said {
-            said = waited;
-            let text = format!("waiting for {} to join ({waited} s)", work.home.host);
-            work.progress("start", text, None, None);
-        }
-        tokio::time::sleep(PAUSE).await;
+        wait.pause(PAUSE, "").await?;
     }
     Ok(())
 }

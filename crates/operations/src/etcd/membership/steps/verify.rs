@@ -6,7 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::membership_context::MembershipContext;
 use crate::wording::count_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// How long the cluster may take to be well again after the last change.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ async fn check(work: &MembershipContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
-    let begin = Instant::now();
+    let mut wait = work.cx.wait().uninterruptible().begin("etcd to be healthy");
     loop {
         let judged = match work.etcd.cluster_view().await {
             Ok(view) => check_result(work, &view).await,
@@ -42,8 +42,8 @@ async fn run(work: &MembershipContext) -> Result<(), StepFailure> {
                 work.verified.get_or_init(|| sentence);
                 return Ok(());
             }
-            Err(why) if begin.elapsed() > SETTLE => return Err(why),
-            Err(_) => tokio::time::sleep(BETWEEN * 3).await,
+            Err(why) if wait.elapsed() > SETTLE => return Err(why),
+            Err(why) => wait.pause(BETWEEN * 3, &why.message).await?,
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 /// A set of the new cluster.
 async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let id = format!("{:x}", work.intent.cluster_id());
-    let found = kopsrun_backup::list(&work.site.backups)?.sets;
+    let found = kopsrun_backup::list(&work.cx.site.backups)?.sets;
     let of_it = |set: &BackupSet| {
         let snapshot = set.manifest.snapshot.as_ref();
         snapshot.is_some_and(|s| s.cluster_id == id)
@@ -33,7 +33,7 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
-    let seal = sets::safety_set::choose_encryption(&work.site, work.run.as_ref())?;
+    let seal = sets::safety_set::choose_encryption(&work.cx.site, &work.cx)?;
     let create = sets::CreateBackupOptions {
         hosts: work
             .hosts
@@ -43,8 +43,8 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         more: Vec::new(),
         seal,
     };
-    let set = sets::create(&work.site, &create, work.run.as_ref()).await?;
-    if let Err(why) = drill::drill(&work.site, &set, &work.programs, work.run.as_ref()).await {
+    let set = sets::create(&work.cx.site, &create, &work.cx).await?;
+    if let Err(why) = drill::drill(&work.cx.site, &set, &work.programs, &work.cx).await {
         work.note(
             MessageLevel::Warning,
             format!("{} is not verified: {}", set.manifest.set, why.message),

@@ -19,5 +19,5 @@ async fn check(work: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
     work.run_part_everywhere("control-plane").await?;
-    member_host::start_control_planes(&work.all_remotes(), &work.stop).await
+    member_host::start_control_planes(&work.all_remotes(), work.cx.wait()).await
 }

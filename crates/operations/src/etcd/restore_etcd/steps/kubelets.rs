@@ -22,10 +22,10 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 /// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
 /// wait for ever.
 async fn run(work: &RestoreContext) -> Result<String, StepFailure> {
-    let mut names = node::planes_and_workers(&work.site);
+    let mut names = node::planes_and_workers(&work.cx.site);
     names.extend(work.hosts.iter().map(|host| host.remote.name.clone()));
     let restart = names.iter().map(async |name| {
-        let remote = work.site.host(name).await.map_err(StepFailure::from)?;
+        let remote = work.cx.site.host(name).await.map_err(StepFailure::from)?;
         let machine = read_machine(&remote).await?;
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
@@ -80,13 +80,13 @@ async fn restart_proxy(remote: &RemoteHost, machine: &MachineModel) -> Result<()
 
 /// Such as those of an autoscaler.
 async fn nodes_outside_inventory(work: &RestoreContext) -> Vec<String> {
-    let Ok(Some(kube)) = node::open_if_there(&work.site).await else {
+    let Ok(Some(kube)) = node::open_if_there(&work.cx.site).await else {
         return Vec::new();
     };
     let nodes = kube.nodes().await.unwrap_or_default();
-    let hosts = node::planes_and_workers(&work.site).into_iter();
+    let hosts = node::planes_and_workers(&work.cx.site).into_iter();
     let known: BTreeSet<&str> = hosts
-        .filter_map(|host| node::find(&work.site, &nodes, &host))
+        .filter_map(|host| node::find(&work.cx.site, &nodes, &host))
         .map(node::name)
         .collect();
     let all = nodes.iter().map(node::name);

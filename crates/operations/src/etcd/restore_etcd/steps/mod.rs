@@ -12,11 +12,11 @@ mod stop;
 mod verify;
 
 use super::restore_context::RestoreContext;
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use std::sync::Arc;
 
 /// In their order. Once the restored cluster serves, no data are touched any more.
-pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<Box<dyn OperationStep>> {
+pub(super) fn steps(work: &Arc<RestoreContext>) -> Vec<SharedStep> {
     let data = [
         stop::step(),
         prepare::step(),

@@ -149,7 +149,7 @@ async fn files_of_set(work: &RestoreContext, host: &RestoreHost) -> Result<(), S
         api_server_files: false,
         // Whose set it is was judged before, by more than the authority.
         force_ca: true,
-        keys: work.site.backup_keys.clone(),
+        keys: work.cx.site.backup_keys.clone(),
     };
     let written = kopsrun_backup::restore(
         &work.set,

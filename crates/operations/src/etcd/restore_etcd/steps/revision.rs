@@ -42,7 +42,7 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             .unwrap_or_else(std::sync::PoisonError::into_inner);
         if told.elapsed() > PAUSE {
             *told = Instant::now();
-            work.run.emit(RunEvent::Progress {
+            work.cx.emit(RunEvent::Progress {
                 step: Some("revision".to_owned()),
                 text: format!("{done} of {total} writes"),
                 done: Some(done),

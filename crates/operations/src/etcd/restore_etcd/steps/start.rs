@@ -1,13 +1,11 @@
 //! The new cluster forms. What others write from then on can't be taken back.
 
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::wording::count_of;
 use futures::future::try_join_all;
-use kopsrun_journal::{EventSink, RunEvent};
 use std::time::Duration;
 
 /// How long the members may take to find each other.
@@ -43,12 +41,6 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         let Err(why) = work.view_if_formed().await else {
             return Ok(Ok(()));
         };
-        work.run.emit(RunEvent::Progress {
-            step: Some("start".to_owned()),
-            text: why.clone(),
-            done: None,
-            total: None,
-        });
         Ok(Err(why))
     };
     let late = |why| {
@@ -58,5 +50,8 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
         ))
         .hint(work.advice())
     };
-    poll_until(look, (PAUSE, FORMING), &work.stop, late).await
+    work.cx
+        .wait()
+        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .await
 }

@@ -1,6 +1,5 @@
 //! Nobody runs who believes in the old cluster.
 
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::membership::DataDirState;
@@ -51,7 +50,15 @@ async fn run(work: &RestoreContext) -> Result<(), StepFailure> {
             .hint("stop it manually: two clusters at the same address destroy each other's data")
             .hint(work.advice())
     };
-    poll_until(look, (PAUSE, ENDING), &work.stop, late).await
+    work.cx
+        .wait()
+        .until(
+            "etcd and the control plane to stop",
+            (PAUSE, ENDING),
+            look,
+            late,
+        )
+        .await
 }
 
 /// Start again what ran; only with the old data in place.

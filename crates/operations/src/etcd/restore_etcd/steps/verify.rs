@@ -80,7 +80,7 @@ fn remember(work: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure
         revision: status().map(|s| s.revision).max().unwrap_or_default(),
         raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
     };
-    let mut known = KnownClusters::read(&work.site.backups)?;
-    known.0.insert(work.site.cluster.clone(), now);
-    Ok(known.write(&work.site.backups)?)
+    let mut known = KnownClusters::read(&work.cx.site.backups)?;
+    known.0.insert(work.cx.site.cluster.clone(), now);
+    Ok(known.write(&work.cx.site.backups)?)
 }

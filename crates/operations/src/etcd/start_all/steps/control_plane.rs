@@ -20,5 +20,5 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
     work.parts("control-plane").await?;
     separate_planes::run_part(work.step_file(), &work.planes, "control-plane").await?;
     let remotes = member_host::all_remotes(&work.hosts, &work.planes);
-    member_host::start_control_planes(&remotes, &work.stop).await
+    member_host::start_control_planes(&remotes, work.cx.wait()).await
 }

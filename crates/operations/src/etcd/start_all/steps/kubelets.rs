@@ -13,7 +13,7 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
 }
 
 async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
-    let stopped = kubelet::find_stopped(&work.site).await;
+    let stopped = kubelet::find_stopped(&work.cx.site).await;
     Ok(StepCheck::done_if(
         stopped.is_empty(),
         "no enabled kubelet is stopped",
@@ -21,7 +21,7 @@ async fn check(work: &ColdstartContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
-    let stopped = kubelet::find_stopped(&work.site).await;
+    let stopped = kubelet::find_stopped(&work.cx.site).await;
     try_join_all(
         stopped
             .iter()

@@ -5,10 +5,10 @@ mod kubelets;
 mod start;
 
 use super::ColdstartContext;
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use std::sync::Arc;
 
-pub(super) fn steps(work: &Arc<ColdstartContext>) -> Vec<Box<dyn OperationStep>> {
+pub(super) fn steps(work: &Arc<ColdstartContext>) -> Vec<SharedStep> {
     [start::step(), control_plane::step(), kubelets::step()]
         .map(|step| step.point_of_no_return().bind_context(work))
         .into()

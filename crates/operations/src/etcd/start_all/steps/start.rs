@@ -1,6 +1,5 @@
 //! No member serves before there is a majority, so all start at once.
 
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
@@ -8,7 +7,6 @@ use crate::etcd::start_all::ColdstartContext;
 use crate::etcd::status;
 use crate::wording::count_of;
 use futures::future::try_join_all;
-use kopsrun_journal::{EventSink, RunEvent};
 use std::time::Duration;
 
 /// How long the members may take to find each other.
@@ -23,7 +21,7 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
 
 /// Why it doesn't serve yet; none: all that were started do.
 async fn why_not_formed(work: &ColdstartContext) -> Option<String> {
-    let view = match status::open(&work.site).await {
+    let view = match status::open(&work.cx.site).await {
         Ok((etcd, _)) => match etcd.cluster_view().await {
             Ok(view) => view,
             Err(error) => return Some(error.to_string()),
@@ -68,12 +66,6 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
         let Some(why) = why_not_formed(work).await else {
             return Ok(Ok(()));
         };
-        work.run.emit(RunEvent::Progress {
-            step: Some("start".to_owned()),
-            text: why.clone(),
-            done: None,
-            total: None,
-        });
         Ok(Err(why))
     };
     let late = |why| {
@@ -84,5 +76,8 @@ async fn run(work: &ColdstartContext) -> Result<(), StepFailure> {
             .hint(work.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
             .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
     };
-    poll_until(look, (PAUSE, FORMING), &work.stop, late).await
+    work.cx
+        .wait()
+        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .await
 }

@@ -2,24 +2,20 @@
 
 use super::ReleaseStep;
 use crate::backup::{self, drill};
-use crate::engine::OperationStep;
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
 use crate::etcd::restore_etcd::member_host::RestoreHost;
 use crate::etcd::upgrade::v2_data::{self, V2Data};
 use crate::etcd::upgrade::{UpgradedMember, stored_members};
 use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_journal::EventSink;
-use kopsrun_journal::MessageLevel;
-use kopsrun_journal::RunEvent;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Members agree on the cluster's version a few seconds after the last one has it.
 const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     let version = of.version;
     StepDefinition::once(&format!("drill-{version}"), run)
         .title(format!("Test etcd {version} with a new backup"))
@@ -30,7 +26,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let (work, site) = (&of.work, &of.work.site);
+    let (work, site) = (&of.work, &of.work.cx.site);
     let view = work.etcd.cluster_view().await?;
     let oldest = view
         .members
@@ -44,13 +40,15 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             work.etcd.store_again(&seen.member).await?;
         }
         for member in &work.members {
-            poll_until(
-                || check_stored(of, member),
-                AGREEMENT,
-                &work.stop,
-                StepFailure::new,
-            )
-            .await?;
+            work.cx
+                .wait()
+                .until(
+                    "the stored member list",
+                    AGREEMENT,
+                    || check_stored(of, member),
+                    StepFailure::new,
+                )
+                .await?;
             if of.version.minor == 6 {
                 check_v2_data(of, &member.host).await?;
             }
@@ -63,16 +61,16 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             .map(|member| member.host.remote.name.clone())
             .collect(),
         more: Vec::new(),
-        seal: backup::safety_set::choose_encryption(site, work.run.as_ref())?,
+        seal: backup::safety_set::choose_encryption(site, &work.cx)?,
     };
-    let set = backup::create(site, &create, work.run.as_ref()).await?;
+    let set = backup::create(site, &create, &work.cx).await?;
     let programs = drill::DrillPrograms {
         image: work.releases[&of.version].image.clone(),
         configured: work.releases[&of.version].programs.clone(),
         path: Vec::new(),
         release: Some(of.version),
     };
-    let proof = drill::drill(site, &set, &programs, work.run.as_ref()).await?;
+    let proof = drill::drill(site, &set, &programs, &work.cx).await?;
     Ok(format!(
         "etcd {} restored {}",
         proof.etcd_version, set.manifest.set
@@ -107,12 +105,11 @@ async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
         V2Data::Present => {
             return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
         }
-        V2Data::InLog => of.work.run.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: "the etcd log has v2 writes, and the host has no etcdutl that can check them"
+        V2Data::InLog => of.work.cx.warn(
+            Some(name),
+            "the etcd log has v2 writes, and the host has no etcdutl that can check them"
                 .to_owned(),
-            host: Some(name.clone()),
-        }),
+        ),
     }
     Ok(())
 }

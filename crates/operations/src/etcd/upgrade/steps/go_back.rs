@@ -1,14 +1,14 @@
 //! A member gets back the programs and settings that a release has replaced.
 
 use super::ReleaseStep;
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     let (host, version) = (&of.member().host.remote.name, of.version);
     StepDefinition::once(&format!("back-{host}"), run)
         .title(format!("Roll back etcd {version} on {host}"))

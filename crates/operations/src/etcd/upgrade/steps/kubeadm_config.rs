@@ -1,7 +1,7 @@
 //! kubeadm writes etcd's manifest from its ConfigMap when a control-plane node joins. It mustn't write an older version.
 
 use super::ReleaseStep;
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use crate::engine::StepCheck;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
@@ -10,7 +10,7 @@ use kopsrun_cluster::kube::ConfigMap;
 use kopsrun_cluster::kube::KubeClient;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     StepDefinition::new("kubeadm-config", check, run)
         .title("Set the etcd version in kubeadm-config")
         .sentence(
@@ -21,7 +21,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
 
 /// As it should be; none: it is so.
 async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
-    let Some(kube) = node::open_if_there(&of.work.site).await? else {
+    let Some(kube) = node::open_if_there(&of.work.cx.site).await? else {
         return Ok(None);
     };
     let map = kube.config_map("kube-system", "kubeadm-config").await?;

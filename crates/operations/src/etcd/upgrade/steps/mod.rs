@@ -9,9 +9,7 @@ mod verify;
 
 use super::collect_facts::running_version;
 use super::{EtcdUpgrade, UpgradedMember};
-use crate::engine::OperationStep;
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
+use crate::engine::{SharedStep, StepFailure};
 use crate::etcd::members;
 use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
@@ -19,7 +17,6 @@ use kopsrun_cluster::etcd::temporary_etcd::EtcdVersion;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", "etcd"];
 const PAUSE: Duration = Duration::from_millis(500);
@@ -46,7 +43,7 @@ impl ReleaseStep {
 
     /// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
     fn kept_directory(&self) -> &'static str {
-        match self.work.site.etcd_cluster {
+        match self.work.cx.site.etcd_cluster {
             EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
             EtcdClusterKind::Events => "/var/lib/kopsrun/etcd-events",
         }
@@ -81,13 +78,17 @@ impl ReleaseStep {
             Ok(down.or(view.alarms.first().cloned()).map_or(Ok(view), Err))
         };
         let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
-        let view = poll_until(
-            look,
-            (PAUSE, Duration::from_secs(60)),
-            &self.work.stop,
-            late,
-        )
-        .await?;
+        let view = self
+            .work
+            .cx
+            .wait()
+            .until(
+                "the other etcd members",
+                (PAUSE, Duration::from_secs(60)),
+                look,
+                late,
+            )
+            .await?;
         members::move_leader_away(etcd, &view, id).await
     }
 
@@ -127,7 +128,18 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
                 limit.as_secs()
             ))
         };
-        let Err(why) = poll_until(look, (PAUSE, limit), &CancellationToken::new(), late).await
+        let Err(why) = self
+            .work
+            .cx
+            .wait()
+            .uninterruptible()
+            .until(
+                &format!("the etcd member on {}", host.remote.name),
+                (PAUSE, limit),
+                look,
+                late,
+            )
+            .await
         else {
             return Ok(());
         };
@@ -144,22 +156,16 @@ u={}; systemctl daemon-reload; systemctl reset-failed "$u" || true; systemctl re
     }
 }
 
-pub(super) fn stage_releases(
-    work: &Arc<EtcdUpgrade>,
-    route: &[EtcdVersion],
-) -> Vec<Box<dyn OperationStep>> {
+pub(super) fn stage_releases(work: &Arc<EtcdUpgrade>, route: &[EtcdVersion]) -> Vec<SharedStep> {
     let stage = |version: &EtcdVersion| stage::step(&ReleaseStep::new(work, *version, 0));
     route.iter().map(stage).collect()
 }
 
-pub(super) fn upgrade_members(
-    work: &Arc<EtcdUpgrade>,
-    version: EtcdVersion,
-) -> Vec<Box<dyn OperationStep>> {
+pub(super) fn upgrade_members(work: &Arc<EtcdUpgrade>, version: EtcdVersion) -> Vec<SharedStep> {
     let with = |member| ReleaseStep::new(work, version, member);
     let members = || work.members.iter();
     // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
-    let has_drill = work.site.etcd_cluster == EtcdClusterKind::Main
+    let has_drill = work.cx.site.etcd_cluster == EtcdClusterKind::Main
         && members().all(|member| member.running.is_some() || member.host.version < Some(version));
     let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
     let behind = members()
@@ -169,9 +175,9 @@ pub(super) fn upgrade_members(
     steps
 }
 
-pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<Box<dyn OperationStep>> {
+pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<SharedStep> {
     let of = ReleaseStep::new(work, goal, 0);
-    let is_kubeadms = work.site.etcd_cluster == EtcdClusterKind::Main
+    let is_kubeadms = work.cx.site.etcd_cluster == EtcdClusterKind::Main
         && work
             .releases
             .get(&goal)
@@ -188,7 +194,7 @@ pub(super) fn finish(work: &Arc<EtcdUpgrade>, goal: EtcdVersion) -> Vec<Box<dyn 
 pub(super) fn rollback_steps(
     work: &Arc<EtcdUpgrade>,
     oldest: EtcdVersion,
-) -> Result<Vec<Box<dyn OperationStep>>, StepFailure> {
+) -> Result<Vec<SharedStep>, StepFailure> {
     let newer = work
         .members
         .iter()

@@ -1,7 +1,7 @@
 //! A release is on all hosts before the first member stops.
 
 use super::{PROGRAMS, ReleaseStep};
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::etcd::restore_etcd::member_host::RestoreHost;
@@ -10,7 +10,7 @@ use kopsrun_cluster::quote;
 use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     let version = of.version;
     StepDefinition::once(&format!("stage-{version}"), run)
         .title(format!("Copy etcd {version} to the hosts"))

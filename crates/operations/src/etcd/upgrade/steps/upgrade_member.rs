@@ -2,7 +2,7 @@
 
 use super::ReleaseStep;
 use super::{go_back, verify};
-use crate::engine::OperationStep;
+use crate::engine::SharedStep;
 use crate::engine::StepCheck;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
@@ -12,7 +12,7 @@ use crate::saved_files::COPY_WHOLE;
 use kopsrun_cluster::quote;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     let (host, version) = (&of.member().host.remote.name, of.version);
     StepDefinition::new(&format!("{host}-{version}"), check, run)
         .title(format!("Upgrade etcd on {host} to {version}"))
@@ -27,7 +27,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
 async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     match of.running_version().await >= Some(of.version)
         && (!of.member().serves_api
-            || api::answers(&of.work.site, &of.member().host.remote.name).await)
+            || api::answers(&of.work.cx.site, &of.member().host.remote.name).await)
     {
         true => Ok(verify::check_equal_data(of)
             .await
@@ -58,10 +58,10 @@ p={}; [ -z "$p" ] || {{ copy_whole "$p" $d.new/etcd; for t in "${{p%/*}}"/etcd?t
     })?;
     if of.member().serves_api {
         api::wait_for_apiserver(
-            &of.work.site,
+            &of.work.cx.site,
             &host.remote.name,
             of.work.limit,
-            &of.work.stop,
+            of.work.cx.wait(),
         )
         .await?;
     }

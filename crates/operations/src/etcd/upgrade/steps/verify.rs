@@ -1,15 +1,13 @@
 //! The proof: all members serve the same data. What was kept for the way back goes.
 
 use super::{PAUSE, ReleaseStep};
-use crate::engine::OperationStep;
-use crate::engine::StepFailure;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
+use crate::engine::{SharedStep, StepFailure};
 use crate::etcd::upgrade::collect_facts;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> Box<dyn OperationStep> {
+pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     StepDefinition::once("verify", run)
         .title("Verify the etcd cluster")
         .sentence(
@@ -33,13 +31,16 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             ))
         }))
     };
-    poll_until(
-        look,
-        (PAUSE, Duration::from_secs(60)),
-        &of.work.stop,
-        StepFailure::new,
-    )
-    .await?;
+    of.work
+        .cx
+        .wait()
+        .until(
+            "all etcd members",
+            (PAUSE, Duration::from_secs(60)),
+            look,
+            StepFailure::new,
+        )
+        .await?;
     let proof = check_equal_data(of).await?;
     let kept = of.kept_directory();
     for member in &of.work.members {

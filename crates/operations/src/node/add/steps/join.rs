@@ -2,7 +2,7 @@
 
 use super::names;
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::node::add::diff;
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE};
 use crate::node::add::kubeconfig;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 /// With places among the new nodes.
 type JoiningNodes = (Arc<JoinContext>, std::ops::Range<usize>);
 
-pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> Box<dyn OperationStep> {
+pub(super) fn step(id: &str, hosts: &[String], nodes: JoiningNodes) -> SharedStep {
     let (work, who) = &nodes;
     let how = match work.provisioner {
         NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
@@ -96,9 +96,10 @@ impl JoinContext {
                 .saturating_sub(Duration::from_secs(begin.elapsed().as_secs()))
         };
         if self.plane {
-            api::wait_for_apiserver(&self.site, &new_node.host, time_left(), &self.stop).await?;
+            api::wait_for_apiserver(&self.cx.site, &new_node.host, time_left(), self.cx.wait())
+                .await?;
             // Without its scheduler it is Ready too, and the old node would be removed.
-            control_plane::start_and_wait(&new_node.remote, time_left(), &self.stop).await?;
+            control_plane::start_and_wait(&new_node.remote, time_left(), self.cx.wait()).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
@@ -112,11 +113,11 @@ impl JoinContext {
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = self.kube.node(name).await?.ok_or_else(gone)?;
         let is_new = self.is_being_made(&node);
+        let wait = self.cx.wait();
         let probe = PodProbe {
-            site: &self.site,
-            run: &self.run,
+            site: &self.cx.site,
             kube: &self.kube,
-            stop: &self.stop,
+            wait,
         };
         let target = ProbeTarget {
             host: &new_node.host,
@@ -126,26 +127,20 @@ impl JoinContext {
         };
         self.approve_serving_certificate(new_node).await;
         let wanted = readiness::ReadinessConditions::default();
-        let step = format!("join-{}", new_node.host);
-        let told = (step.as_str(), self.run.as_ref() as &dyn EventSink);
         let admit = async {
             loop {
-                let is_fit = async || {
-                    matches!(
-                        readiness::unmet_condition(&self.kube, name, &wanted).await,
-                        Ok(None)
-                    )
-                };
                 // The test pod runs while the node shows that it stays Ready.
-                let settle =
-                    readiness::wait(&self.kube, name, &wanted, time_left(), told, &self.stop);
+                let settle = readiness::wait(&self.kube, name, &wanted, time_left(), wait);
                 let test = async {
-                    while !is_fit().await {
-                        if self.stop.is_cancelled() || begin.elapsed() > self.patience {
-                            return Err(StepFailure::new(format!("{name} doesn't stay Ready")));
-                        }
-                        tokio::time::sleep(PAUSE).await;
-                    }
+                    let is_fit = async || {
+                        let unmet = readiness::unmet_condition(&self.kube, name, &wanted).await;
+                        Ok(unmet
+                            .unwrap_or_else(|error| Some(error.message))
+                            .map_or(Ok(()), Err))
+                    };
+                    let on_timeout = |_| StepFailure::new(format!("{name} doesn't stay Ready"));
+                    wait.until(name, (PAUSE, time_left()), is_fit, on_timeout)
+                        .await?;
                     probe.verify_target(target, time_left(), None).await
                 };
                 let (settled, tested) = tokio::join!(settle, test);
@@ -161,21 +156,21 @@ impl JoinContext {
                 if begin.elapsed() > self.patience {
                     return Err(StepFailure::new(why));
                 }
-                tokio::time::sleep(PAUSE).await;
+                wait.begin(name).pause(PAUSE, &why).await?;
             }
         };
         let (admitted, comparison) =
             tokio::join!(admit, self.compare_with_template(new_node, &node));
         admitted?;
         match comparison {
-            Ok(Some((level, text))) => self.run.emit(RunEvent::Note {
+            Ok(Some((level, text))) => self.cx.emit(RunEvent::Note {
                 level,
                 text,
                 host: Some(new_node.host.clone()),
             }),
             Ok(None) => {}
-            Err(why) => self.warn(
-                &new_node.host,
+            Err(why) => self.cx.warn(
+                Some(&new_node.host),
                 format!("it was not compared with other nodes: {}", why.message),
             ),
         }
@@ -204,7 +199,7 @@ impl JoinContext {
             ProgramCheck::Size
         };
         let found = diff::compare_hosts(
-            &self.site,
+            &self.cx.site,
             [(host, node), (peer, &template)],
             self.plane,
             check,

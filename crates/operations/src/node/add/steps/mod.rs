@@ -5,12 +5,12 @@ mod prepare_machine;
 mod prove_machine;
 mod start_kubelet;
 
-use super::JoinParts;
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::driver::PlanPart;
+use crate::engine::PlanPart;
+use crate::node::order::NodeParts;
 use std::sync::Arc;
 
-pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String>) -> JoinParts {
+pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String>) -> NodeParts {
     let count = hosts.len();
     let join = |id: &str, range| join::step(id, hosts, (Arc::clone(work), range));
     let first = hosts
@@ -18,10 +18,11 @@ pub(super) fn parts(work: &Arc<JoinContext>, hosts: &[String], notes: Vec<String
         .map(|host| join(&format!("join-{host}"), 0..1));
     let others = (count > 1).then(|| join("join-others", 1..count));
     let kubelet = (work.plane && work.peer.etcd_pod).then(|| start_kubelet::step(work, hosts));
-    JoinParts {
-        machine: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
-        kubelet: PlanPart::default().ends_with(kubelet),
-        node: PlanPart::default().ends_with(first).ends_with(others),
+    NodeParts {
+        prepare: PlanPart::new(notes, vec![prepare_machine::step(work, hosts)]),
+        start_kubelet: PlanPart::from_steps(kubelet),
+        admit: PlanPart::from_steps(first.into_iter().chain(others)),
+        ..NodeParts::default()
     }
 }
 

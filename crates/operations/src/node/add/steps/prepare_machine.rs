@@ -2,8 +2,8 @@
 
 use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::tagged_playbook::vars;
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::node::add::container_runtime::ContainerRuntime;
 use crate::node::add::credentials;
 use crate::node::add::join_context::{JoinContext, NewNode, STEP_FILE};
@@ -14,6 +14,7 @@ use crate::node::provisioner::NodeProvisioner;
 use futures::FutureExt;
 use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::quote;
+use kopsrun_journal::EventSink;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ receive() {
   sync "$1" "${1%/*}" &
 }"#;
 
-pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
     let peer = &work.peer.remote.name;
     let sentence = match &work.provisioner {
         NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
@@ -200,19 +201,15 @@ impl JoinContext {
     /// Most nodes work without some of them, so a machine without a package mirror may still join.
     async fn install_tools(&self, new_node: &NewNode) {
         let (host, tools) = (&new_node.host, &new_node.plan.tools);
-        let file = StepFileRun {
-            site: &self.site,
-            run: &self.run,
-            file: STEP_FILE,
-        };
+        let file = self.cx.step_file(STEP_FILE);
         if !tools.is_empty()
             && let Err(why) = file
                 .run(host, "tools", vars([("node_tools", json!(tools))]))
                 .await
         {
             let names = Vec::from_iter(tools.iter().map(String::as_str)).join(", ");
-            self.warn(
-                host,
+            self.cx.warn(
+                Some(host),
                 format!(
                     "pods may need these packages, and not all could be installed: {names}: {}",
                     why.message
@@ -243,7 +240,7 @@ impl JoinContext {
         .join("\n");
         let (source, total) = (&self.peer.remote, missing.iter().map(|one| one.size).sum());
         let meter = ProgressMeter::new(
-            self.run.as_ref(),
+            &self.cx,
             &format!("programs from {} to {}: ", source.name, new_node.host),
         );
         let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");

@@ -2,10 +2,9 @@
 
 use super::prove_machine::PROVEN;
 use crate::certs::list_certs;
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::node::add::compare_files::compare_contents;
 use crate::node::add::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
 use crate::node::add::kubeconfig;
@@ -35,7 +34,7 @@ const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
 const COMPLAINT: &str = r"journalctl -u kubelet -n 100 -o cat --no-pager | sed -n 's/^[EF][0-9][^]]*] //p' | tail -n 1 | cut -c -400";
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
 
-pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> Box<dyn OperationStep> {
+pub(super) fn step(work: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
     let sentence = "issue its certificate and start it, so that it can run the etcd member; no other pods are scheduled yet";
     StepDefinition::new(
         "start-kubelet",
@@ -114,21 +113,18 @@ impl JoinContext {
                     .await?;
             }
             NodeProvisioner::Kubespray(kubespray) => {
-                let (site, run) = (
-                    &kubespray::with_host_last(&self.site, &new_node.host)?,
-                    &self.run,
-                );
+                let cx = &self
+                    .cx
+                    .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
                 let playbook = match self.plane {
                     true => kubespray::PLANES,
                     false => kubespray::WORKERS,
                 };
                 // It would make all etcd certificates again, with a script that only a run without --limit installs.
                 let all = || vars([("force_etcd_cert_refresh", json!(false))]);
-                kubespray
-                    .run(kubespray::FACTS, None, all(), (site, run))
-                    .await?;
+                kubespray.run(kubespray::FACTS, None, all(), cx).await?;
                 let host = Some(new_node.host.as_str());
-                kubespray.run(playbook, host, all(), (site, run)).await?;
+                kubespray.run(playbook, host, all(), cx).await?;
             }
         }
         Ok(())
@@ -159,9 +155,13 @@ impl JoinContext {
                 new_node.host
             ))
         };
-        let waited = poll_until(look, (PAUSE, limit), &self.stop, late).await;
+        let waited = self
+            .cx
+            .wait()
+            .until(&format!("{name} to register"), (PAUSE, limit), look, late)
+            .await;
         if waited.is_err()
-            && !self.stop.is_cancelled()
+            && !self.cx.stop.is_cancelled()
             && let Ok(complaint) = new_node.remote.script(COMPLAINT).await
             && !complaint.is_empty()
         {

@@ -1,6 +1,5 @@
 //! What the cluster forgets with a node (its labels, its address range) doesn't come back.
 
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
@@ -38,7 +37,7 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         )));
     } else {
         // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
-        crate::node::leave::end_pods(work.machine()?).await?;
+        crate::node::leave::end_pods(&work.cx, work.machine()?).await?;
     }
     work.kube.delete_node(&work.node).await?;
     let look = async || {
@@ -49,5 +48,8 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
     };
     let late = |left: String| finalizer_failure(&work.node, &left);
     let limit = Duration::from_secs(work.drain.timeout);
-    poll_until(look, (PAUSE, limit), &work.stop, late).await
+    work.cx
+        .wait()
+        .until("finalizers", (PAUSE, limit), look, late)
+        .await
 }

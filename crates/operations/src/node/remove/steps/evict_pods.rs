@@ -26,9 +26,9 @@ pub(super) async fn check(work: &RemoveContext) -> Result<StepCheck, StepFailure
 }
 
 async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
-    let (settings, run) = (&work.drain, work.run.as_ref());
+    let settings = &work.drain;
     for _ in 0..FLAPS {
-        drain::drain(&work.kube, &work.node, settings, run, &work.stop).await?;
+        drain::drain(&work.kube, &work.node, settings, work.cx.wait()).await?;
         if drain::count_remaining_pods(&work.kube, &work.node, settings).await? == 0 {
             break;
         }

@@ -1,6 +1,5 @@
 //! Volumes are detached before the node goes.
 
-use crate::engine::poll::poll_until;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::node::remove::RemoveContext;
@@ -46,5 +45,8 @@ async fn run(work: &RemoveContext) -> Result<(), StepFailure> {
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
     let limit = Duration::from_secs(work.drain.timeout);
-    poll_until(look, (PAUSE, limit), &work.stop, late).await
+    work.cx
+        .wait()
+        .until("volumes to detach", (PAUSE, limit), look, late)
+        .await
 }

@@ -1,11 +1,11 @@
 //! Before steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::node::rolling::RollingContext;
 use std::sync::Arc;
 
-pub(crate) fn step(work: &Arc<RollingContext>) -> Box<dyn OperationStep> {
+pub(crate) fn step(work: &Arc<RollingContext>) -> SharedStep {
     StepDefinition::once("gate", run)
         .title("Check that maintenance may start")
         .sentence("check the maintenance window, the Prometheus gate and kured's lock")

@@ -1,11 +1,11 @@
 //! Everything is on all machines before the first node goes out of service.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepFailure};
+use crate::engine::{SharedStep, StepFailure};
 use crate::node::rolling::RollingContext;
 use std::sync::Arc;
 
-pub(crate) fn step(work: &Arc<RollingContext>, what: &str) -> Box<dyn OperationStep> {
+pub(crate) fn step(work: &Arc<RollingContext>, what: &str) -> SharedStep {
     StepDefinition::once(&format!("stage{}", work.step_suffix), run)
         .title(format!("Stage {what} on all machines"))
         .sentence(format!(

@@ -2,15 +2,13 @@
 
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationStep, StepCheck, StepFailure};
+use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::node::rolling::{RollingContext, RollingTarget, names};
 use crate::node::{api, drain, maintenance_cordon, readiness};
 use futures::future::join_all;
-use kopsrun_journal::{EventSink, RunEvent};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio_util::sync::CancellationToken;
 
 /// How far this run has come with a node that isn't done, for taking it back.
 #[derive(Clone)]
@@ -34,7 +32,7 @@ pub(crate) fn step(
     targets: Vec<RollingTarget>,
     title: String,
     what: &str,
-) -> Result<Box<dyn OperationStep>, StepFailure> {
+) -> Result<SharedStep, StepFailure> {
     let names = names(&targets);
     let sentence = match targets.iter().any(|target| target.is_node) {
         true => format!(
@@ -51,7 +49,7 @@ pub(crate) fn step(
     };
     if let Some(first) = wave.targets.first() {
         let hooks = &work.options.hooks;
-        hooks.check(&work.site, &work.run, wave.hook_variables(first))?;
+        hooks.check(&work.cx, wave.hook_variables(first))?;
     }
     Ok(StepDefinition::new(&wave.id, check, run)
         .title(title)
@@ -62,21 +60,18 @@ pub(crate) fn step(
 }
 
 impl RollingContext {
-    async fn sleep(&self, time: Duration, text: &str) {
-        self.run.emit(RunEvent::Progress {
-            step: None,
-            text: text.to_owned(),
-            done: None,
-            total: None,
-        });
-        self.stop
-            .run_until_cancelled(tokio::time::sleep(time))
-            .await;
+    /// Ctrl-C shortens it.
+    async fn sleep(&self, time: Duration, what: &str) {
+        self.cx.wait().begin(what).pause(time, "").await.ok();
     }
 
     async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
-        maintenance_cordon::cordon_for_run(&self.kube, name, &maintenance_cordon::mark(&self.run))
-            .await
+        maintenance_cordon::cordon_for_run(
+            &self.kube,
+            name,
+            &maintenance_cordon::mark(&self.cx.run),
+        )
+        .await
     }
 }
 
@@ -104,19 +99,19 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
 async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
     let work = &wave.work;
     if work.probe_worked.get().is_some() && !work.options.pause.is_zero() {
-        work.sleep(work.options.pause, "pausing before the next node")
+        work.sleep(work.options.pause, "the pause before the next node to end")
             .await;
     }
     let question = format!("Continue with {}?", names(&wave.targets).join(", "));
-    if work.options.confirm_each && !work.site.confirm(question, Vec::new()).await {
-        work.stop.cancel();
+    if work.options.confirm_each && !work.cx.site.confirm(question, Vec::new()).await {
+        work.cx.stop.cancel();
     }
-    if work.stop.is_cancelled() {
+    if work.cx.stop.is_cancelled() {
         return Err(StepFailure::stopped_by_operator());
     }
     work.can_take_down(&wave.targets).await?;
     if work.probe_worked.get().is_none() {
-        let works = work.probe(&work.stop).works_on_other_nodes().await;
+        let works = work.probe(work.cx.wait()).works_on_other_nodes().await;
         work.probe_worked.get_or_init(|| works);
     }
     for target in &wave.targets {
@@ -185,7 +180,7 @@ impl NodeWave {
         let work = &self.work;
         work.options
             .hooks
-            .run(moment, &work.site, &work.run, self.hook_variables(target))
+            .run(moment, &work.cx, self.hook_variables(target))
             .await
     }
 
@@ -202,14 +197,7 @@ impl NodeWave {
         let mut ready = target.ready.clone();
         if target.is_node {
             work.cordon(name).await?;
-            drain::drain(
-                &work.kube,
-                name,
-                &work.options.drain,
-                work.run.as_ref(),
-                &work.stop,
-            )
-            .await?;
+            drain::drain(&work.kube, name, &work.options.drain, work.cx.wait()).await?;
             ready.heartbeat = work.kube.heartbeat(name).await?;
         }
         self.lock_progress()
@@ -217,7 +205,7 @@ impl NodeWave {
         work.change.apply(work, target).await?;
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
-            work.probe(&CancellationToken::new())
+            work.probe(work.cx.wait().uninterruptible())
                 .verify_node(
                     host,
                     work.options.ready_timeout.0,
@@ -233,8 +221,11 @@ impl NodeWave {
         if work.options.soak.is_zero() {
             return Ok(());
         }
-        work.sleep(work.options.soak, &format!("soak time: watching {name}"))
-            .await;
+        work.sleep(
+            work.options.soak,
+            &format!("the soak time of {name} to end"),
+        )
+        .await;
         let fit = self.wait_until_fit(target, &ready).await;
         if fit.is_err() && target.is_node {
             work.cordon(name).await?;
@@ -250,24 +241,19 @@ impl NodeWave {
         ready: &readiness::ReadinessConditions,
     ) -> Result<(), StepFailure> {
         let work = &self.work;
-        let (go_on, limit) = (CancellationToken::new(), work.options.ready_timeout.0);
+        let (wait, limit) = (
+            work.cx.wait().uninterruptible(),
+            work.options.ready_timeout.0,
+        );
         if target.plane {
-            api::wait_for_apiserver(&work.site, &target.host, limit, &go_on).await?;
+            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
         }
         if target.is_node {
-            readiness::wait(
-                &work.kube,
-                &target.name,
-                ready,
-                limit,
-                (&self.id, work.run.as_ref()),
-                &go_on,
-            )
-            .await?;
+            readiness::wait(&work.kube, &target.name, ready, limit, wait).await?;
         }
         // A new kubelet starts static pods again, some seconds after its node is ready.
         if target.plane {
-            api::wait_for_apiserver(&work.site, &target.host, limit, &go_on).await?;
+            api::wait_for_apiserver(&work.cx.site, &target.host, limit, wait).await?;
         }
         Ok(())
     }

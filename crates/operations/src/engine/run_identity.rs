@@ -4,9 +4,9 @@
 
 use crate::certs::list_certs;
 use crate::checks::cluster_status;
-use crate::checks::first_answers::collect_answers;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::first_answers::collect_answers;
 use kopsrun_backup::ClusterFingerprint;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::fingerprint::AUTHORITIES;

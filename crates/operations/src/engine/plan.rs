@@ -1,0 +1,88 @@
+//! What an operation is going to do: notes for the operator, and steps in their order.
+
+use super::{SharedStep, planned_step, step};
+use kopsrun_journal::PlannedStep;
+
+/// A whole plan, as the driver shows and runs it. Where it has no step, nobody is asked, and the operation's report follows at once.
+#[derive(Default)]
+pub(crate) struct OperationPlan {
+    /// An imperative. With a question mark it is the question. Empty: there is nothing to show.
+    pub(crate) title: String,
+    pub(crate) part: PlanPart,
+}
+
+impl OperationPlan {
+    pub(crate) fn new(title: impl Into<String>, part: PlanPart) -> Self {
+        let title = title.into();
+        Self { title, part }
+    }
+}
+
+/// Steps that belong together.
+#[derive(Default, Clone)]
+pub(crate) struct PlanPart {
+    /// Sentences for the person who decides.
+    pub(crate) notes: Vec<String>,
+    /// As the plan shows them. With `--plan` there may be some that have no entry in `steps`, because their host is not connected.
+    pub(crate) planned: Vec<PlannedStep>,
+    pub(crate) steps: Vec<SharedStep>,
+    /// Files of the run record that are written before the first change: name and content.
+    pub(crate) intents: Vec<(&'static str, Vec<u8>)>,
+}
+
+impl PlanPart {
+    pub(crate) fn new(notes: Vec<String>, steps: Vec<SharedStep>) -> Self {
+        let planned = steps.iter().map(|step| planned_step(step.as_ref(), false));
+        Self {
+            planned: planned.collect(),
+            notes,
+            steps,
+            intents: Vec::new(),
+        }
+    }
+
+    pub(crate) fn from_notes(notes: Vec<String>) -> Self {
+        Self::new(notes, Vec::new())
+    }
+
+    pub(crate) fn from_steps(steps: impl IntoIterator<Item = SharedStep>) -> Self {
+        Self::new(Vec::new(), steps.into_iter().collect())
+    }
+
+    /// These parts, one after the other.
+    pub(crate) fn concat<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
+        let parts = parts.into_iter().cloned();
+        parts.fold(Self::default(), Self::followed_by)
+    }
+
+    /// With a file of the run, from which a later run learns what this one set out to do (`RunContext::find_intent`).
+    pub(crate) fn with_intent_file(
+        mut self,
+        name: &'static str,
+        intent: &impl serde::Serialize,
+    ) -> Self {
+        self.intents
+            .push((name, serde_json::to_vec_pretty(intent).unwrap_or_default()));
+        self
+    }
+
+    /// One more step at its end, if there is one.
+    pub(crate) fn ends_with(self, step: Option<SharedStep>) -> Self {
+        self.followed_by(Self::from_steps(step))
+    }
+
+    /// For steps on which a point of no return rests that an earlier run has passed: when one fails now, none is undone.
+    pub(crate) fn without_undo(mut self) -> Self {
+        self.steps = self.steps.into_iter().map(step::make_final).collect();
+        self
+    }
+
+    /// This part, and then the other.
+    pub(crate) fn followed_by(mut self, other: Self) -> Self {
+        self.notes.extend(other.notes);
+        self.planned.extend(other.planned);
+        self.steps.extend(other.steps);
+        self.intents.extend(other.intents);
+        self
+    }
+}

@@ -1,0 +1,111 @@
+//! What every part of a running operation has at hand.
+
+use super::StepFailure;
+use super::cluster_site::ClusterSite;
+use super::tagged_playbook::StepFileRun;
+use super::wait::WaitControl;
+use kopsrun_cluster::ClusterLock;
+use kopsrun_journal::{EventSink, RecordedRun, RunEvent};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// `--plan` and `--yes`. They belong to the driver, and mean the same for every operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunMode {
+    /// Show the plan and change nothing.
+    pub plan_only: bool,
+    /// Don't ask before the first change.
+    pub yes: bool,
+}
+
+/// One run of one operation. Clones share the record and the cluster lock.
+#[derive(Clone)]
+pub struct RunContext {
+    pub(crate) site: ClusterSite,
+    pub(crate) run: Arc<RecordedRun>,
+    pub(crate) mode: RunMode,
+    /// Cancelled by Ctrl-C.
+    pub(crate) stop: CancellationToken,
+    pub(super) lease: Arc<Mutex<Option<ClusterLock>>>,
+    /// Its events are dropped.
+    is_preview: bool,
+}
+
+impl RunContext {
+    pub fn new(
+        site: ClusterSite,
+        run: Arc<RecordedRun>,
+        mode: RunMode,
+        stop: CancellationToken,
+    ) -> Self {
+        Self {
+            site,
+            run,
+            mode,
+            stop,
+            lease: Arc::default(),
+            is_preview: false,
+        }
+    }
+
+    /// The same run on another view of the cluster, such as its etcd for events.
+    pub(crate) fn with_site(&self, site: ClusterSite) -> Self {
+        Self {
+            site,
+            ..self.clone()
+        }
+    }
+
+    /// For the plan of another operation, which this one only wants to know.
+    pub(crate) fn for_preview(&self) -> Self {
+        let mut cx = self.clone();
+        (cx.mode.plan_only, cx.is_preview) = (true, true);
+        cx
+    }
+
+    pub(crate) fn is_preview(&self) -> bool {
+        self.is_preview
+    }
+
+    pub(crate) fn wait(&self) -> WaitControl<'_> {
+        WaitControl {
+            sink: self,
+            stop: Some(&self.stop),
+        }
+    }
+
+    /// For places where nothing is half changed.
+    ///
+    /// # Errors
+    /// The operator has stopped the run.
+    pub(crate) fn check_cancelled(&self) -> Result<(), StepFailure> {
+        self.wait().check_cancelled()
+    }
+
+    /// `file`: a name in `playbooks/`, or the path of the operator's own playbook.
+    pub(crate) fn step_file<'a>(&'a self, file: &'a str) -> StepFileRun<'a> {
+        StepFileRun {
+            site: &self.site,
+            run: &self.run,
+            file,
+        }
+    }
+}
+
+impl EventSink for RunContext {
+    fn emit(&self, event: RunEvent) {
+        if !self.is_preview {
+            self.run.emit(event);
+        }
+    }
+
+    fn emit_synced(&self, event: RunEvent) -> std::io::Result<()> {
+        if self.is_preview {
+            return Ok(());
+        }
+        self.run.emit_synced(event)
+    }
+}

@@ -1,0 +1,181 @@
+//! The one way to wait. The live line names what is waited for, and why it is not so yet.
+
+use crate::engine::StepFailure;
+use kopsrun_journal::EventSink;
+use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
+
+/// Where a wait is shown, and whether Ctrl-C ends it. In a run it comes from `RunContext::wait`.
+#[derive(Clone, Copy)]
+pub struct WaitControl<'a> {
+    pub sink: &'a dyn EventSink,
+    /// None: Ctrl-C doesn't end the wait.
+    pub stop: Option<&'a CancellationToken>,
+}
+
+impl<'a> WaitControl<'a> {
+    /// For a wait in the middle of a change, or in an undo: to give up there would leave the change half done.
+    #[must_use]
+    pub(crate) fn uninterruptible(self) -> Self {
+        Self { stop: None, ..self }
+    }
+
+    pub(crate) fn is_cancelled(self) -> bool {
+        self.stop.is_some_and(CancellationToken::is_cancelled)
+    }
+
+    /// # Errors
+    /// The operator has stopped the run.
+    pub(crate) fn check_cancelled(self) -> Result<(), StepFailure> {
+        if self.is_cancelled() {
+            return Err(StepFailure::stopped_by_operator());
+        }
+        Ok(())
+    }
+
+    /// Calls `probe` every `pause` until it returns a value. Until then it returns the reason, which may be empty. The reason is shown
+    /// and recorded, so it must not hold a secret. `what` follows the words "waiting for".
+    ///
+    /// # Errors
+    /// The probe fails, or the operator stops the run. After `limit`, the error is what `on_timeout` makes of the last reason.
+    pub(crate) async fn until<T, F>(
+        self,
+        what: &str,
+        (pause, limit): (Duration, Duration),
+        probe: impl Fn() -> F,
+        on_timeout: impl FnOnce(String) -> StepFailure,
+    ) -> Result<T, StepFailure>
+    where
+        F: Future<Output = Result<Result<T, String>, StepFailure>>,
+    {
+        let mut wait = self.begin(what);
+        loop {
+            let reason = match probe().await? {
+                Ok(value) => return Ok(value),
+                Err(reason) => reason,
+            };
+            if wait.elapsed() > limit && !self.is_cancelled() {
+                return Err(on_timeout(reason));
+            }
+            wait.pause(pause, &reason).await?;
+        }
+    }
+
+    /// For a loop that keeps state between its probes, or has another end than [`Self::until`].
+    pub(crate) fn begin(self, what: &str) -> ActiveWait<'a> {
+        ActiveWait {
+            control: self,
+            text: format!("waiting for {what}"),
+            span: tracing::debug_span!("wait", what),
+            started: Instant::now(),
+            shown: None,
+        }
+    }
+}
+
+/// A wait that has begun. Its text leaves the live line when it is dropped.
+pub(crate) struct ActiveWait<'a> {
+    control: WaitControl<'a>,
+    text: String,
+    span: tracing::Span,
+    started: Instant,
+    /// The reason that the live line has.
+    shown: Option<String>,
+}
+
+impl ActiveWait<'_> {
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Shows the reason if it is new, and sleeps.
+    ///
+    /// # Errors
+    /// The operator has stopped the run.
+    pub(crate) async fn pause(&mut self, time: Duration, reason: &str) -> Result<(), StepFailure> {
+        self.control.check_cancelled()?;
+        if self.shown.as_deref() != Some(reason) {
+            tracing::debug!(parent: &self.span, "{reason}");
+            let separator = if reason.is_empty() { "" } else { ": " };
+            (self.control.sink).progress(format!("{}{separator}{reason}", self.text));
+            self.shown = Some(reason.to_owned());
+        }
+        let sleep = tokio::time::sleep(time);
+        match self.control.stop {
+            Some(stop) => drop(stop.run_until_cancelled(sleep).await),
+            None => sleep.await,
+        }
+        Ok(())
+    }
+}
+
+impl Drop for ActiveWait<'_> {
+    fn drop(&mut self) {
+        if self.shown.is_some() {
+            self.control.sink.progress(String::new());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_journal::RunEvent;
+    use std::sync::Mutex;
+
+    const PACE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(60));
+
+    #[derive(Default)]
+    struct LiveTexts(Mutex<Vec<String>>);
+
+    impl EventSink for LiveTexts {
+        fn emit(&self, event: RunEvent) {
+            if let RunEvent::Progress { text, .. } = event {
+                self.0.lock().expect("a lock").push(text);
+            }
+        }
+
+        fn emit_synced(&self, event: RunEvent) -> std::io::Result<()> {
+            self.emit(event);
+            Ok(())
+        }
+    }
+
+    async fn wait_through(wait: WaitControl<'_>, reasons: &[&str]) -> Result<(), StepFailure> {
+        let reasons = Mutex::new(reasons.iter());
+        let probe = async || {
+            let reason = reasons.lock().expect("a lock").next();
+            Ok(reason.map_or(Ok(()), |reason| Err((*reason).to_owned())))
+        };
+        wait.until("node4", PACE, probe, StepFailure::new).await
+    }
+
+    #[tokio::test]
+    async fn live_line_follows_the_reason_and_is_cleared() {
+        let sink = &LiveTexts::default();
+        let reasons = ["NotReady", "NotReady", "", "coredns crashes"];
+        let waited = wait_through(WaitControl { sink, stop: None }, &reasons).await;
+        assert_eq!(waited, Ok(()));
+        assert_eq!(
+            *sink.0.lock().expect("a lock"),
+            [
+                "waiting for node4: NotReady",
+                "waiting for node4",
+                "waiting for node4: coredns crashes",
+                ""
+            ]
+        );
+    }
+
+    #[tokio::test]
+    async fn ctrl_c_ends_only_an_interruptible_wait() {
+        let (sink, token) = (&LiveTexts::default(), CancellationToken::new());
+        token.cancel();
+        let stop = Some(&token);
+        let wait = WaitControl { sink, stop };
+        let stopped = Err(StepFailure::stopped_by_operator());
+        assert_eq!(wait_through(wait, &["NotReady"]).await, stopped);
+        let waited = wait_through(wait.uninterruptible(), &["NotReady"]).await;
+        assert_eq!(waited, Ok(()));
+    }
+}

@@ -1,0 +1,23 @@
+//! With `-vvv` or `RUST_LOG`, standard error shows when each step, wait and call to a host begins and ends. That tells where a run hangs.
+
+use super::context::CommandContext;
+use tracing_subscriber::filter::{EnvFilter, FilterExt, filter_fn};
+use tracing_subscriber::fmt::format::FmtSpan;
+use tracing_subscriber::prelude::*;
+
+pub(super) fn start(context: &CommandContext) {
+    let verbose = (context.verbosity >= 3).then_some("debug");
+    let Some(levels) = context.variable("RUST_LOG").or(verbose) else {
+        return;
+    };
+    // The libraries for SSH and TLS log whole packets.
+    let is_ours = filter_fn(|about| about.target().starts_with("kopsrun"));
+    let lines = tracing_subscriber::fmt::layer()
+        .with_span_events(FmtSpan::NEW | FmtSpan::CLOSE)
+        .with_writer(std::io::stderr)
+        .with_target(false)
+        .with_ansi(false)
+        .with_filter(is_ours.and(EnvFilter::new(levels)));
+    // `recover` runs several operations.
+    let _set_before = tracing_subscriber::registry().with(lines).try_init();
+}
